@@ -37,6 +37,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         std::fs::write(out.join(file), tags(&descriptors, package))?;
     }
     std::fs::write(out.join("unary.rs"), unary_calls(&descriptors))?;
+    std::fs::write(out.join("settings.rs"), settings(&descriptors))?;
     tonic_prost_build::configure()
         .bytes(".")
         .codec_path("crate::codec::FrameCodec")
@@ -110,6 +111,25 @@ fn unary_calls(descriptors: &FileDescriptorSet) -> String {
          #[macro_export]\n\
          macro_rules! unary_methods {{\n{services}}}\n"
     )
+}
+
+/// Generates the table of `src/mask.rs`: the fields of each kind of configuration, and then its optional ones.
+fn settings(descriptors: &FileDescriptorSet) -> String {
+    let messages = descriptors.file.iter().flat_map(|file| &file.message_type);
+    let mut code = String::new();
+    for message in messages
+        .filter(|it| ["InterfaceConfig", "StageConfig", "DestinationConfig"].contains(&it.name()))
+    {
+        let [all, optional] = [true, false].map(|is_all| {
+            let fields = message
+                .field
+                .iter()
+                .filter(|it| is_all || it.proto3_optional());
+            Vec::from_iter(fields.map(|it| it.name())).join(" ")
+        });
+        code += &format!("settings!({}: {all}; {optional});\n", message.name());
+    }
+    code
 }
 
 fn snake_case(name: &str) -> String {

@@ -1,13 +1,17 @@
 //! A client that shows whether the cluster accepts, commits and delivers. Histories do not tell of it.
+//! If it has stages, it also changes them live, and checks which ones each message has passed.
 
-use ordo_client::proto::{InterfaceConfig, StageConfig};
-use ordo_client::{Answer, Cluster, Content, Delivery, Message, Outcome};
-use std::cell::Cell;
+use ordo_client::proto::{InterfaceConfig, StageConfig, UpdateInterfaceRequest};
+use ordo_client::{Admin, Answer, Cluster, Content, Delivery, Message, Outcome};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Name of its host, its interface and its stage.
+/// Name of its host and its interface.
 pub const NAME: &str = "canary";
+/// Its lists of stages, with a letter for each stage.
+const LISTS: [&str; 5] = ["a", "ba", "c", "ac", "ca"];
 const EVERY: Duration = Duration::from_millis(500);
 /// More than one packet holds, also if HTTP/2 writes it in two parts.
 const PAYLOAD_BYTES: usize = 4_000;
@@ -28,13 +32,9 @@ pub struct Canary {
 /// Sends and receives for ever.
 pub async fn run(cluster: Cluster, canary: &Canary, has_stage: bool) {
     let admin = cluster.admin();
-    let stage = || StageConfig {
-        name: NAME.to_owned(),
-        ..StageConfig::default()
-    };
     let config = || InterfaceConfig {
-        stages: Vec::from_iter(has_stage.then(stage)),
-        payload_bytes_max: LARGE_PAYLOAD_BYTES as u32,
+        stages: stages(if has_stage { LISTS[0] } else { "" }),
+        payload_bytes_max: LARGE_PAYLOAD_BYTES as u32 + 2,
         ..InterfaceConfig::default()
     };
     while admin.create_interface(NAME, config()).await.is_err() {
@@ -42,7 +42,14 @@ pub async fn run(cluster: Cluster, canary: &Canary, has_stage: bool) {
     }
     let producer = cluster.producer().start().expect("it has no settings");
     let consumer = cluster.consumer().start().expect("it has no settings");
-    let worker = cluster.worker().stage(NAME, async |_| Outcome::complete());
+    let worker = ["a", "b", "c"]
+        .into_iter()
+        .fold(cluster.worker(), |worker, name| {
+            worker.stage_sync(name, move |it| {
+                Outcome::complete_with([it.payload(), name.as_bytes()].concat())
+            })
+        });
+    let passed = RefCell::new(Vec::new());
     let _worker = has_stage.then(|| worker.start().expect("it has a stage"));
     let sending = async {
         loop {
@@ -62,7 +69,12 @@ pub async fn run(cluster: Cluster, canary: &Canary, has_stage: bool) {
     };
     let receiving = consumer.run([NAME], async |delivery: &Delivery| {
         if let Content::Message(message) = delivery.content() {
-            let sent_ms = String::from_utf8_lossy(&message.payload).trim().parse();
+            let text = String::from_utf8_lossy(&message.payload);
+            let (sent_ms, letters) = text.rsplit_once(' ').unwrap_or_default();
+            let sent_ms = sent_ms.trim().parse();
+            passed
+                .borrow_mut()
+                .push((delivery.sequence(), letters.to_owned()));
             canary
                 .delivered_ms
                 .set(sent_ms.expect("payloads arrive as they were sent"));
@@ -74,6 +86,48 @@ pub async fn run(cluster: Cluster, canary: &Canary, has_stage: bool) {
     tokio::select! {
         biased;
         () = sending => {}
+        () = change_stages(&admin, &passed), if has_stage => {}
         ended = receiving => ended.expect("the interface is never deleted"),
+    }
+}
+
+fn stages(letters: &str) -> Vec<StageConfig> {
+    let stage = |(at, letter): (usize, char)| StageConfig {
+        name: letter.into(),
+        chained: Some(at > 0),
+        ..StageConfig::default()
+    };
+    letters.char_indices().map(stage).collect()
+}
+
+/// An update names the version that was read, so no list goes unseen.
+async fn change_stages(admin: &Admin, passed: &RefCell<Vec<(u64, String)>>) {
+    let mut lists = BTreeMap::new();
+    loop {
+        sleep(EVERY * 2).await;
+        let received = passed.borrow().len();
+        let Ok(interface) = admin.get_interface(NAME).await else {
+            continue;
+        };
+        let version = interface.config_version as usize;
+        lists.insert(
+            interface.stages_from_sequence,
+            LISTS[(version - 1) % LISTS.len()],
+        );
+        for (sequence, letters) in passed.borrow_mut().drain(..received) {
+            let expected = lists.range(..=sequence).next_back().map(|it| *it.1);
+            assert_eq!(Some(&*letters), expected, "the stages of #{sequence}");
+        }
+        let mut config = interface.config.unwrap_or_default();
+        config.stages = stages(LISTS[version % LISTS.len()]);
+        let request = UpdateInterfaceRequest {
+            name: interface.name,
+            config_version: interface.config_version,
+            config: Some(config),
+            live: true,
+            ..Default::default()
+        };
+        // The next read shows whether it was made.
+        let _ = admin.update_interface_with(request).await;
     }
 }

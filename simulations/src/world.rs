@@ -319,6 +319,10 @@ impl World<'_, Workload> {
         let mut shape = Shape::draw(&mut rng, variant.interfaces);
         shape.canary = checks_liveness;
         shape.canary_has_stage = variant.scenario == Scenario::Progress && rng.random();
+        if variant.scenario == Scenario::Faults && seed.is_multiple_of(5) {
+            shape.canary = true;
+            shape.canary_has_stage = true;
+        }
         shape.chain_stages(seed);
         rules::limit_steps(shape.steps);
         let secure = Secure::of(seed, root, &notes);

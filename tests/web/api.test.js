@@ -267,6 +267,9 @@ test("messages are listed, searched, exported and downloaded, and a viewer gets 
   assert.deepEqual(pluck(older.messages, "sequence"), [1]);
   assert.deepEqual(pluck((await list(admin, { payload_field: "PID-5=Müller" })).messages, "sequence"), [1]);
 
+  const counts = await viewer.get("messages/counts", { interface: "listed", zone: "Asia/Kathmandu" });
+  assert.deepEqual([counts.total.accepted, counts.periods.length, counts.total.from_ms % 3_600_000], [2, 7, 900_000]);
+
   const exported = (more) => admin.call("POST", "messages/export", { json: { interface: "listed", ...more } });
   const cut = await exported({ limit: 1 });
   assert.match(cut.text, /"C2".*\r\n"This file is cut off: older/);

@@ -328,6 +328,37 @@ test("a wrong mapping is found and repaired", async () => {
   assert.deepEqual(lab.received.slice(before + 3), [right[1].replace("RIGHT", "OTHER"), right[2]]);
 });
 
+test("counts by day tell messages from copies, and their bars lead to the messages", async () => {
+  await analyst.open("/interface?name=lab/icu");
+  await analyst.main.getByRole("link", { name: "Counts" }).click();
+  await analyst.page.waitForURL(/zone=/);
+  assert.match(await analyst.text(), /Accepted\s+60\s+Resent\s+1\s+Failed\s+2\s/);
+  const zone = `--zone=${await field("Time zone").inputValue()}`;
+  const days = await rows().locator("td:first-child").allInnerTexts();
+  await field("Last day").fill(days.at(-1));
+  await analyst.press("Count");
+  const csv = readFileSync((await download("link", "Export CSV")).path, "utf8");
+  assert.equal(csv.trim(), (await cluster.ordo("message", "count", "lab/icu", zone, `--through=${days.at(-1)}`, "--csv")).trim());
+  await analyst.main.locator("svg .failed rect").last().click();
+  await analyst.page.waitForURL(/outcome=failed/);
+  assert.match(await sequences(), new RegExp(`^#?${INVALID}\\b`));
+});
+
+test("the stages of an interface with dead letters change only live, after a warning", async () => {
+  const preview = async (live) => {
+    await analyst.open("/interface?name=lab/icu");
+    await analyst.main.getByLabel("Stages, in order").fill("audit");
+    await analyst.main.getByLabel("Live: existing").setChecked(live);
+    await analyst.press("Preview the change");
+    return analyst.text();
+  };
+  assert.match(await preview(false), /with “Live”/);
+  assert.match(await preview(true), /no connected worker serves stage audit/i);
+  await analyst.confirm("Change stages", "new check");
+  await analyst.open("/interface?name=lab/icu");
+  assert.match(await analyst.text(), /validate is still needed by 1 dead letter.*These stages since\s+#62/s);
+});
+
 test("a viewer can neither see contents nor infer them from filters and counts", async () => {
   const viewer = analyst;
   await viewer.page.context().clearCookies();

@@ -76,7 +76,7 @@ pub enum Command {
     Work(work::Args),
     /// Receive an interface's messages in order.
     Consume(consume::Args),
-    /// Show or search for messages.
+    /// Show, list, count, find and read messages.
     #[command(subcommand)]
     Message(message::Command),
     /// Stream message outcomes as they happen.

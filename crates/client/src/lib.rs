@@ -47,6 +47,7 @@ pub use error::{
 };
 pub use orders::Orders;
 pub use ordo_wire::lease::BootClock;
+pub use ordo_wire::mask::FieldMask;
 pub use ordo_wire::token::{Secret, SecretError};
 pub use ordo_wire::v1 as proto;
 pub use ordo_wire::v1::{Header, Reason, ReceiverReply, SkipReason};

@@ -4,6 +4,7 @@
 //! defaults of a later version cannot change the meaning of an old entry.
 
 use crate::ids::{DestinationNumber, StageNumber};
+use crate::level::FeatureLevel;
 use crate::limits::{
     ATTEMPTS_DEFAULT, ATTEMPTS_MAX, BACKLOG_DEFAULT, BACKOFF_MS_DEFAULT, BACKOFF_MS_MAX,
     BACKOFF_MS_MAX_DEFAULT, DEAD_LETTER_BYTES_DEFAULT, DEAD_LETTERS_DEFAULT, DEADLINE_MS_DEFAULT,
@@ -74,6 +75,9 @@ pub struct InterfaceConfig {
     /// The program that needs the interface; empty for none. Since feature level 5.
     #[serde(skip)]
     pub managed_by: String,
+    /// No setting: after a live change, apply keeps the stages of all lists here, by number. A free number has no name.
+    #[serde(skip)]
+    pub numbered_stages: Vec<StageConfig>,
 }
 
 /// What a failed message does to those behind it, once everything before it is released.
@@ -196,6 +200,7 @@ impl Default for InterfaceConfig {
             kept_headers: Vec::new(),
             keep_original: false,
             managed_by: String::new(),
+            numbered_stages: Vec::new(),
         }
     }
 }
@@ -362,22 +367,6 @@ impl DestinationConfig {
         check_range!(of, self.max_losses, 0, LOSSES_MAX)?;
         self.on_failure.validate(&format!("{of}on_failure"))
     }
-
-    /// The name of a setting in use that needs feature level 3.
-    #[must_use]
-    pub fn setting_of_level_3(&self) -> Option<&'static str> {
-        let settings = [
-            (
-                self.on_failure == OnFailure::HoldKey,
-                "on_failure = hold key",
-            ),
-            (self.max_losses > 0, "max_losses"),
-            (self.halt_after_failures > 0, "halt_after_failures"),
-        ];
-        settings
-            .into_iter()
-            .find_map(|(is_set, name)| is_set.then_some(name))
-    }
 }
 
 /// Adds the fields in which two configurations differ to a list, each with both values.
@@ -494,33 +483,21 @@ impl InterfaceConfig {
         validate_headers("kept_headers", &self.kept_headers, KEPT_HEADERS_MAX)
     }
 
-    /// Describes a setting in use that needs feature level 3.
-    #[must_use]
-    pub fn setting_of_level_3(&self) -> Option<String> {
-        let mut destinations = self.destinations.iter();
-        match destinations.find_map(DestinationConfig::setting_of_level_3) {
-            Some(setting) => Some(format!("{setting} for a destination")),
-            None => (self.silence_ms > 0).then(|| "a silence alarm".to_owned()),
-        }
-    }
-
-    /// Names a setting in use that needs feature level 4.
-    #[must_use]
-    pub fn setting_of_level_4(&self) -> Option<&'static str> {
-        let has_chain = || self.stages.iter().any(|stage| stage.chained);
-        match self.kept_headers.is_empty() {
-            true => has_chain().then_some("a chained stage"),
-            false => Some("kept_headers"),
-        }
-    }
-
-    /// Names a setting in use that needs feature level 5.
-    #[must_use]
-    pub fn setting_of_level_5(&self) -> Option<&'static str> {
-        match self.managed_by.is_empty() {
-            true => self.keep_original.then_some("keep_original"),
-            false => Some("managed_by"),
-        }
+    /// The settings in use that need a feature level above 2, each with that level, lowest first.
+    pub fn needed_levels(&self) -> impl Iterator<Item = (FeatureLevel, &'static str)> + use<> {
+        let any = |has: fn(&DestinationConfig) -> bool| self.destinations.iter().any(has);
+        #[rustfmt::skip]
+        let settings = [
+            (3, "on_failure = hold key for a destination", any(|it| it.on_failure == OnFailure::HoldKey)),
+            (3, "max_losses for a destination", any(|it| it.max_losses > 0)),
+            (3, "halt_after_failures for a destination", any(|it| it.halt_after_failures > 0)),
+            (3, "a silence alarm", self.silence_ms > 0),
+            (4, "kept_headers", !self.kept_headers.is_empty()),
+            (4, "a chained stage", self.stages.iter().any(|it| it.chained)),
+            (5, "managed_by", !self.managed_by.is_empty()),
+            (5, "keep_original", self.keep_original),
+        ];
+        FeatureLevel::needed_by(settings)
     }
 
     /// The number of the destination called `name`.
@@ -536,8 +513,40 @@ impl InterfaceConfig {
     /// The number of the stage called `name`.
     #[must_use]
     pub fn stage_number(&self, name: &str) -> Option<StageNumber> {
-        let at = self.stages.iter().position(|stage| stage.name == name)?;
-        u8::try_from(at).ok().map(StageNumber)
+        let (number, _) = self.all_stages().find(|(_, stage)| stage.name == name)?;
+        Some(number)
+    }
+
+    /// The stage with a number; `None` for that of a message which has passed its stages.
+    #[must_use]
+    pub fn stage(&self, number: StageNumber) -> Option<&StageConfig> {
+        self.by_number()
+            .get(usize::from(number.0))
+            .filter(|stage| !stage.name.is_empty())
+    }
+
+    /// The name of that stage, or else an empty one.
+    #[must_use]
+    pub fn stage_name(&self, number: StageNumber) -> &str {
+        self.stage(number).map_or("", |stage| &stage.name)
+    }
+
+    /// The stages with their numbers, including those that a live change has removed.
+    pub fn all_stages(&self) -> impl Iterator<Item = (StageNumber, &StageConfig)> {
+        (0..)
+            .map(StageNumber)
+            .zip(self.by_number())
+            .filter(|(_, stage)| !stage.name.is_empty())
+    }
+
+    /// The same, indexed by number.
+    #[must_use]
+    pub fn by_number(&self) -> &[StageConfig] {
+        if self.numbered_stages.is_empty() {
+            &self.stages
+        } else {
+            &self.numbered_stages
+        }
     }
 }
 

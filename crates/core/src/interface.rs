@@ -27,10 +27,12 @@ mod slot;
 mod slot_history;
 mod slot_row;
 mod stage;
+mod stage_lists;
 mod undelivered;
 mod wait;
 
 pub use activity::{Activity, TimeOrder};
+pub use changes::ConfigHistory;
 pub use contents::Contents;
 pub use dead_letter_groups::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace,
@@ -56,6 +58,7 @@ pub use settlement::{
 pub use slot::{FailCause, Slot, Status};
 pub use slot_history::Setbacks;
 pub use stage::{Outage, StageState, Stopwatch};
+pub use stage_lists::{StageLists, StageUse};
 pub use undelivered::Undelivered;
 pub use wait::Wait;
 
@@ -166,6 +169,8 @@ pub struct Interface {
     pub first_sequence: Sequence,
     /// The last sequence that was accepted while it kept originals.
     pub originals_through: Sequence,
+    /// What queries need to know of its earlier configurations.
+    pub config_history: ConfigHistory,
 }
 
 /// Reason why an interface accepts nothing but reads and a repair.
@@ -252,6 +257,7 @@ impl Interface {
             block: BlockAbsence::default(),
             first_sequence: Sequence::first(),
             originals_through: Sequence::ZERO,
+            config_history: ConfigHistory::default(),
             config: Arc::new(config),
             last_sequence: Sequence::ZERO,
             watermark: Sequence::ZERO,
@@ -409,7 +415,7 @@ impl Interface {
     /// True if a chain may go on to a stage: it is chained, and not suspended.
     #[must_use]
     pub fn chains_to(&self, stage: StageNumber) -> bool {
-        let config = self.config.stages.get(usize::from(stage.0));
+        let config = self.config.stage(stage);
         config.is_some_and(|config| config.chained) && self.outage(stage).is_none()
     }
 
@@ -434,10 +440,7 @@ impl Interface {
     /// Name of a stage.
     #[must_use]
     pub fn stage_name(&self, stage: StageNumber) -> &str {
-        self.config
-            .stages
-            .get(usize::from(stage.0))
-            .map_or("", |stage| stage.name.as_str())
+        self.config.stage_name(stage)
     }
 
     /// Name of a destination.

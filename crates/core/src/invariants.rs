@@ -105,10 +105,9 @@ invariants![
         name: IN_A_STAGE,
         sentence: "a PENDING message has a stage left to pass, and a READY message has none",
         holds: Predicate::Message(|i, _, slot| {
-            let stages = i.config.stages.len();
             match slot.status {
-                Status::Pending => usize::from(slot.stage.0) < stages,
-                Status::Ready => usize::from(slot.stage.0) >= stages,
+                Status::Pending => !i.stages_left(slot).is_empty(),
+                Status::Ready => i.config.stage(slot.stage).is_none(),
                 _ => true,
             }
         }),

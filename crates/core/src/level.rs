@@ -28,6 +28,15 @@ impl FeatureLevel {
     pub const BASE: Self = Self::V2;
     /// The highest level that this version supports.
     pub const LATEST: Self = Self::V6;
+
+    /// Selects from a table of levels, settings and whether they are in use.
+    pub(crate) fn needed_by(
+        settings: impl IntoIterator<Item = (u32, &'static str, bool)>,
+    ) -> impl Iterator<Item = (Self, &'static str)> {
+        settings
+            .into_iter()
+            .filter_map(|(level, name, is_used)| is_used.then_some((Self(level), name)))
+    }
 }
 
 impl Default for FeatureLevel {

@@ -69,13 +69,14 @@ pub use ids::{
 };
 pub use incarnation::RestorePoint;
 pub use interface::{
-    Activity, Attempts, Branch, Contents, DeadLetter, DeadLetterSummary, DeadLetters, Decider,
-    Destination, DestinationDetails, DestinationExtension, DestinationReplies, Details, FailCause,
-    GivenUp, HeldKey, Holder, Interface, InterfaceExtras, KeptBody, OperatorHold, Order, OrderItem,
-    OrderRow, Outage, Producer, Quarantine, REPAIR_HOLD_REASON, Receiver, ReceiverAhead, Refused,
-    Renumbered, RepairProgress, Repairs, ReplyKind, Restored, Setbacks, Settlement, Slot,
-    StageState, Status, Stopwatch, TimeOrder, Try, TryKind, Undelivered, UnfinishedRepair,
-    Unlisted, UnmatchedRejections, Wait, WaitingCopy, WaitingPlace,
+    Activity, Attempts, Branch, ConfigHistory, Contents, DeadLetter, DeadLetterSummary,
+    DeadLetters, Decider, Destination, DestinationDetails, DestinationExtension,
+    DestinationReplies, Details, FailCause, GivenUp, HeldKey, Holder, Interface, InterfaceExtras,
+    KeptBody, OperatorHold, Order, OrderItem, OrderRow, Outage, Producer, Quarantine,
+    REPAIR_HOLD_REASON, Receiver, ReceiverAhead, Refused, Renumbered, RepairProgress, Repairs,
+    ReplyKind, Restored, Setbacks, Settlement, Slot, StageLists, StageState, StageUse, Status,
+    Stopwatch, TimeOrder, Try, TryKind, Undelivered, UnfinishedRepair, Unlisted,
+    UnmatchedRejections, Wait, WaitingCopy, WaitingPlace,
 };
 pub use interface::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace, normalize_reason,

@@ -9,6 +9,10 @@ pub const INTERFACE_NAME_BYTES_MAX: usize = 255;
 pub const NAME_BYTES_MAX: usize = 255;
 /// Stages of one interface.
 pub const STAGES_MAX: usize = 32;
+/// Lists of stages that one interface keeps after live changes, including the current one.
+pub const STAGE_LISTS_MAX: usize = 16;
+/// Numbers for the stages of those lists, one of which stands for their end.
+pub const STAGE_NUMBERS_MAX: usize = 64;
 /// Destinations of one interface.
 pub const DESTINATIONS_MAX: usize = 16;
 /// Numbered producers of one interface.
@@ -227,7 +231,7 @@ const _: () = assert!(
     "every token has an identity, and every identity can be an actor"
 );
 const _: () = assert!(DESTINATIONS_MAX <= 16, "a DestinationSet has 16 bits");
-const _: () = assert!(STAGES_MAX <= u8::MAX as usize, "a StageNumber has 8 bits");
+const _: () = assert!(STAGE_NUMBERS_MAX <= 64, "a set of stages has 64 bits");
 const _: () = assert!(
     BACKOFF_MS_DEFAULT <= BACKOFF_MS_MAX_DEFAULT && BACKOFF_MS_MAX_DEFAULT <= BACKOFF_MS_MAX
 );

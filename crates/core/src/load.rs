@@ -195,7 +195,8 @@ impl Loader {
                 }
                 interface.count_dead_letter(key.sequence, row.body, row.payload_bytes);
                 interface.index_parked(key, &row);
-                interface.rare.dead_letters.insert(key, &row);
+                let extras = &mut *interface.rare;
+                extras.dead_letters.insert(key, &row, &extras.stage_lists);
                 if self.keeps_dead_letters {
                     self.state.dead_letter_cache.0.insert((id, key), *row);
                 }
@@ -264,6 +265,10 @@ impl Loader {
         interface.first_sequence = row.first_sequence;
         interface.forwarding = row.forwarding;
         interface.first_sequence_pending = row.first_sequence_pending;
+        interface.config_history = row.history;
+        if row.stage_lists.changed_at().is_some() {
+            interface.rare.stage_lists = row.stage_lists;
+        }
         if self
             .state
             .names

@@ -14,9 +14,9 @@ use crate::ids::{
 };
 use crate::incarnation::RestorePoint;
 use crate::interface::{
-    Activity, DeadLetter, Decider, Destination, Details, HeldKey, KeptBody, OrderItem, OrderRow,
-    Producer, Quarantine, Repairs, ReplyKind, Restored, Settlement, Slot, StageState, Status,
-    Stopwatch, TimeOrder, Undelivered, Unlisted,
+    Activity, ConfigHistory, DeadLetter, Decider, Destination, Details, HeldKey, KeptBody,
+    OrderItem, OrderRow, Producer, Quarantine, Repairs, ReplyKind, Restored, Settlement, Slot,
+    StageLists, StageState, Status, Stopwatch, TimeOrder, Undelivered, Unlisted,
 };
 use crate::level::FeatureLevel;
 use crate::limits::DESTINATIONS_MAX;
@@ -294,6 +294,12 @@ pub struct ConfigRow {
     /// True until its first sequence is set. Since feature level 5.
     #[serde(skip)]
     pub first_sequence_pending: bool,
+    /// What is known of earlier configurations. Since feature level 6, like the next one.
+    #[serde(skip)]
+    pub history: ConfigHistory,
+    /// The lists of stages.
+    #[serde(skip)]
+    pub stage_lists: StageLists,
 }
 
 /// An interface's counters, and its producers' sessions.

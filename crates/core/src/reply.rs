@@ -266,6 +266,13 @@ pub enum Refusal {
     )]
     ReleasesHeld(Sequence),
     #[error(
+        "stages: messages and dead letters still use {0} lists of stages; the limit is {lists} lists with {names} \
+         different stages. Let the oldest messages be delivered, and redrive or discard their dead letters",
+        lists = crate::limits::STAGE_LISTS_MAX,
+        names = crate::limits::STAGE_NUMBERS_MAX - 1
+    )]
+    StageListsFull(usize),
+    #[error(
         "sequence {given} is acknowledged by that destination, whose checkpoint is {checkpoint}"
     )]
     Acknowledged {

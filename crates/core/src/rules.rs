@@ -108,8 +108,8 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
     /// Returns true if a payload with this row (0 for the ingest, n for stage n - 1) is the one that entered a stage:
     /// neither that stage nor a later one wrote it (guarantees 10 and 11).
     #[must_use]
-    fn entered(&self, payload_row: u8, stage: StageNumber) -> bool {
-        payload_row <= stage.0
+    fn entered(&self, payload_row: u8, stages_passed: u8) -> bool {
+        payload_row <= stages_passed
     }
 
     /// Returns true if any other report counts: it is from the `current` turn (guarantee 11).

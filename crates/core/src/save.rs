@@ -132,6 +132,8 @@ fn put_changes(interface: &Interface, dirty: &Dirty, mutations: &mut Vec<Mutatio
             first_sequence: interface.first_sequence,
             forwarding: interface.forwarding,
             first_sequence_pending: interface.first_sequence_pending,
+            history: interface.config_history,
+            stage_lists: interface.stage_lists.clone(),
         };
         mutations.push(Mutation::Put(
             Key::Config(interface.id),

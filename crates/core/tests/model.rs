@@ -299,7 +299,7 @@ fn stage_step() -> impl Strategy<Value = Step> {
         ops: vec![(0, op)],
         ..step
     });
-    prop_oneof![3 => keyed_step().boxed(), 2 => in_stage.boxed()]
+    prop_oneof![18 => keyed_step().boxed(), 12 => in_stage.boxed(), 1 => live_change()]
 }
 
 /// An entry with one command for the first interface.
@@ -310,6 +310,14 @@ fn alone(op: impl Strategy<Value = Op> + 'static) -> BoxedStrategy<Step> {
             ..step
         })
         .boxed()
+}
+
+fn live_change() -> BoxedStrategy<Step> {
+    alone(any::<u8>().prop_map(|bits| Op::Update {
+        old: false,
+        release_held: true,
+        change: Change::LiveStages(bits),
+    }))
 }
 
 /// Turns on settings of levels 3 to 5, each in three of four cases.
@@ -405,7 +413,7 @@ proptest! {
         level in prop_oneof![4 => Just(FeatureLevel::LATEST.0), 1 => 3..FeatureLevel::LATEST.0],
         rules in alone(later_rules()),
         steps in prop::collection::vec(
-            prop_oneof![1 => step().boxed(), 3 => keyed_step(), 2 => alone(repair()), 2 => alone(progress())],
+            prop_oneof![4 => step().boxed(), 12 => keyed_step(), 8 => alone(repair()), 8 => alone(progress()), 1 => live_change()],
             1..300,
         ),
     ) {

@@ -1,5 +1,6 @@
 //! Changes to many interfaces: plans them from a file or an edit, checks them against the cluster, and makes them.
 
+mod call;
 mod losses;
 mod report;
 
@@ -14,12 +15,14 @@ use ordo_client::proto::{
     UpdateInterfaceRequest,
 };
 use ordo_client::{Admin, CallError, Reason, Uuid};
+use ordo_core::FeatureLevel;
 use ordo_wire::instance::Instance;
 use ordo_wire::limits::INTERFACE_CHANGES_MAX;
+use ordo_wire::mask::{self, Settings, same_name};
 use ordo_wire::units::counted;
 
 use crate::declarations::{Declaration, Declarations};
-use crate::settings;
+use crate::{settings, stages};
 
 /// Goes with a change that would open an interface which is switched back.
 pub const STAYS_SWITCHED_BACK: &str =
@@ -59,6 +62,8 @@ pub struct Options {
     pub discard: bool,
     /// Allow updates that release messages which are held for an operator.
     pub release_held: bool,
+    /// Change stages even if there are messages or dead letters, which keep theirs.
+    pub live: bool,
     /// Reset the settings that a file omits even if that deletes stored data.
     pub reset_omitted: bool,
     /// The cluster deletes kept payloads when destinations are removed or reordered. See [`Options::for_cluster`].
@@ -92,6 +97,8 @@ pub struct Plan {
     is_checked_first: bool,
     /// The instances of the interfaces that are updated or deleted, by name.
     instances: BTreeMap<String, String>,
+    /// The stages that need workers, by the names of the interfaces whose stages change.
+    needed_stages: BTreeMap<String, Vec<String>>,
     /// What is asked for and has no effect, with the names of the interfaces.
     ignored: BTreeMap<&'static str, Vec<String>>,
 }
@@ -211,13 +218,25 @@ impl Plan {
         dry_run: bool,
         progress: &(dyn Fn(usize) + Sync),
     ) -> Result<Report, CallError> {
-        if dry_run || self.is_checked_first {
-            let report = self.run(admin, true, &|_| {}).await?;
-            if dry_run || report.failed > 0 {
-                return Ok(report);
-            }
+        let needed = self
+            .needed_stages
+            .iter()
+            .map(|(name, stages)| (name.as_str(), &stages[..]))
+            .collect();
+        let unserved = stages::unserved_of_many(admin, needed).await;
+        let mut report = self
+            .run(admin, dry_run || self.is_checked_first, progress)
+            .await?;
+        if report.dry_run && !dry_run && report.failed == 0 {
+            report = self.run(admin, false, progress).await?;
         }
-        self.run(admin, false, progress).await
+        report.warnings.splice(
+            ..0,
+            unserved
+                .into_iter()
+                .map(|(text, interfaces)| ChangeWarning { text, interfaces }),
+        );
+        Ok(report)
     }
 
     async fn run(
@@ -227,13 +246,14 @@ impl Plan {
         progress: &(dyn Fn(usize) + Sync),
     ) -> Result<Report, CallError> {
         let mut outcomes = Vec::with_capacity(self.steps.len());
+        let has_masks = !self.instances.is_empty() && admin.has_level(FeatureLevel::V6.0).await?;
         for steps in self.steps.chunks(INTERFACE_CHANGES_MAX) {
-            let changes: Vec<_> = steps.iter().map(Step::to_proto).collect();
+            let changes: Vec<_> = steps.iter().map(|it| it.to_proto(has_masks)).collect();
             let instances = steps
                 .iter()
                 .map(|it| self.instance_of(it).to_owned())
                 .collect();
-            match admin.change_instances(changes, instances, dry_run).await {
+            match call::change(admin, changes, instances, dry_run).await {
                 Ok(results) => {
                     let refusals = results.into_iter().map(Result::err);
                     outcomes.extend(refusals.map(|refusal| refusal.map(|it| (it.reason, it.text))));
@@ -247,7 +267,9 @@ impl Plan {
                     break;
                 }
             }
-            progress(steps.len());
+            if !dry_run {
+                progress(steps.len());
+            }
         }
         Ok(Report {
             plan_id: self.id(),
@@ -396,6 +418,10 @@ impl Plan {
             self.ignore(&interface, STAYS_SWITCHED_BACK);
             config.draining = interface.config.as_ref().is_some_and(|it| it.draining);
         }
+        let needed = stages::needed_after(&interface, &config);
+        if !needed.is_empty() {
+            self.needed_stages.insert(interface.name.clone(), needed);
+        }
         let before = interface.config.unwrap_or_default();
         if config == before {
             self.settled.unchanged += 1;
@@ -410,26 +436,14 @@ impl Plan {
         let id = Uuid::from_slice(&interface.interface_id).unwrap_or_default();
         let instance = Instance::new(id, interface.incarnation).to_string();
         self.instances.insert(interface.name.clone(), instance);
-        // A node keeps the current value of an optional field that is absent.
-        config.silence_ms.get_or_insert(0);
+        let update_mask = mask::between(&before, &config);
+        // Without a mask, a node keeps the current value of an optional field that is absent.
+        config.reset_absent(&before);
         if before.kept_headers.is_some() {
             config.kept_headers.get_or_insert_default();
         }
-        if before.managed_by.is_some() {
-            config.managed_by.get_or_insert_default();
-        }
-        if before.keep_original() {
-            config.keep_original.get_or_insert(false);
-        }
-        if before.stages.iter().any(|stage| stage.chained()) {
-            for stage in &mut config.stages {
-                stage.chained.get_or_insert(false);
-            }
-        }
-        for destination in &mut config.destinations {
-            destination.max_losses.get_or_insert(0);
-            destination.halt_after_failures.get_or_insert(0);
-        }
+        reset_absent(&mut config.stages, &before.stages);
+        reset_absent(&mut config.destinations, &before.destinations);
         self.steps.push(Step {
             name: interface.name.clone(),
             line,
@@ -441,6 +455,8 @@ impl Plan {
                 config: Some(config),
                 release_held: options.release_held,
                 discard: options.discard,
+                live: options.live,
+                update_mask,
             }),
         });
     }
@@ -474,9 +490,23 @@ impl Plan {
 }
 
 impl Step {
-    fn to_proto(&self) -> InterfaceChange {
+    fn to_proto(&self, has_masks: bool) -> InterfaceChange {
+        let mut change = self.change.clone();
+        if let Change::Update(request) = &mut change
+            && !has_masks
+        {
+            request.update_mask = None;
+        }
         InterfaceChange {
-            change: Some(self.change.clone()),
+            change: Some(change),
+        }
+    }
+}
+
+fn reset_absent<T: Settings>(parts: &mut [T], before: &[T]) {
+    for part in parts {
+        if let Some(before) = same_name(before, part) {
+            part.reset_absent(before);
         }
     }
 }

@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 
 use super::destination::{Destination, decisions};
 use super::restored::{Branch, Selection, release_command};
+use super::stages::RemovedStage;
 use super::{bytes, instance, span, time, unless_zero, uuid};
 
 /// An interface: its configuration and its state.
@@ -42,6 +43,10 @@ pub struct Interface {
     pub quarantine: Option<Quarantine>,
     /// Its stages, in order.
     pub stages: Vec<Stage>,
+    /// After a live change: the first sequence that has these stages. Otherwise 0.
+    pub stages_from_sequence: u64,
+    /// Stages that a live change has removed, and that messages or dead letters still need.
+    pub removed_stages: Vec<RemovedStage>,
     /// The stages that are suspended.
     pub suspensions: Vec<Suspension>,
     /// What a failed message does to those behind it.
@@ -186,6 +191,8 @@ impl From<proto::Interface> for Interface {
                 at_ms: wire.at_ms,
             }),
             stages: config.stages.into_iter().map(Stage::from).collect(),
+            stages_from_sequence: wire.stages_from_sequence,
+            removed_stages: wire.removed_stages.into_iter().map(Into::into).collect(),
             suspensions: wire.suspensions.into_iter().map(Suspension::from).collect(),
             on_failure: on_failure_text(config.on_failure.as_ref()),
             halt_after_failures: config.halt_after_failures,
@@ -381,6 +388,11 @@ impl Card for Interface {
                     lines(&self.stages, Stage::sentence)
                 },
             ),
+            ("stages since", self.stages_since()),
+            (
+                "removed stages",
+                lines(&self.removed_stages, |it| it.sentence.clone()),
+            ),
             ("suspended", lines(&self.suspensions, Suspension::sentence)),
             ("on failure", self.policy()),
             ("keys held", unless_zero(self.held_keys)),
@@ -473,6 +485,16 @@ impl Row for InterfaceRow {
 }
 
 impl Interface {
+    fn stages_since(&self) -> String {
+        match self.stages_from_sequence {
+            0 => String::new(),
+            first if self.removed_stages.is_empty() => {
+                format!("#{first}; nothing needs a removed stage")
+            }
+            first => format!("#{first}"),
+        }
+    }
+
     /// What is held since a restore; empty for nothing.
     pub const fn held(&self) -> &'static str {
         match (self.ingest_held, self.delivery_held) {

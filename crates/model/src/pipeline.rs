@@ -12,7 +12,7 @@ use crate::{Interface, now_ms};
 pub struct Pipeline {
     /// The interface.
     pub interface: Interface,
-    /// Its stages, in order.
+    /// Its stages in order, and then the removed ones that are still needed.
     pub stages: Vec<StagePipeline>,
     /// Number of unreleased messages that have left their stages and wait for earlier ones.
     pub ready: u64,

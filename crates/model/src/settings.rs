@@ -14,31 +14,57 @@ use ordo_wire::convert::{interface_config_from_proto, interface_config_to_proto}
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Each setting's key, which follows its command line option, and its field in the protocol and in JSON. Files may use
-/// either.
-const SETTINGS: [(&str, &str); 21] = [
-    ("stages", "stages"),
-    ("destinations", "destinations"),
-    ("expect_every", "silence_ms"),
-    ("on_failure", "on_failure"),
-    ("halt_after_failures", "halt_after_failures"),
-    ("hold_key", "hold_key"),
-    ("window", "window"),
-    ("backlog", "backlog"),
-    ("dedup_messages", "dedup_messages"),
-    ("payload_max", "payload_bytes_max"),
-    ("dead_letters_max", "dead_letters_max"),
-    ("dead_letter_bytes_max", "dead_letter_bytes_max"),
-    ("keep_payload", "keep_payload_hours"),
-    ("keep_original", "keep_original"),
-    ("keep_records", "keep_record_hours"),
-    ("keep_headers", "kept_headers"),
-    ("index_headers", "indexed_headers"),
-    ("index_ids", "index_message_ids"),
-    ("managed_by", "managed_by"),
-    ("paused", "paused"),
-    ("draining", "draining"),
-];
+/// Each row has a setting's key, which follows its command line option, its field in the protocol and in JSON, its value
+/// as text, and how text is read. Files may use either name.
+macro_rules! settings {
+    (|$it:ident, $text:ident, $unit:ident| $($key:ident, $field:ident: $show:expr, $set:expr;)+) => {
+        const SETTINGS: &[(&str, &str)] = &[$((stringify!($key), stringify!($field))),+];
+
+        /// The values in the order of [`SETTINGS`].
+        fn texts($it: &InterfaceConfig) -> [String; SETTINGS.len()] {
+            [$($show.to_string()),+]
+        }
+
+        fn set_field($it: &mut InterfaceConfig, spelling: &str, field: &str, $text: &str) -> Result<(), String> {
+            let $unit = |ms| (spelling == field).then_some(ms);
+            $(if field == stringify!($field) {
+                $set;
+            })+
+            Ok(())
+        }
+    };
+}
+
+settings! {
+    |it, text, unit|
+    stages, stages: value::parts_text(&it.stages, stage_non_defaults), it.stages = value::parts(text)?;
+    destinations, destinations: value::parts_text(&it.destinations, destination_non_defaults),
+        it.destinations = value::parts(text)?;
+    expect_every, silence_ms: span_text(it.silence_ms()), it.silence_ms = Some(value::milliseconds(text, unit(1))?);
+    on_failure, on_failure: on_failure_text(it.on_failure.as_ref()),
+        it.on_failure = Some(on_failure(&value::lowercase_words(text))?);
+    halt_after_failures, halt_after_failures: it.halt_after_failures, it.halt_after_failures = value::count(text, 0)?;
+    hold_key, hold_key: it.hold_key, it.hold_key = value::boolean(text)?;
+    window, window: it.window, it.window = value::count(text, 1)?;
+    backlog, backlog: it.backlog, it.backlog = value::count(text, 1)?;
+    dedup_messages, dedup_messages: it.dedup_messages, it.dedup_messages = value::count(text, 1)?;
+    payload_max, payload_bytes_max: value::size_text(it.payload_bytes_max.into()),
+        it.payload_bytes_max = value::size(text)?;
+    dead_letters_max, dead_letters_max: it.dead_letters_max, it.dead_letters_max = value::count(text, 1)?;
+    dead_letter_bytes_max, dead_letter_bytes_max: value::size_text(it.dead_letter_bytes_max),
+        it.dead_letter_bytes_max = value::size(text)?;
+    keep_payload, keep_payload_hours: hours_text(it.keep_payload_hours),
+        it.keep_payload_hours = value::hours(text, unit(HOUR_MS), 0)?;
+    keep_original, keep_original: it.keep_original(), set_keep_original(it, value::boolean(text)?);
+    keep_records, keep_record_hours: hours_text(it.keep_record_hours),
+        it.keep_record_hours = value::hours(text, unit(HOUR_MS), 1)?;
+    keep_headers, kept_headers: value::names_text(kept_headers(it)), set_kept_headers(it, &value::names(text)?);
+    index_headers, indexed_headers: value::names_text(&it.indexed_headers), it.indexed_headers = value::names(text)?;
+    index_ids, index_message_ids: it.index_message_ids, it.index_message_ids = value::boolean(text)?;
+    managed_by, managed_by: it.managed_by(), set_managed_by(it, text);
+    paused, paused: it.paused, it.paused = value::boolean(text)?;
+    draining, draining: it.draining, it.draining = value::boolean(text)?;
+}
 
 /// The keys that are no part of a configuration, and act only at creation.
 const START_KEYS: [&str; 2] = ["held", "first_sequence"];
@@ -85,7 +111,10 @@ impl Key {
             }
         }
         let wanted = identifier(text);
-        let mut all = SETTINGS.into_iter().chain(START_KEYS.map(|key| (key, key)));
+        let mut all = SETTINGS
+            .iter()
+            .copied()
+            .chain(START_KEYS.map(|key| (key, key)));
         let found = all.find_map(|(key, field)| {
             let spelling = [key, field].into_iter().find(|it| *it == wanted)?;
             Some(Self::Interface { spelling, field })
@@ -171,47 +200,21 @@ impl Key {
 
     /// Sets the value of a key that is not in [`START_KEYS`].
     pub(crate) fn set(&self, config: &mut InterfaceConfig, text: &str) -> Result<(), String> {
-        let (spelling, field) = match self {
-            Self::Stage(name, key) => return set_in(&mut config.stages, name, key, text),
-            Self::Destination(name, key) => {
-                return set_in(&mut config.destinations, name, key, text);
-            }
-            Self::Interface { spelling, field } => (*spelling, *field),
-        };
-        let unit = |ms| (spelling == field).then_some(ms);
-        match field {
-            "stages" => config.stages = value::parts(text)?,
-            "destinations" => config.destinations = value::parts(text)?,
-            "silence_ms" => config.silence_ms = Some(value::milliseconds(text, unit(1))?),
-            "on_failure" => config.on_failure = Some(on_failure(&value::lowercase_words(text))?),
-            "halt_after_failures" => config.halt_after_failures = value::count(text, 0)?,
-            "hold_key" => config.hold_key = value::boolean(text)?,
-            "window" => config.window = value::count(text, 1)?,
-            "backlog" => config.backlog = value::count(text, 1)?,
-            "dedup_messages" => config.dedup_messages = value::count(text, 1)?,
-            "payload_bytes_max" => config.payload_bytes_max = value::size(text)?,
-            "dead_letters_max" => config.dead_letters_max = value::count(text, 1)?,
-            "dead_letter_bytes_max" => config.dead_letter_bytes_max = value::size(text)?,
-            "keep_payload_hours" => {
-                config.keep_payload_hours = value::hours(text, unit(HOUR_MS), 0)?
-            }
-            "keep_record_hours" => config.keep_record_hours = value::hours(text, unit(HOUR_MS), 1)?,
-            "keep_original" => set_keep_original(config, value::boolean(text)?),
-            "kept_headers" => set_kept_headers(config, &value::names(text)?),
-            "indexed_headers" => config.indexed_headers = value::names(text)?,
-            "index_message_ids" => config.index_message_ids = value::boolean(text)?,
-            "managed_by" => set_managed_by(config, text),
-            "paused" => config.paused = value::boolean(text)?,
-            "draining" => config.draining = value::boolean(text)?,
-            _ => unreachable!("every field of SETTINGS has an arm"),
+        match self {
+            Self::Stage(name, key) => set_in(&mut config.stages, name, key, text),
+            Self::Destination(name, key) => set_in(&mut config.destinations, name, key, text),
+            Self::Interface { spelling, field } => set_field(config, spelling, field, text),
         }
-        Ok(())
     }
 }
 
 /// The keys of an interface's own settings, followed by those that act only at creation.
-pub(crate) fn keys() -> impl Iterator<Item = &'static str> {
-    SETTINGS.into_iter().map(|(key, _)| key).chain(START_KEYS)
+pub fn keys() -> impl Iterator<Item = &'static str> {
+    SETTINGS
+        .iter()
+        .copied()
+        .map(|(key, _)| key)
+        .chain(START_KEYS)
 }
 
 /// A key as people write it in a heading, in its usual form: `Hold Key` is `hold_key`.
@@ -352,33 +355,6 @@ pub(crate) fn literal(text: &str) -> String {
 pub(crate) fn literals(texts: &[String]) -> String {
     let items: Vec<String> = texts.iter().map(|text| literal(text)).collect();
     format!("[{}]", items.join(", "))
-}
-
-/// The values in the order of [`SETTINGS`].
-fn texts(config: &InterfaceConfig) -> [String; SETTINGS.len()] {
-    [
-        value::parts_text(&config.stages, stage_non_defaults),
-        value::parts_text(&config.destinations, destination_non_defaults),
-        span_text(config.silence_ms()),
-        on_failure_text(config.on_failure.as_ref()),
-        config.halt_after_failures.to_string(),
-        config.hold_key.to_string(),
-        config.window.to_string(),
-        config.backlog.to_string(),
-        config.dedup_messages.to_string(),
-        value::size_text(config.payload_bytes_max.into()),
-        config.dead_letters_max.to_string(),
-        value::size_text(config.dead_letter_bytes_max),
-        hours_text(config.keep_payload_hours),
-        config.keep_original().to_string(),
-        hours_text(config.keep_record_hours),
-        value::names_text(kept_headers(config)),
-        value::names_text(&config.indexed_headers),
-        config.index_message_ids.to_string(),
-        config.managed_by().to_owned(),
-        config.paused.to_string(),
-        config.draining.to_string(),
-    ]
 }
 
 fn names<T: Part>(parts: &[T]) -> String {

@@ -36,6 +36,12 @@ function useZone(chosen) {
   usePreference("zone", chosen);
   showTimes(document);
   for (const field of timeFields) field.show(field.instant());
+  // The server needs the zone's name for a page that counts by day.
+  const address = new URL(location.href);
+  if (document.querySelector("[data-zoned]") && (chosen || !address.searchParams.get("zone"))) {
+    address.searchParams.set("zone", root.dataset.zone === "utc" ? "UTC" : Intl.DateTimeFormat().resolvedOptions().timeZone);
+    location.replace(address);
+  }
 }
 
 function usePreferences() {

@@ -5,6 +5,7 @@ mod audit;
 mod chart;
 mod clients;
 mod cluster;
+mod counts;
 pub(crate) mod csv;
 mod failure;
 mod filters;
@@ -39,6 +40,8 @@ pub(crate) fn routes() -> Router<App> {
         .route("/interfaces", get(interfaces::show))
         .route("/interfaces.csv", get(interfaces::export))
         .route("/interface", get(interface::show))
+        .route("/counts", get(counts::show))
+        .route("/counts.csv", get(counts::export))
         .route("/clients", get(clients::show))
         .route("/audit", get(audit::show))
         .route("/audit.csv", get(audit::export))

@@ -117,6 +117,15 @@ pub fn interface_config_from_proto(
     Ok(filled)
 }
 
+/// The highest feature level above 2 that a configuration needs, with the setting that needs it.
+#[must_use]
+pub fn needed_level(config: &v1::InterfaceConfig) -> Option<(u32, &'static str)> {
+    let (level, setting) = config_from_proto(config.clone(), Zero::Zero)
+        .needed_levels()
+        .last()?;
+    Some((level.0, setting))
+}
+
 fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig {
     let stages = config.stages.into_iter().map(|stage| {
         let backoff_ms = zero.or(stage.backoff_ms, limits::BACKOFF_MS_DEFAULT);
@@ -172,6 +181,7 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
         kept_headers: config.kept_headers.unwrap_or_default().names,
         keep_original: config.keep_original.unwrap_or(false),
         managed_by: config.managed_by.unwrap_or_default(),
+        numbered_stages: Vec::new(),
     }
 }
 

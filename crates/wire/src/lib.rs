@@ -13,6 +13,7 @@ pub mod incarnation;
 pub mod instance;
 pub mod lease;
 pub mod limits;
+pub mod mask;
 pub mod migration;
 pub mod reason_id;
 pub mod request;

@@ -16,6 +16,8 @@ use std::time::Duration;
 pub const FRAME_BYTES_MAX: usize = 32 << 20;
 /// Changes in one `ChangeInterfaces` call.
 pub const INTERFACE_CHANGES_MAX: usize = 1_000;
+/// Periods in one `CountMessages`.
+pub const COUNT_PERIODS_MAX: usize = 1_000;
 /// Interfaces in one `GetOwnership` call.
 pub const OWNERSHIP_INTERFACES_MAX: usize = 1_000;
 /// Message ids in one `GetOwnership` call, over all of its interfaces.

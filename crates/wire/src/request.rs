@@ -374,18 +374,22 @@ fn chain_of(
     reported: Vec<v1::WorkChainedOutcome>,
     mut jitter: impl FnMut() -> u16,
 ) -> Vec<ChainedOutcome> {
-    let following = &config.stages[usize::from(stage.0) + 1..];
-    let mut chain = Vec::with_capacity(reported.len().min(following.len()));
-    for (next, expected) in reported.into_iter().zip(following) {
-        if !expected.chained || next.stage != expected.name {
+    let mut chain = Vec::with_capacity(reported.len().min(config.stages.len()));
+    for next in reported.into_iter().take(STAGES_MAX) {
+        // After a live change, only apply knows which stage follows.
+        let may_follow = |number| number == stage.next() || !config.numbered_stages.is_empty();
+        let Some((number, _)) = config
+            .all_stages()
+            .find(|(number, it)| may_follow(*number) && it.chained && it.name == next.stage)
+        else {
             break;
-        }
+        };
         let outcome = next.outcome.map(as_own_outcome);
         let Ok(outcome) = outcome_of(name, config, outcome, &mut jitter) else {
             break;
         };
         let is_last = !outcome.is_complete();
-        stage = stage.next();
+        stage = number;
         chain.push(ChainedOutcome {
             stage,
             took_ms: next.took_ms,

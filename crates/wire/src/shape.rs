@@ -111,11 +111,20 @@ const CREATE: Shape = Shape::of(&[(
     Part::Nested,
     &CONFIG,
 )]);
-const UPDATE: Shape = Shape::of(&[(
-    tags::update_interface_request::CONFIG,
-    Part::Nested,
-    &CONFIG,
-)]);
+const UPDATE: Shape = Shape::of(&[
+    (
+        tags::update_interface_request::CONFIG,
+        Part::Nested,
+        &CONFIG,
+    ),
+    (
+        tags::update_interface_request::UPDATE_MASK,
+        Part::Nested,
+        &MASK,
+    ),
+]);
+/// `google.protobuf.FieldMask`: its paths.
+const MASK: Shape = Shape::of(&[(1, Part::Header, &FLAT)]);
 const CONFIG: Shape = Shape::of(&[
     (tags::interface_config::STAGES, Part::Lease, &FLAT),
     (tags::interface_config::DESTINATIONS, Part::Lease, &FLAT),

@@ -43,7 +43,7 @@ pub const fn reason_of(refusal: &Refusal) -> Reason {
         Refusal::SkipMarker(_) => Reason::SkipMarker,
         Refusal::Position(_) => Reason::Position,
         Refusal::ConfigVersion { .. } => Reason::ConfigVersion,
-        Refusal::NotDrained { .. } => Reason::NotDrained,
+        Refusal::NotDrained { .. } | Refusal::StageListsFull(_) => Reason::NotDrained,
         Refusal::DeferredTooLong { .. } => Reason::InvalidField,
         Refusal::OvertakesHeld(_)
         | Refusal::RepairUnfinished

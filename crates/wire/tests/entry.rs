@@ -139,6 +139,7 @@ fn config() -> impl Strategy<Value = InterfaceConfig> {
             silence_ms: hours.2,
             keep_original: false,
             managed_by: Default::default(),
+            numbered_stages: Vec::new(),
         },
     )
 }
@@ -340,6 +341,7 @@ fn changes() -> impl Strategy<Value = Command> {
                     config,
                     release_held,
                     discard: false,
+                    live: config_version % 2 == 0,
                 }))
             }
         ),

@@ -209,7 +209,7 @@ fn the_requests_of_a_migration_are_checked_at_their_limits() {
         );
     }
     let start = migration::start_of(&v1::CreateInterfaceRequest::default()).unwrap();
-    assert_eq!(start.setting_of_level_4(), None);
+    assert_eq!(start.needed_levels().next(), None);
     assert!(migration::hold_reason_of("x".repeat(255)).is_ok());
     assert!(migration::hold_reason_of("x".repeat(256)).is_err());
     let end = v1::EndDeliveryHoldRequest {

@@ -106,6 +106,17 @@ async def test_a_first_sequence_can_be_pending_and_a_hold_is_ended_by_its_reason
     assert left.reason == "downtime"
 
 
+async def test_a_live_update_with_a_mask_changes_only_the_stages(client):
+    created = await client.admin.create_interface("a", ordo.InterfaceConfig(window=77), stages=["s"])
+    await send(client, "a", "1")
+    config = ordo.InterfaceConfig(stages=[ordo.StageConfig("t")])
+    options = {"config_version": created.config_version, "update_mask": "stages.name"}
+    with pytest.raises(ordo.RefusedError, match="live"):
+        await client.admin.update_interface("a", config, **options)
+    changed = await client.admin.update_interface("a", config, live=True, **options)
+    assert (changed.config.stages[0].name, changed.config.window, changed.stages_from_sequence) == ("t", 77, 2)
+
+
 async def test_kept_headers_stay_until_an_update_names_others(client):
     interface = await client.admin.create_interface("a", ordo.InterfaceConfig(kept_headers=["ward", "bed"]))
     for given, expected in [(None, ("ward", "bed")), ("ward", ("ward",)), ([], ())]:

@@ -37,6 +37,7 @@ def main() -> None:
     files = [path for path in sorted(PROTOS.glob("*.proto")) if path.name not in UNUSED]
     sources = "".join(path.read_text(encoding="utf-8") for path in files)
     body = re.sub(r"^(syntax|package|import) .*;$", "", sources, flags=re.MULTILINE)
+    body = body.replace("google.protobuf.FieldMask", "FieldMask") + "message FieldMask { repeated string paths = 1; }"
     with tempfile.TemporaryDirectory() as name:
         work = Path(name)
         (work / "ordo.proto").write_text(f'syntax = "proto3"; package ordo.v1;{body}{ERROR_DETAILS}', encoding="utf-8")

@@ -285,6 +285,7 @@ impl Node {
                 config,
                 release_held: false,
                 discard: false,
+                live: false,
             })));
         }
     }

@@ -7,6 +7,7 @@ mod decisions;
 mod demos;
 mod exec;
 mod input;
+mod live_stages;
 mod migration;
 mod repairs;
 mod scripting;

@@ -31,12 +31,12 @@ A CSV file has a `name` column and one column for each setting. An empty cell me
   name,stages,destinations,expect_every,stage.enrich.max_attempts
   lab/north,validate enrich,lis,30m,5
 
-The settings are the options of `ordo interface create`: stages, destinations, expect_every, on_failure, halt_after_failures, hold_key, window, backlog, dedup_messages, payload_max, dead_letters_max, dead_letter_bytes_max, keep_payload, keep_original, keep_records, keep_headers, index_headers, index_ids, managed_by, stage.NAME.KEY and destination.NAME.KEY. A setting that is not named gets its default; hold_key does not change the default of a destination's on_failure. `paused`, `draining` and `managed_by` change only if the file names them. `held` and `first_sequence` (a number, or `pending`) act only when an interface is created, and no file ends an operator hold or switches an interface over. Where the default of an omitted setting would delete stored data, the file is refused without --reset-omitted.
+The settings are the options of `ordo interface create`: {keys}, stage.NAME.KEY and destination.NAME.KEY. A setting that is not named gets its default; hold_key does not change the default of a destination's on_failure. `paused`, `draining` and `managed_by` change only if the file names them. `held` and `first_sequence` (a number, or `pending`) act only when an interface is created, and no file ends an operator hold or switches an interface over. Where the default of an omitted setting would delete stored data, the file is refused without --reset-omitted.
 
 Nothing is changed if the file has an error, or if the cluster would refuse one of the changes."#;
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = AFTER_HELP)]
+#[command(after_help = AFTER_HELP.replace("{keys}", &Vec::from_iter(ordo_model::settings::keys()).join(", ")))]
 pub struct Args {
     /// The file that declares the interfaces, or `-` for standard input.
     file: PathBuf,
@@ -47,7 +47,7 @@ pub struct Args {
     #[arg(long)]
     dry_run: bool,
     /// Only validate the file and print its interfaces. This needs no cluster.
-    #[arg(long, conflicts_with_all = ["dry_run", "prune", "discard", "release_held", "reset_omitted"])]
+    #[arg(long, conflicts_with_all = ["dry_run", "prune", "discard", "release_held", "live", "reset_omitted"])]
     check: bool,
     /// The file is responsible only for names that start with this prefix: other names in it are errors, and --prune
     /// deletes no others.
@@ -66,6 +66,10 @@ pub struct Args {
     /// Allow changes that end a failure hold.
     #[arg(long)]
     release_held: bool,
+    /// Add, remove or reorder stages even if there are messages or dead letters. Those keep the stages under which they
+    /// were accepted. Needs feature level 6.
+    #[arg(long)]
+    live: bool,
     /// Reset settings that the file omits to their defaults even if that deletes stored data, such as kept payloads.
     #[arg(long)]
     reset_omitted: bool,
@@ -82,6 +86,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         prune: args.prune,
         discard: args.discard,
         release_held: args.release_held,
+        live: args.live,
         reset_omitted: args.reset_omitted,
         ..Options::default()
     };

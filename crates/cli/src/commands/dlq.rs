@@ -355,6 +355,7 @@ async fn dry_run_of_one(
     if !answer.redrives.is_empty() {
         (answer.being_redriven, answer.key_held) = (0, 0);
     }
+    warn_of_unserved(admin, interface, &there.stages_left).await;
     answer.more = false;
     redrive_rows(output, answer)
 }
@@ -362,19 +363,29 @@ async fn dry_run_of_one(
 async fn redrive_many(admin: &Admin, output: Output, redrive: Redrive) -> Result<()> {
     // With other filters, scripts rely on status 0 although some are left out.
     let needs_all = redrive.selection.has_group() && !redrive.dry_run;
+    let interface = redrive.selection.interface.unwrap_or_default();
     let request = RedriveDeadLettersRequest {
-        interface: redrive.selection.interface.unwrap_or_default(),
+        interface: interface.clone(),
         filter: Some(redrive.selection.filter.to_proto()),
         limit: redrive.limit.unwrap_or(0),
         dry_run: redrive.dry_run,
     };
     let answer = admin.redrive_dead_letters(request).await?;
+    if redrive.dry_run {
+        warn_of_unserved(admin, &interface, &answer.stages).await;
+    }
     let key_held = answer.key_held;
     let printed = redrive_rows(output, answer);
     if needs_all {
         across::require_no_held_key(key_held)?;
     }
     printed
+}
+
+async fn warn_of_unserved(admin: &Admin, interface: &str, stages: &[String]) {
+    for warning in ordo_model::stages::unserved(admin, interface, stages).await {
+        output::note(&format!("warning: {warning}"));
+    }
 }
 
 fn redrive_rows(output: Output, answer: RedriveDeadLettersResponse) -> Result<()> {

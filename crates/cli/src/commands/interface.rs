@@ -226,9 +226,13 @@ async fn with_state(admin: &Admin, name: &str, state: State) -> Result<Interface
     if config == before {
         return Ok(current.into());
     }
-    let updated = admin
-        .update_interface(name, current.config_version, config)
-        .await?;
+    let request = ordo_client::proto::UpdateInterfaceRequest {
+        name: name.to_owned(),
+        config_version: current.config_version,
+        config: Some(config),
+        ..Default::default()
+    };
+    let updated = admin.update_interface_from(&before, request).await?;
     match state {
         State::Paused if before.draining => {
             output::note("note: the interface is now paused and no longer draining")

@@ -1,5 +1,6 @@
 //! `ordo message`.
 
+mod count;
 mod filters;
 mod list;
 mod search;
@@ -33,6 +34,12 @@ pub enum Command {
     /// audited. A search of payloads reads each kept payload in the time range; Ctrl-C prints what it has found, and how
     /// to continue.
     List(Box<list::List>),
+    /// Count accepted, failed and resent messages by day or hour.
+    ///
+    /// Accepted are the messages from producers. Resent are the copies that resends, redrives and repairs made. Failed
+    /// are those of both that failed in a stage or were refused by a receiver. The counts reach back as far as the
+    /// records are kept (--keep-records).
+    Count(count::Count),
     /// Find messages by control id, key, header, id, sequence or time, in one interface or many.
     Find(Find),
     /// Print the payload of a message that is unfinished, a dead letter, or kept after its delivery.
@@ -144,6 +151,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             ))
         }
         Command::Read(read) => read.run(&admin, output).await,
+        Command::Count(count) => count.run(&admin, output).await,
         Command::List(list) => list.run(&admin, output).await,
         Command::Find(find) if find.is_search() => {
             search::run(&admin, output, find.search()?).await

@@ -104,6 +104,9 @@ async fn missing(
         for stage in configs.flat_map(|config| &config.stages) {
             stages.retain(|name| *name != stage.name);
         }
+        for stage in page.interfaces.iter().flat_map(|it| &it.removed_stages) {
+            stages.retain(|name| *name != stage.name);
+        }
         let among = match prefix {
             "" => String::new(),
             prefix => format!(" beginning with {prefix:?}"),

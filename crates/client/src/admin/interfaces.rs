@@ -2,10 +2,7 @@
 
 use super::Admin;
 use super::call::{Kind, needs_version, present};
-use super::levels::{
-    LEVEL_4, LEVEL_5, field_of_level_4, field_of_level_5, setting_of_level_3, setting_of_level_4,
-    setting_of_level_5,
-};
+use super::levels::{needed_to_create, needed_to_update};
 use crate::error::{CallError, Refusal};
 use ordo_wire::v1::interface_change::Change;
 use ordo_wire::v1::{
@@ -43,13 +40,7 @@ impl Admin {
         &self,
         request: CreateInterfaceRequest,
     ) -> Result<Interface, CallError> {
-        if let Some(field) = field_of_level_5(&request) {
-            self.require_level(LEVEL_5, field).await?;
-        } else if let Some(field) = field_of_level_4(&request) {
-            self.require_level(LEVEL_4, field).await?;
-        } else if let Some(setting) = request.config.as_ref().and_then(setting_of_level_3) {
-            self.check_level(setting).await?;
-        }
+        self.require(needed_to_create(&request)).await?;
         let response = self.call(Kind::Change, request).await?;
         present(response.interface)
     }
@@ -68,14 +59,14 @@ impl Admin {
             name: name.to_owned(),
             config_version,
             config: Some(config),
-            release_held: false,
-            discard: false,
+            ..UpdateInterfaceRequest::default()
         })
         .await
     }
 
     /// Like [`Admin::update_interface`], with everything that the request may say: a change that releases what is held is
-    /// refused ([`Reason::Held`](ordo_wire::v1::Reason::Held)) unless it says `release_held`.
+    /// refused ([`Reason::Held`](ordo_wire::v1::Reason::Held)) unless it says `release_held`. `live` and `update_mask`
+    /// need feature level 6.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -83,13 +74,26 @@ impl Admin {
         &self,
         request: UpdateInterfaceRequest,
     ) -> Result<Interface, CallError> {
-        if let Some(setting) = request.config.as_ref().and_then(setting_of_level_5) {
-            self.require_level(LEVEL_5, setting).await?;
-        } else if let Some(setting) = request.config.as_ref().and_then(setting_of_level_4) {
-            self.require_level(LEVEL_4, setting).await?;
-        } else if let Some(setting) = request.config.as_ref().and_then(setting_of_level_3) {
-            self.check_level(setting).await?;
-        }
+        self.require(needed_to_update(&request)).await?;
+        present(self.call(Kind::Change, request).await?.interface)
+    }
+
+    /// Changes the settings in which the request's whole configuration differs from `before`, the one that was read.
+    /// All others stay as they are, also those that this version of the library does not know.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn update_interface_from(
+        &self,
+        before: &InterfaceConfig,
+        mut request: UpdateInterfaceRequest,
+    ) -> Result<Interface, CallError> {
+        self.require(needed_to_update(&request)).await?;
+        // A leader that ignores the mask takes the whole configuration.
+        request.update_mask = request
+            .config
+            .as_ref()
+            .and_then(|after| ordo_wire::mask::between(before, after));
         let response = self.call(Kind::Change, request).await?;
         present(response.interface)
     }
@@ -134,22 +138,13 @@ impl Admin {
         instances: Vec<String>,
         dry_run: bool,
     ) -> Result<Vec<Result<u64, Refusal>>, CallError> {
-        let field = changes.iter().find_map(|change| match &change.change {
-            Some(Change::Create(request)) => field_of_level_5(request),
-            Some(Change::Update(request)) => request.config.as_ref().and_then(setting_of_level_5),
+        let needed = changes.iter().filter_map(|change| match &change.change {
+            Some(Change::Create(request)) => needed_to_create(request),
+            Some(Change::Update(request)) => needed_to_update(request),
             _ => None,
         });
-        if let Some(field) = field {
-            self.require_level(LEVEL_5, field).await?;
-        }
-        let field = changes.iter().find_map(|change| match &change.change {
-            Some(Change::Create(request)) => field_of_level_4(request),
-            Some(Change::Update(request)) => request.config.as_ref().and_then(setting_of_level_4),
-            _ => None,
-        });
-        if let Some(field) = field {
-            self.require_level(LEVEL_4, field).await?;
-        }
+        let needed = needed.max();
+        self.require(needed).await?;
         let count = changes.len();
         let kind = Kind::change_unless(dry_run);
         let request = ChangeInterfacesRequest {

@@ -3,9 +3,10 @@
 use super::Admin;
 use super::call::Kind;
 use crate::error::{CallError, Refusal};
+use ordo_wire::convert::needed_level;
 use ordo_wire::v1::{
-    CreateInterfaceRequest, InterfaceConfig, ListInterfacesRequest, MessageEdit,
-    RaiseFeatureLevelRequest, RaiseFeatureLevelResponse,
+    CreateInterfaceRequest, ListInterfacesRequest, MessageEdit, RaiseFeatureLevelRequest,
+    RaiseFeatureLevelResponse, UpdateInterfaceRequest,
 };
 use tonic::Code;
 
@@ -15,7 +16,7 @@ const DESTINATION_POLICIES_LEVEL: u32 = 3;
 pub(super) const LEVEL_4: u32 = 4;
 /// Feature level that brings originals, the receivers' replies, `managed_by`, pending first sequences and holds by reason.
 pub(super) const LEVEL_5: u32 = 5;
-/// Feature level that brings unmatched rejections.
+/// Feature level that brings unmatched rejections, live changes of stages and update masks.
 pub(super) const LEVEL_6: u32 = 6;
 
 impl Admin {
@@ -53,7 +54,18 @@ impl Admin {
         }
     }
 
-    pub(super) async fn has_level(&self, level: u32) -> Result<bool, CallError> {
+    pub(super) async fn require(&self, needed: Needed) -> Result<(), CallError> {
+        match needed {
+            Some((level, field)) => self.require_level(level, field).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns true if the cluster has at least this feature level.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn has_level(&self, level: u32) -> Result<bool, CallError> {
         // Finds the leader: a follower may not have applied the level yet.
         let request = ListInterfacesRequest {
             limit: 1,
@@ -104,55 +116,32 @@ pub(super) fn before_version_0_4(
     }
 }
 
-/// Names a field of the request that needs [`LEVEL_5`]. Nodes before version 0.4 would ignore it.
-pub(super) fn field_of_level_5(request: &CreateInterfaceRequest) -> Option<&'static str> {
-    if request.first_sequence_pending {
-        return Some("a pending first sequence");
-    }
-    request.config.as_ref().and_then(setting_of_level_5)
+/// A feature level, and the field that needs it. An older leader would ignore that field.
+pub(super) type Needed = Option<(u32, &'static str)>;
+
+pub(super) fn needed_to_create(request: &CreateInterfaceRequest) -> Needed {
+    let all = [
+        request
+            .held
+            .then_some((LEVEL_4, "creating an interface held")),
+        (request.first_sequence > 1).then_some((LEVEL_4, "first_sequence")),
+        request
+            .first_sequence_pending
+            .then_some((LEVEL_5, "a pending first sequence")),
+        request.config.as_ref().and_then(needed_level),
+    ];
+    all.into_iter()
+        .flatten()
+        .rev()
+        .max_by_key(|(level, _)| *level)
 }
 
-/// Names a setting of the configuration that needs [`LEVEL_5`].
-pub(super) fn setting_of_level_5(config: &InterfaceConfig) -> Option<&'static str> {
-    if config.keep_original() {
-        return Some("keep_original");
+pub(super) fn needed_to_update(request: &UpdateInterfaceRequest) -> Needed {
+    if request.live {
+        Some((LEVEL_6, "a live change of stages"))
+    } else if request.update_mask.is_some() {
+        Some((LEVEL_6, "update_mask"))
+    } else {
+        request.config.as_ref().and_then(needed_level)
     }
-    (!config.managed_by().is_empty()).then_some("managed_by")
-}
-
-/// Names a field of the request that needs [`LEVEL_4`]. Nodes before version 0.3 would ignore it.
-pub(super) fn field_of_level_4(request: &CreateInterfaceRequest) -> Option<&'static str> {
-    if request.held {
-        return Some("creating an interface held");
-    }
-    if request.first_sequence > 1 {
-        return Some("first_sequence");
-    }
-    request.config.as_ref().and_then(setting_of_level_4)
-}
-
-/// Names a setting of the configuration that needs [`LEVEL_4`].
-pub(super) fn setting_of_level_4(config: &InterfaceConfig) -> Option<&'static str> {
-    if config.stages.iter().any(|stage| stage.chained()) {
-        return Some("a chained stage");
-    }
-    let kept = config.kept_headers.as_ref()?;
-    (!kept.names.is_empty()).then_some("kept_headers")
-}
-
-/// Names a setting of the configuration that needs [`DESTINATION_POLICIES_LEVEL`].
-pub(super) fn setting_of_level_3(config: &InterfaceConfig) -> Option<&'static str> {
-    if config.silence_ms() > 0 {
-        return Some("a silence alarm");
-    }
-    config.destinations.iter().find_map(|destination| {
-        let action = destination.on_failure.map(|policy| policy.action());
-        if action == Some(ordo_wire::v1::FailureAction::HoldKey) {
-            Some("a destination's on_failure=hold key")
-        } else if destination.max_losses() > 0 {
-            Some("a destination's max_losses")
-        } else {
-            (destination.halt_after_failures() > 0).then_some("a destination's halt_after_failures")
-        }
-    })
 }

@@ -9,10 +9,11 @@ use ordo_wire::status::Failure;
 use ordo_wire::unary::Rpc;
 use ordo_wire::v1::{
     AccountForInterfacesRequest, AccountForInterfacesResponse, BrowseMessagesRequest,
-    BrowseMessagesResponse, DeadLetterFilter, ListAuditRowsResponse, OutcomeFilter,
-    ReadMessageRequest, ReadMessageResponse, SearchAuditRowsRequest, SearchDeadLettersRequest,
-    SearchDeadLettersResponse, SearchMessagesRequest, SearchMessagesResponse,
-    SummarizeDeadLettersRequest, SummarizeDeadLettersResponse,
+    BrowseMessagesResponse, CountMessagesRequest, CountMessagesResponse, DeadLetterFilter,
+    ListAuditRowsResponse, OutcomeFilter, ReadMessageRequest, ReadMessageResponse,
+    SearchAuditRowsRequest, SearchDeadLettersRequest, SearchDeadLettersResponse,
+    SearchMessagesRequest, SearchMessagesResponse, SummarizeDeadLettersRequest,
+    SummarizeDeadLettersResponse,
 };
 use tonic::{Code, Status};
 
@@ -51,6 +52,20 @@ impl Admin {
         request: SearchMessagesRequest,
     ) -> Result<SearchMessagesResponse, CallError> {
         self.search(request).await
+    }
+
+    /// Counts some of the messages of an interface or a prefix by time. Repeat the call with its `next_cursor` until that
+    /// is empty, and add the counts. Needs nodes of version 0.5.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn count_messages(
+        &self,
+        request: CountMessagesRequest,
+    ) -> Result<CountMessagesResponse, CallError> {
+        let response = self.call(Kind::Read, request).await;
+        response
+            .map_err(|error| needs_version(error, "counting messages", "0.5", "upgrade all nodes"))
     }
 
     /// Returns one page of the messages of an interface or a prefix, newest first. If it is `incomplete`, repeat the call

@@ -39,15 +39,15 @@ impl InterfaceContext<'_> {
         completed &= self.rules.chain_goes_on(first.is_ok());
         let mut recorded = 0;
         for next in chain {
+            let Some(slot) = self.interface.slot(assigned.sequence) else {
+                break;
+            };
             if !completed
-                || next.stage != assigned.stage.next()
+                || next.stage != self.interface.stage_after(slot, assigned.stage)
                 || !self.interface.chains_to(next.stage)
             {
                 break;
             }
-            let Some(slot) = self.interface.slot(assigned.sequence) else {
-                break;
-            };
             (assigned.stage, assigned.turn) = (next.stage, slot.turn);
             later_ms -= u64::from(next.took_ms);
             let completes = next.outcome.is_complete();

@@ -6,8 +6,8 @@
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::RedriveDeadLetter;
-use crate::ids::{DeadLetterKey, DestinationSet, MessageId, Sequence, StageNumber};
-use crate::interface::{DeadLetter, DeadLetterSummary, FailCause, Slot, Status};
+use crate::ids::{DeadLetterKey, DestinationSet, MessageId, Sequence};
+use crate::interface::{DeadLetter, DeadLetterSummary, FailCause, Interface, Slot, Status};
 use crate::invariants::{COUNTED, UNFINISHED};
 use crate::level::FeatureLevel;
 use crate::limits::DERIVED_IDS_TRIED;
@@ -61,9 +61,10 @@ impl CommandContext<'_> {
 }
 
 impl DeadLetter {
-    /// Makes its redrive begin at the first stage. The dead letter of a destination stays meant for that one alone.
-    pub(super) fn restart_stages(&mut self, at: DeadLetterKey) {
+    /// Makes its redrive begin at the first of the current stages. That of a destination stays meant for that one alone.
+    pub(super) fn restart_stages(&mut self, at: DeadLetterKey, interface: &Interface) {
         let details = self.details.get_or_insert_default();
+        details.stage_list = interface.stage_lists.current_version();
         details.defer_state = Box::default();
         if at.destination.is_some() {
             details.only_for = self.destinations;
@@ -72,7 +73,7 @@ impl DeadLetter {
             DestinationSet::NONE => DestinationSet::ALL,
             named => named,
         };
-        self.stage = StageNumber(0);
+        self.stage = interface.first_stage();
         self.stage_times.clear();
     }
 }
@@ -104,7 +105,10 @@ impl InterfaceContext<'_> {
         dead_letter: DeadLetter,
     ) -> Option<DeadLetterSummary> {
         let id = self.interface.id;
-        let replaced = self.interface.rare.dead_letters.insert(key, &dead_letter);
+        let extras = &mut *self.interface.rare;
+        let replaced = extras
+            .dead_letters
+            .insert(key, &dead_letter, &extras.stage_lists);
         self.dead_letter_cache
             .0
             .insert((id, key), dead_letter.clone());
@@ -188,11 +192,22 @@ impl InterfaceContext<'_> {
             return self.broken(UNFINISHED);
         };
         let is_level_5 = self.level >= FeatureLevel::V5;
-        let goes_back = is_level_5 && dead_letter.stage < slot.stage;
+        let goes_back = is_level_5
+            && (dead_letter.stage != slot.stage
+                || dead_letter.stage_times.len() < slot.stage_times().len());
+        let stage_list = dead_letter.details.as_ref().map_or(0, |it| it.stage_list);
+        // It may start from its original on an interface that no longer has stages.
+        let is_ready = stage_list > 0 && dead_letter.stage == self.interface.end_of_stages();
         let outages = self.interface.outages_over(dead_letter.stage);
         self.interface.change_made(key.sequence, |slot| {
             slot.set_contents(dead_letter.contents());
             slot.restart(key);
+            if stage_list > 0 {
+                slot.details_mut().stage_list = stage_list;
+            }
+            if is_ready {
+                slot.status = Status::Ready;
+            }
             // A redrive from the original has none.
             if let Some((own, kept)) = slot
                 .details
@@ -211,7 +226,9 @@ impl InterfaceContext<'_> {
             }
         });
         self.interface.touch_slot(key.sequence);
-        self.work(key.sequence);
+        if !is_ready {
+            self.work(key.sequence);
+        }
         self.decided_by_an_operator(key.sequence);
     }
 
@@ -323,7 +340,8 @@ impl InterfaceContext<'_> {
         if is_parked && let Ok(dead_letter) = self.dead_letter(key) {
             self.interface.unindex_parked(key, &dead_letter);
         }
-        let Some(dead_letter) = self.interface.rare.dead_letters.remove(key) else {
+        let extras = &mut *self.interface.rare;
+        let Some(dead_letter) = extras.dead_letters.remove(key, &extras.stage_lists) else {
             return;
         };
         let id = self.interface.id;

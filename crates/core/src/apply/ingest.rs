@@ -8,7 +8,7 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Ingest, RefuseIngest};
 use crate::digest::{digest, digest_without_trace};
-use crate::ids::{BodyId, DestinationSet, MessageId, Sequence, StageNumber, Turn};
+use crate::ids::{BodyId, DestinationSet, MessageId, Sequence, Turn};
 use crate::interface::{Details, Producer, Saved, Sent, Slot, SlotHistory, Status, header_bytes};
 use crate::invariants::KNOWN;
 use crate::level::FeatureLevel;
@@ -263,7 +263,7 @@ impl InterfaceContext<'_> {
                 .expect("headers are within their limit when proposed"),
             header_count: u8::try_from(count)
                 .expect("headers are within their limit when proposed"),
-            stage: StageNumber(0),
+            stage: self.interface.first_stage(),
             status: Status::Pending,
             destinations: DestinationSet::ALL,
             session: command.session.map(|(session, _)| session),
@@ -297,7 +297,7 @@ impl InterfaceContext<'_> {
     fn append_new(&mut self, mut slot: Slot) {
         let interface = &mut *self.interface;
         let sequence = self.rules.next_sequence(interface.last_sequence);
-        let pending = usize::from(slot.stage.0) < interface.config.stages.len();
+        let pending = slot.stage != interface.end_of_stages();
         slot.past
             .set_outages_before(interface.outages_over(slot.stage));
         slot.status = if pending {
@@ -313,6 +313,7 @@ impl InterfaceContext<'_> {
                 slot.details_mut().made_at = self.clock.wall_time;
                 interface.note_message_time(sequence, self.clock.wall_time, true);
             }
+            interface.note_list_of_copy(sequence, &slot);
             interface.retain_body(origin);
             let starts_screening = slot.redrive_of().and_then(|at| at.destination);
             let starts_screening = starts_screening.filter(|number| !interface.screens(*number));

@@ -17,15 +17,23 @@ use crate::reply::{Refusal, Reply};
 use std::sync::Arc;
 
 impl CommandContext<'_> {
+    /// The settings of level 3 are checked only by the leader.
+    fn check_settings(
+        &self,
+        needed: impl Iterator<Item = (FeatureLevel, &'static str)>,
+    ) -> Result<(), Refusal> {
+        needed
+            .filter(|(level, _)| *level > FeatureLevel::V3)
+            .try_for_each(|(level, setting)| self.check_level(level, setting))
+    }
+
     pub(super) fn create_interface(&mut self, command: CreateInterface) -> Result<Reply, Refusal> {
-        let setting = command.start.setting_of_level_4();
-        if let Some(setting) = setting.or_else(|| command.config.setting_of_level_4()) {
-            self.check_level(FeatureLevel::V4, setting)?;
-        }
-        let setting = command.start.setting_of_level_5();
-        if let Some(setting) = setting.or_else(|| command.config.setting_of_level_5()) {
-            self.check_level(FeatureLevel::V5, setting)?;
-        }
+        self.check_settings(
+            command
+                .start
+                .needed_levels()
+                .chain(command.config.needed_levels()),
+        )?;
         if self.state.names.contains_key(command.name.as_str()) {
             return Err(Refusal::InterfaceExists(command.name));
         }
@@ -57,12 +65,13 @@ impl CommandContext<'_> {
         })
     }
 
-    pub(super) fn update_interface(&mut self, command: UpdateInterface) -> Result<Reply, Refusal> {
-        if let Some(setting) = command.config.setting_of_level_4() {
-            self.check_level(FeatureLevel::V4, setting)?;
-        }
-        if let Some(setting) = command.config.setting_of_level_5() {
-            self.check_level(FeatureLevel::V5, setting)?;
+    pub(super) fn update_interface(
+        &mut self,
+        mut command: UpdateInterface,
+    ) -> Result<Reply, Refusal> {
+        self.check_settings(command.config.needed_levels())?;
+        if command.live {
+            self.check_level(FeatureLevel::V6, "a live change of stages")?;
         }
         let mut context = self.interface(command.interface)?;
         let (level, now) = (context.level, context.clock.cluster_time);
@@ -73,6 +82,16 @@ impl CommandContext<'_> {
                 context.release();
                 return Ok(Reply::Discarding { left });
             }
+        }
+        if level >= FeatureLevel::V6 {
+            context
+                .interface
+                .note_update(&command, context.clock.wall_time);
+        }
+        if context.interface.keeps_stage_lists(&command) {
+            let (lists, numbered) = context.interface.lists_with(&command.config.stages)?;
+            context.interface.rare.stage_lists = lists;
+            command.config.numbered_stages = numbered;
         }
         context.set_paused(command.config.paused);
         for gone in command.config.destinations.len()..context.interface.destinations.len() {
@@ -184,15 +203,11 @@ impl InterfaceContext<'_> {
         numbered.all(|(there, now)| now.is_some_and(|now| now.name == there.name))
     }
 
-    /// Forgets the outages of stages that go or move: nothing is in a stage then.
+    /// Forgets the outages of stages that lose their numbers: nothing is in those.
     fn configure_stages(&mut self, config: &InterfaceConfig) {
         let id = self.interface.id;
         let before = Arc::clone(&self.interface.config);
-        let moved = |stage: &StageNumber| {
-            let at = usize::from(stage.0);
-            let name = |config: &InterfaceConfig| Some(config.stages.get(at)?.name.clone());
-            name(config) != name(&before)
-        };
+        let moved = |stage: &StageNumber| config.stage_name(*stage) != before.stage_name(*stage);
         let moved: Vec<_> = self
             .interface
             .stages

@@ -5,7 +5,7 @@
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Edit, RedriveDeadLetters, Reprocess, Resend, ResendMessage};
-use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, MessageId, StageNumber, Turn};
+use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, MessageId, Turn};
 use crate::interface::{Details, Saved, Slot, SlotHistory, Status};
 use crate::level::FeatureLevel;
 use crate::limits::EDITS_MAX;
@@ -147,14 +147,13 @@ impl InterfaceContext<'_> {
                 next,
             );
             slot.details_mut().only_for = destinations;
+            slot.details_mut().stage_list = self.interface.stage_lists.current_version();
         } else {
             for number in destinations.numbers() {
                 let place = self.interface.destination_name(number).to_owned();
                 self.copied(message.sequence, EventKind::Resent, place, next);
             }
-            let stages = self.interface.config.stages.len();
-            slot.stage =
-                StageNumber(u8::try_from(stages).expect("an interface has at most 32 stages"));
+            slot.stage = self.interface.end_of_stages();
         }
         self.index(next, terms);
         self.append(slot);
@@ -234,7 +233,7 @@ impl InterfaceContext<'_> {
             header_rows: message.header_rows,
             header_bytes: 0,
             header_count: 0,
-            stage: StageNumber(0),
+            stage: self.interface.first_stage(),
             status: Status::Pending,
             destinations,
             session: None,

@@ -272,22 +272,18 @@ impl InterfaceContext<'_> {
 
     /// The destinations that a waiting copy can reach.
     fn destinations_awaiting(&mut self, at: DeadLetterKey) -> DestinationSet {
-        let stages = self.interface.config.stages.len();
+        let end = self.interface.end_of_stages();
         let awaiting = if let Some(number) = at.destination {
             DestinationSet::of(number)
         } else if let Some(slot) = self.interface.slot(at.sequence) {
             Details::reachable(
                 slot.details.as_deref(),
                 slot.destinations,
-                usize::from(slot.stage.0) >= stages,
+                slot.stage == end,
             )
         } else {
             self.dead_letter(at).map_or(DestinationSet::NONE, |it| {
-                Details::reachable(
-                    it.details.as_deref(),
-                    it.destinations,
-                    usize::from(it.stage.0) >= stages,
-                )
+                Details::reachable(it.details.as_deref(), it.destinations, it.stage == end)
             })
         };
         awaiting.intersection(self.interface.all_destinations())
@@ -351,6 +347,7 @@ impl InterfaceContext<'_> {
         *slot.details_mut() = Details {
             key: details.key,
             resend_of: details.resend_of,
+            stage_list: details.stage_list,
             only_for: details.only_for.intersection(only),
             ..Details::default()
         };

@@ -118,7 +118,7 @@ impl InterfaceContext<'_> {
         if sequence == Sequence::ZERO || sequence > interface.last_sequence {
             return Err(Refusal::UnknownSequence(sequence, interface.last_sequence));
         }
-        if usize::from(stage.0) >= interface.config.stages.len() {
+        if interface.config.stage(stage).is_none() {
             return Err(Refusal::UnknownStage(stage.0));
         }
         let slot = interface
@@ -146,10 +146,15 @@ impl InterfaceContext<'_> {
         in_chain: Option<InChain>,
     ) -> Result<(), Refusal> {
         let (sequence, rules, now) = (assigned.sequence, self.rules, self.clock.wall_time);
-        let (id, stages) = (self.interface.id, self.interface.config.stages.len());
+        let id = self.interface.id;
+        let end = self.interface.end_of_stages();
+        let next = self
+            .interface
+            .slot(sequence)
+            .map_or(end, |slot| self.interface.stage_after(slot, slot.stage));
         let configured = self.interface.destinations.len();
-        let outages = (!self.interface.stages.is_empty())
-            .then(|| self.interface.outages_over(assigned.stage.next()));
+        let outages =
+            (!self.interface.stages.is_empty()).then(|| self.interface.outages_over(next));
         let terms = self.terms_set(key.as_ref(), &headers);
         let completes = |slot: &Slot| rules.completes(slot.past.turn_entered(), assigned.turn);
         let slot = self.pending_mut(assigned, completes)?;
@@ -177,7 +182,7 @@ impl InterfaceContext<'_> {
             }
             None => (slot, Vec::new()),
         };
-        let (body, row) = (slot.body, slot.stage.0 + 1);
+        let (body, row) = (slot.body, slot.stages_passed() + 1);
         if !headers.is_empty() {
             slot.header_count = u8::try_from(count).expect("checked against the limit");
             slot.header_bytes = u16::try_from(bytes).expect("checked against the limit");
@@ -193,7 +198,7 @@ impl InterfaceContext<'_> {
         let entered = slot.last_progress();
         let ended = in_chain.map_or(now, |in_chain| in_chain.ended.max(entered));
         let took_ms = (slot.origin() == sequence).then(|| ended.0.saturating_sub(entered.0));
-        slot.advance_stage(stages, ended);
+        slot.advance_stage(next, end, ended);
         let ready = slot.status == Status::Ready;
         if let Some(outages) = outages {
             slot.past.set_outages_before(outages);
@@ -236,7 +241,7 @@ impl InterfaceContext<'_> {
         let config = Arc::clone(&self.interface.config);
         let sequence = assigned.sequence;
         let slot = self.current_mut(assigned)?;
-        let Some(stage) = config.stages.get(usize::from(slot.stage.0)) else {
+        let Some(stage) = config.stage(slot.stage) else {
             self.broken(IN_A_STAGE);
             return Ok(());
         };
@@ -266,7 +271,7 @@ impl InterfaceContext<'_> {
         let config = Arc::clone(&self.interface.config);
         let sequence = assigned.sequence;
         let slot = self.current_mut(assigned)?;
-        let Some(stage) = config.stages.get(usize::from(slot.stage.0)) else {
+        let Some(stage) = config.stage(slot.stage) else {
             self.broken(IN_A_STAGE);
             return Ok(());
         };

@@ -158,7 +158,7 @@ impl InterfaceContext<'_> {
         let (terms, place) = (self.terms_of_edit(&edit), self.place_of(at));
         let mut reason = String::new();
         if edit.is_original && self.level >= FeatureLevel::V5 {
-            dead_letter.restart_stages(at);
+            dead_letter.restart_stages(at, self.interface);
             reason = "its original, from the first stage".to_owned();
         }
         let contents = self.store_edit(at.sequence, dead_letter.body.origin(), edit)?;

@@ -82,8 +82,7 @@ impl InterfaceContext<'_> {
     ) -> Result<(), Refusal> {
         let now = self.clock.cluster_time;
         let time_ms = self.interface.stage_time_ms(assigned.stage, now);
-        let stages = &self.interface.config.stages;
-        let stage = stages.get(usize::from(assigned.stage.0));
+        let stage = self.interface.config.stage(assigned.stage);
         let deadline_ms = stage.map_or(u64::MAX, |stage| stage.deadline_ms);
         let slot = self.current_mut(assigned)?;
         if after_ms > deadline_ms {
@@ -213,7 +212,7 @@ impl InterfaceContext<'_> {
 
     /// Length of a pause, within what the stage allows.
     fn pause_ms(&self, stage: StageNumber, asked_ms: u64) -> u64 {
-        let config = self.interface.config.stages.get(usize::from(stage.0));
+        let config = self.interface.config.stage(stage);
         let max_ms = config.map_or(PAUSE_MS_DEFAULT, |config| config.pause_ms_max.into());
         match asked_ms {
             0 => PAUSE_MS_DEFAULT.min(max_ms),

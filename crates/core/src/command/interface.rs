@@ -32,6 +32,8 @@ pub struct UpdateInterface {
     pub release_held: bool,
     /// Allows removing destinations with their backlog and their dead letters.
     pub discard: bool,
+    /// Allows changing the stages while there are messages or dead letters. Since feature level 6.
+    pub live: bool,
 }
 
 /// Deletes an interface. Its name is free afterwards.

@@ -3,6 +3,7 @@
 //! Each names the state that it wants, so a repeat changes nothing.
 
 use crate::ids::{DestinationNumber, InterfaceId, Sequence, Turn};
+use crate::level::FeatureLevel;
 
 /// How a new interface starts. It is not part of the configuration, so no update repeats or resets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,20 +27,17 @@ impl Default for InterfaceStart {
 }
 
 impl InterfaceStart {
-    /// Describes a setting in use that needs feature level 4.
-    #[must_use]
-    pub fn setting_of_level_4(&self) -> Option<&'static str> {
-        match self.held {
-            true => Some("creating an interface held"),
-            false => (self.first_sequence != Sequence::first()).then_some("first_sequence"),
-        }
-    }
-
-    /// Describes a setting in use that needs feature level 5.
-    #[must_use]
-    pub fn setting_of_level_5(&self) -> Option<&'static str> {
-        self.first_sequence_pending
-            .then_some("a pending first sequence")
+    /// As [`InterfaceConfig::needed_levels`](crate::InterfaceConfig::needed_levels).
+    pub fn needed_levels(&self) -> impl Iterator<Item = (FeatureLevel, &'static str)> + use<> {
+        FeatureLevel::needed_by([
+            (4, "creating an interface held", self.held),
+            (
+                4,
+                "first_sequence",
+                self.first_sequence != Sequence::first(),
+            ),
+            (5, "a pending first sequence", self.first_sequence_pending),
+        ])
     }
 }
 

@@ -1,16 +1,57 @@
 //! The conditions for updating and deleting an interface.
 //!
 //! They are separate from apply so that a dry run makes exactly the same checks. Messages and dead letters refer to
-//! stages and destinations by number, so a change of those numbers needs a drained interface.
+//! stages and destinations by number, so a change of those numbers needs a drained interface. A live change of
+//! stages keeps their numbers (`stage_lists.rs`).
 
 use super::{Interface, destination_number};
 use crate::command::{DeleteInterface, UpdateInterface};
-use crate::config::InterfaceConfig;
-use crate::ids::ClusterTime;
+use crate::config::{InterfaceConfig, StageConfig};
+use crate::ids::{ClusterTime, WallTime};
 use crate::level::FeatureLevel;
 use crate::reply::Refusal;
+use serde::{Deserialize, Serialize};
+
+/// What updates have noted, since feature level 6. Apply decides nothing by it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigHistory {
+    /// The stages of records from this version of the configuration on are known; `None` stands for the current one.
+    pub stages_known_from: Option<u64>,
+    /// Records of messages before this time may have expired under a shorter `keep_record_hours`.
+    pub records_expired_before: WallTime,
+}
 
 impl Interface {
+    /// A time from which on no record has expired, whatever the retention was.
+    #[must_use]
+    pub fn records_kept_from(&self, now: WallTime) -> WallTime {
+        let kept_ms = u64::from(self.config.keep_record_hours) * 3_600_000;
+        WallTime(now.0.saturating_sub(kept_ms)).max(self.config_history.records_expired_before)
+    }
+
+    /// The first version of the configuration for whose records the stages are known.
+    #[must_use]
+    pub fn stages_known_from(&self) -> u64 {
+        self.config_history
+            .stages_known_from
+            .unwrap_or(self.config_version)
+    }
+
+    /// Notes an update that is about to be made.
+    pub(crate) fn note_update(&mut self, command: &UpdateInterface, now: WallTime) {
+        let stay_known = self.has_stages(&command.config.stages) || self.keeps_stage_lists(command);
+        self.config_history.stages_known_from = stay_known.then(|| self.stages_known_from());
+        if command.config.keep_record_hours > self.config.keep_record_hours {
+            self.config_history.records_expired_before = self.records_kept_from(now);
+        }
+    }
+
+    /// True if the stages keep their numbers: in a live change, and in every update after one.
+    pub(crate) fn keeps_stage_lists(&self, command: &UpdateInterface) -> bool {
+        self.stage_lists.changed_at().is_some()
+            || command.live && !self.has_stages(&command.config.stages)
+    }
+
     /// Checks an update against the current state.
     ///
     /// # Errors
@@ -29,7 +70,10 @@ impl Interface {
         if self.discards_for(command, level) {
             return self.check_drained_but_for_removed(&command.config);
         }
-        self.check_drained_for(&command.config)?;
+        self.check_drained_for(&command.config, command.live)?;
+        if self.keeps_stage_lists(command) {
+            self.lists_with(&command.config.stages)?;
+        }
         match self.releases_held(&command.config, now) {
             Some(held) if !command.release_held => Err(Refusal::ReleasesHeld(held)),
             _ => Ok(()),
@@ -56,12 +100,12 @@ impl Interface {
         command.discard
             && level >= FeatureLevel::V3
             && destinations.any(|there| config.destination_number(&there.name).is_none())
-            && self.has_stages_of(config)
+            && self.has_stages(&config.stages)
     }
 
-    fn has_stages_of(&self, config: &InterfaceConfig) -> bool {
-        let stages = self.config.stages.iter().map(|stage| &stage.name);
-        stages.eq(config.stages.iter().map(|stage| &stage.name))
+    pub(super) fn has_stages(&self, stages: &[StageConfig]) -> bool {
+        let names = self.config.stages.iter().map(|stage| &stage.name);
+        names.eq(stages.iter().map(|stage| &stage.name))
     }
 
     fn check_not_quarantined(&self) -> Result<(), Refusal> {
@@ -70,11 +114,11 @@ impl Interface {
     }
 
     /// Allows changes of stages, and the removal of destinations, only while nothing refers to them by number.
-    fn check_drained_for(&self, config: &InterfaceConfig) -> Result<(), Refusal> {
+    fn check_drained_for(&self, config: &InterfaceConfig, is_live: bool) -> Result<(), Refusal> {
         let before = &self.config.destinations;
         let first = config.destinations.iter().take(before.len());
         let first = first.map(|there| &there.name);
-        if !self.has_stages_of(config) {
+        if !is_live && !self.has_stages(&config.stages) {
             self.check_drained("changing stages")
         } else if !first.eq(before.iter().map(|there| &there.name)) {
             self.check_drained("removing or reordering destinations")

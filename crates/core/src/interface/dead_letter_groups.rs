@@ -32,7 +32,7 @@ pub enum DeadLetterPlace {
 pub struct DeadLetterGroupKey {
     /// Hash of the cause and the normalized reason.
     failure: [u8; 6],
-    place: DeadLetterPlace,
+    pub(super) place: DeadLetterPlace,
 }
 
 /// The dead letters of one group in one interface. Sequences and times are bounds: they may be those of dead letters that
@@ -93,7 +93,7 @@ impl DeadLetterGroupId {
         let destinations =
             (0..).map(|number| DeadLetterPlace::Destination(DestinationNumber(number)));
         // A message that was parked when it was ready is past the last stage.
-        let stages = stages.take(config.stages.len() + 1);
+        let stages = stages.take(config.by_number().len() + 1);
         let places = stages.chain(destinations.take(config.destinations.len()));
         places.map(move |place| DeadLetterGroupKey {
             failure: to_bytes(self.0 ^ place.hash(config)),
@@ -113,7 +113,7 @@ impl DeadLetterPlace {
     #[must_use]
     pub fn name(self, config: &InterfaceConfig) -> &str {
         let name = match self {
-            Self::Stage(number) => config.stages.get(usize::from(number.0)).map(|it| &it.name),
+            Self::Stage(number) => config.stage(number).map(|it| &it.name),
             Self::Destination(number) => {
                 let destination = config.destinations.get(usize::from(number.0));
                 destination.map(|it| &it.name)

@@ -5,7 +5,7 @@
 
 use super::dead_letter_groups::{DeadLetterGroupKey, DeadLetterGroups};
 use super::dead_letter_ids::DeadLetterIds;
-use super::{Details, FailCause, Interface};
+use super::{DeadLetterPlace, Details, FailCause, Interface, StageLists};
 use crate::ids::{
     BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Digest, MessageId, MessageKey,
     Sequence, StageNumber, WallTime,
@@ -147,6 +147,9 @@ impl Keyed for DeadLetterSummary {
     }
 }
 
+/// The version of a dead letter's list of stages, unless that is forgotten, and the stage at which its redrive begins.
+type Progress = (Option<u64>, Option<StageNumber>);
+
 /// The summaries of an interface's dead letters, by sequence; a message's own comes before those of its destinations.
 #[derive(Clone, Debug)]
 pub struct DeadLetters {
@@ -157,6 +160,10 @@ pub struct DeadLetters {
     redriven: BTreeMap<DeadLetterKey, Sequence>,
     /// Their number for each destination.
     of_destinations: [u32; DESTINATIONS_MAX],
+    /// Their number for each list and stage.
+    by_progress: BTreeMap<Progress, u64>,
+    /// Those whose progress does not follow from their summary, because they started from their original.
+    restarted: BTreeMap<DeadLetterKey, Progress>,
     pub(super) groups: DeadLetterGroups,
 }
 
@@ -167,6 +174,8 @@ impl DeadLetters {
             ids: DeadLetterIds::new(),
             redriven: BTreeMap::new(),
             of_destinations: [0; DESTINATIONS_MAX],
+            by_progress: BTreeMap::new(),
+            restarted: BTreeMap::new(),
             groups: DeadLetterGroups::new(),
         }
     }
@@ -210,6 +219,23 @@ impl DeadLetters {
         self.of_destinations[usize::from(number.0)].into()
     }
 
+    /// The numbers of those that have a list of stages, by the stage at which their redrive begins.
+    pub(super) fn of_list(&self, version: u64) -> impl Iterator<Item = (Option<StageNumber>, u64)> {
+        let counts = self
+            .by_progress
+            .range((Some(version), None)..(Some(version + 1), None));
+        counts.map(|((_, stage), count)| (*stage, *count))
+    }
+
+    pub(super) fn progress_of(&self, summary: &DeadLetterSummary, lists: &StageLists) -> Progress {
+        let stage = match summary.group.place {
+            DeadLetterPlace::Stage(stage) => Some(stage),
+            DeadLetterPlace::Destination(_) => None,
+        };
+        let restarted = self.restarted.get(&summary.at()).copied();
+        restarted.unwrap_or_else(|| (lists.version_of(summary.body, None), stage))
+    }
+
     /// The sequence of the one with an id.
     pub(crate) fn sequence_of(&self, message_id: MessageId) -> Option<Sequence> {
         let id_at = |sequence| Some(self.iter_from(sequence).next()?.message_id);
@@ -221,9 +247,18 @@ impl DeadLetters {
         &mut self,
         at: DeadLetterKey,
         dead_letter: &DeadLetter,
+        lists: &StageLists,
     ) -> Option<DeadLetterSummary> {
-        let replaced = self.remove(at);
+        let replaced = self.remove(at, lists);
         let summary = DeadLetterSummary::of(at, dead_letter);
+        let details = dead_letter.details.as_deref();
+        if details.is_some_and(|it| it.stage_list > 0 || it.only_for != DestinationSet::NONE) {
+            let version = lists.version_of(dead_letter.body, details);
+            self.restarted
+                .insert(at, (version, Some(dead_letter.stage)));
+        }
+        let progress = self.progress_of(&summary, lists);
+        *self.by_progress.entry(progress).or_default() += 1;
         self.groups.add(&summary, dead_letter.failed_at);
         self.summaries.insert(summary);
         self.ids.insert(dead_letter.message_id, at.sequence);
@@ -235,8 +270,17 @@ impl DeadLetters {
         replaced
     }
 
-    pub(crate) fn remove(&mut self, at: DeadLetterKey) -> Option<DeadLetterSummary> {
+    pub(crate) fn remove(
+        &mut self,
+        at: DeadLetterKey,
+        lists: &StageLists,
+    ) -> Option<DeadLetterSummary> {
         let removed = self.summaries.remove(at)?;
+        let progress = self.progress_of(&removed, lists);
+        if let Some(count @ 2..) = self.by_progress.remove(&progress) {
+            self.by_progress.insert(progress, count - 1);
+        }
+        self.restarted.remove(&at);
         self.groups.remove(&removed);
         self.redriven.remove(&at);
         if let Some(number) = at.destination {

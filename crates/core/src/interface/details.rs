@@ -42,6 +42,10 @@ pub struct Details {
     /// How destinations were done with it.
     #[serde(skip)]
     pub settlements: Box<[Settlement]>,
+    /// The version of its list of stages, if it started from its original after a live change; else 0. Since feature
+    /// level 6.
+    #[serde(skip)]
+    pub stage_list: u64,
 }
 
 /// Who gave up a failed message.

@@ -17,7 +17,7 @@ pub(crate) struct Dirty {
     /// Bit set of the destinations.
     pub(crate) destinations: u16,
     /// Bit set of the stages.
-    pub(crate) stages: u32,
+    pub(crate) stages: u64,
     /// Slots that have changed since they were saved.
     pub(crate) slots: Vec<Sequence>,
     /// Slots that were never saved, which are the last ones. Those that are finished by now are counted, too.
@@ -43,7 +43,7 @@ impl Dirty {
             config: true,
             hours: true,
             destinations: u16::MAX,
-            stages: u32::MAX,
+            stages: u64::MAX,
             slots: interface.slots().map(|(sequence, _)| sequence).collect(),
             ..Self::default()
         }

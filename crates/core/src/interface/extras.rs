@@ -7,7 +7,8 @@ use super::held_keys::ParkedByKey;
 use super::kept_bodies::KeptBodies;
 use super::reentered::Reentered;
 use super::{
-    DeadLetters, HeldKey, Interface, Order, Producer, Quarantine, Repairs, StageState, TimeOrder,
+    DeadLetters, HeldKey, Interface, Order, Producer, Quarantine, Repairs, StageLists, StageState,
+    TimeOrder,
 };
 use crate::ids::{
     DestinationNumber, Incarnation, MessageId, MessageKey, Sequence, StageNumber, WallTime,
@@ -23,6 +24,8 @@ use std::ops::{Deref, DerefMut};
 pub struct InterfaceExtras {
     /// Stages that had an outage.
     pub stages: BTreeMap<StageNumber, StageState>,
+    /// Its lists of stages, after a live change.
+    pub stage_lists: StageLists,
     /// Summaries of the dead letters.
     pub dead_letters: DeadLetters,
     /// Bytes of the dead letters' payloads.
@@ -77,6 +80,7 @@ pub struct InterfaceExtras {
 /// Those of an interface that has none.
 static NONE: InterfaceExtras = InterfaceExtras {
     stages: BTreeMap::new(),
+    stage_lists: StageLists::NONE,
     dead_letters: DeadLetters::new(),
     dead_letter_bytes: 0,
     orders: BTreeMap::new(),

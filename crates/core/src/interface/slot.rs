@@ -167,10 +167,16 @@ impl Slot {
         self.past.redrive_of()
     }
 
-    /// Time at which each stage was completed, in milliseconds after `accepted_at`; as many entries as `stage`.
+    /// Time at which each stage was completed, in milliseconds after `accepted_at`; in the order of its list.
     #[must_use]
     pub fn stage_times(&self) -> &[u32] {
         self.past.stage_times()
+    }
+
+    /// Number of the stages that it has completed.
+    #[must_use]
+    pub fn stages_passed(&self) -> u8 {
+        self.stage_times().len() as u8
     }
 
     /// When it was accepted, or last completed a stage.
@@ -265,18 +271,18 @@ impl Slot {
         self.past.change(|past| change(&mut past.setbacks));
     }
 
-    /// Moves the message to its next stage; behind the last of `stages` it is READY.
-    pub(crate) fn advance_stage(&mut self, stages: usize, now: WallTime) {
+    /// Moves the message to its next stage; at the `end` of its stages it is READY.
+    pub(crate) fn advance_stage(&mut self, next: StageNumber, end: StageNumber, now: WallTime) {
         let took = now.0.saturating_sub(self.accepted_at.0);
         let took = u32::try_from(took).unwrap_or(u32::MAX);
         self.turn = self.turn.next();
         self.past.complete_stage(took, self.turn);
-        self.stage = self.stage.next();
+        self.stage = next;
         if let Some(details) = &mut self.details {
             details.defer_state = Box::default();
             details.begin_again();
         }
-        if usize::from(self.stage.0) == stages {
+        if next == end {
             self.status = Status::Ready;
         }
     }

@@ -11,6 +11,7 @@ mod ingest_and_stages;
 mod keys;
 mod level_3;
 mod level_4;
+mod live_stages;
 mod migration;
 mod outages;
 mod questions;

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{InterfaceDeadLetters, Selection, Summary};
-use crate::instance;
 use crate::query::require_interfaces;
+use crate::{instance, stages};
 
 /// Interfaces that are changed at the same time.
 const INTERFACES_AT_ONCE: usize = 16;
@@ -83,6 +83,8 @@ pub struct Outcome {
     pub unknown: u64,
     /// The result for each interface, by name.
     pub interfaces: Vec<InterfaceOutcome>,
+    /// Names each stage that a redrive needs and no connected worker serves.
+    pub warnings: Vec<String>,
 }
 
 /// The result of an action on one interface.
@@ -97,6 +99,8 @@ pub struct InterfaceOutcome {
     pub error: String,
     /// True if the call that failed may have been executed, so that `effect` is a minimum.
     pub unknown: bool,
+    /// The stages that the redrives pass.
+    pub stages: Vec<String>,
 }
 
 impl Plan {
@@ -175,6 +179,7 @@ impl Plan {
             failed: 0,
             unknown: 0,
             interfaces: Vec::new(),
+            warnings: Vec::new(),
         };
         while let Some(result) = results.next().await {
             progress(targets[outcome.interfaces.len()].dead_letters);
@@ -183,6 +188,15 @@ impl Plan {
             outcome.unknown += u64::from(result.unknown);
             outcome.interfaces.push(result);
         }
+        let needed = outcome
+            .interfaces
+            .iter()
+            .map(|it| (it.interface.as_str(), &it.stages[..]))
+            .collect();
+        outcome.warnings = stages::unserved_of_many(admin, needed)
+            .await
+            .into_keys()
+            .collect();
         outcome
     }
 
@@ -194,13 +208,17 @@ impl Plan {
         is_unreachable: &AtomicBool,
     ) -> InterfaceOutcome {
         let (mut effect, mut error, mut unknown) = (Effect::default(), String::new(), false);
+        let mut stages = Vec::new();
         loop {
             if is_unreachable.load(Ordering::Relaxed) {
                 "not attempted, because no leader could be reached".clone_into(&mut error);
                 break;
             }
             let limit = (target.dead_letters - effect.changed).min(CHANGED_AT_ONCE);
-            let (step, more) = match self.step(admin, target, limit as u32, dry_run).await {
+            let (step, more) = match self
+                .step(admin, target, limit as u32, dry_run, &mut stages)
+                .await
+            {
                 Ok(step) => step,
                 Err(failure) => {
                     let is_unsent = matches!(failure, CallError::Unsent(_));
@@ -229,6 +247,7 @@ impl Plan {
             effect,
             error,
             unknown,
+            stages,
         }
     }
 
@@ -239,6 +258,7 @@ impl Plan {
         target: &InterfaceDeadLetters,
         limit: u32,
         dry_run: bool,
+        stages: &mut Vec<String>,
     ) -> Result<(Effect, bool), CallError> {
         let interface = target.interface.clone();
         let admin = admin.clone().for_instance(&interface, &target.instance);
@@ -265,6 +285,8 @@ impl Plan {
             dry_run,
         };
         let answer = admin.redrive_dead_letters(request).await?;
+        stages.retain(|it| !answer.stages.contains(it));
+        stages.extend(answer.stages);
         for redrive in &answer.redrives {
             effect.count_redrive(redrive.in_place, redrive.overtaken_by_key);
         }

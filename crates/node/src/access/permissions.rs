@@ -80,6 +80,7 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.SearchService/SearchDeadLetters", VIEWER),
     ("/ordo.v1.SearchService/SearchMessages", VIEWER),
     ("/ordo.v1.SearchService/BrowseMessages", VIEWER),
+    ("/ordo.v1.SearchService/CountMessages", VIEWER),
     ("/ordo.v1.SearchService/AccountForInterfaces", VIEWER),
     ("/ordo.v1.SearchService/SearchAuditRows", VIEWER),
     ("/ordo.v1.SearchService/ReadMessage", Permission::Interfaces(&[Reader])),

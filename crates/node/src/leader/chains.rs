@@ -18,21 +18,22 @@ pub(super) fn following<'a>(
     slot: &Slot,
     worker: &Worker,
     queues: &BTreeMap<String, usize>,
-) -> &'a [StageConfig] {
+) -> &'a [StageNumber] {
     if !worker.chains {
         return &[];
     }
-    let first = slot.stage.next();
-    let later = interface.config.stages.get(usize::from(first.0)..);
-    let later = later.unwrap_or_default();
+    let later = interface.stages_left(slot).get(1..).unwrap_or_default();
     let is_served = |stage: &StageConfig| {
         let queue = queues.get(&stage.name);
         queue.is_some_and(|queue| worker.stages.binary_search(queue).is_ok())
     };
-    let offered = later.iter().zip(first.0..).take_while(|(stage, number)| {
+    let offered = later.iter().take_while(|number| {
+        let Some(stage) = interface.config.stage(**number) else {
+            return false;
+        };
         // A limit that is shorter than any lease would leave the earlier stages no time to extend theirs.
         let is_brief = (1..LEASE_MS_MIN).contains(&stage.work_ms_max);
-        interface.chains_to(StageNumber(*number)) && is_served(stage) && !is_brief
+        interface.chains_to(**number) && is_served(stage) && !is_brief
     });
     let count = offered.count();
     // A probe tries one stage, and a message that lost a worker must show which stage is the cause.
@@ -46,11 +47,18 @@ pub(super) fn following<'a>(
 
 /// The lease of an assignment, in milliseconds. That of a chain ends before any of its stages can exceed a limit; the
 /// extension then says which stage is running.
-pub(super) fn lease_ms(stage: &StageConfig, following: &[StageConfig]) -> u32 {
+pub(super) fn lease_ms(
+    interface: &Interface,
+    stage: &StageConfig,
+    following: &[StageNumber],
+) -> u32 {
     if following.is_empty() {
         return stage.lease_ms;
     }
-    let all = following.iter().chain([stage]);
+    let all = following
+        .iter()
+        .filter_map(|it| interface.config.stage(*it))
+        .chain([stage]);
     let limits = all.flat_map(|stage| [stage.lease_ms, stage.work_ms_max]);
     limits.filter(|ms| *ms > 0).fold(stage.lease_ms, u32::min)
 }
@@ -65,15 +73,14 @@ impl ReadyQueues {
     pub(super) fn chain_of(
         &mut self,
         interface: &Interface,
-        slot: &Slot,
-        following: &[StageConfig],
+        following: &[StageNumber],
     ) -> Option<Arc<Vec<ChainedStage>>> {
         if following.is_empty() {
             return None;
         }
-        let stages = following.iter().zip(slot.stage.next().0..);
-        let stages = stages
-            .map(|(stage, number)| (&*stage.name, generation(interface, StageNumber(number))));
+        let stages = following
+            .iter()
+            .map(|it| (interface.stage_name(*it), generation(interface, *it)));
         let last = self.last_chain.iter().flat_map(|chain| chain.iter());
         if !last.map(|it| (&*it.name, it.generation)).eq(stages.clone()) {
             let stages = stages.map(|(name, generation)| ChainedStage {

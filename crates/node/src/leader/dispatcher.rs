@@ -125,7 +125,7 @@ impl Dispatcher {
             return;
         };
         let config = Arc::clone(&interface.config);
-        for stage in &config.stages {
+        for (_, stage) in config.all_stages() {
             self.steps += 1;
             *self.named.entry(stage.name.clone()).or_default() += 1;
         }
@@ -141,8 +141,8 @@ impl Dispatcher {
         let Some(config) = self.configs.remove(&id) else {
             return;
         };
-        for (number, stage) in (0..).zip(&config.stages) {
-            self.stage_timers.forget((id, StageNumber(number)));
+        for (number, stage) in config.all_stages() {
+            self.stage_timers.forget((id, number));
             self.unname(&stage.name);
             if let Some(queue) = self.stages.get(&stage.name).copied() {
                 self.queues[queue].drop_queue(id);
@@ -168,7 +168,7 @@ impl Dispatcher {
         before: &InterfaceConfig,
         now: Now,
     ) {
-        for stage in &before.stages {
+        for (_, stage) in before.all_stages() {
             self.unname(&stage.name);
             if interface.config.stage_number(&stage.name).is_none()
                 && let Some(queue) = self.stages.get(&stage.name).copied()
@@ -177,15 +177,15 @@ impl Dispatcher {
                 self.vacate(queue);
             }
         }
-        for (number, _) in (0..).zip(&interface.config.stages) {
-            self.stage_changed(state, interface.id, StageNumber(number), now);
+        for (number, _) in interface.config.all_stages() {
+            self.stage_changed(state, interface.id, number, now);
         }
     }
 
     /// Looks at every PENDING message of an interface. There may be millions when this node begins to lead, so those
     /// that are simply ready are queued together.
     fn scan(&mut self, state: &State, interface: &Interface, now: Now) {
-        let mut ready = vec![Vec::new(); interface.config.stages.len()];
+        let mut ready = vec![Vec::new(); interface.config.by_number().len()];
         // Everything up to the watermark is final.
         for sequence in interface.watermark.0 + 1..=interface.last_sequence.0 {
             let sequence = Sequence(sequence);
@@ -207,7 +207,7 @@ impl Dispatcher {
                 None => self.work(state, message, now),
             }
         }
-        for (stage, ready) in interface.config.stages.iter().zip(ready) {
+        for (stage, ready) in interface.config.by_number().iter().zip(ready) {
             if !ready.is_empty() {
                 let queue = self.queue_of(&stage.name);
                 if self.queues[queue].push_all(interface, ready) {
@@ -574,13 +574,13 @@ impl Dispatcher {
             worker.isolated = slot.losses > 0;
             worker.was_isolated = worker.isolated;
             let following = chains::following(interface, slot, worker, &self.stages);
-            let lease_ms = chains::lease_ms(stage, following);
+            let lease_ms = chains::lease_ms(interface, stage, following);
             worker.frame.push(Assignment {
                 message,
                 interface: Arc::clone(&interface.name),
                 incarnation: interface.incarnation_of(slot.body),
                 stage: Arc::clone(&self.queues[queue].name),
-                stage_number: slot.stage,
+                stages_passed: slot.stages_passed(),
                 turn: slot.turn,
                 attempts: slot.attempts,
                 message_id: slot.message_id,
@@ -589,7 +589,7 @@ impl Dispatcher {
                 lease_ms,
                 stage_generation: chains::generation(interface, slot.stage),
                 details: slot.details.clone(),
-                chain: self.queues[queue].chain_of(interface, slot, following),
+                chain: self.queues[queue].chain_of(interface, following),
             });
             let mut held = Held::new(session, worker.id, slot, stage, now);
             held.chain = !following.is_empty();
@@ -630,7 +630,7 @@ pub(super) fn staged(
 ) -> Option<(&Interface, &Slot, &StageConfig)> {
     let interface = state.interface(message.interface)?;
     let slot = interface.slot(message.sequence)?;
-    let stage = interface.config.stages.get(usize::from(slot.stage.0))?;
+    let stage = interface.config.stage(slot.stage)?;
     Some((interface, slot, stage))
 }
 

@@ -7,7 +7,7 @@
 use crate::ids::{MessageRef, SessionId, SubscriptionKey};
 use ordo_core::{
     BodyId, ConsumerId, DestinationNumber, Details, Epoch, Incarnation, InterfaceId, MessageId,
-    MessageKey, Sequence, StageNumber, Turn, WallTime,
+    MessageKey, Sequence, Turn, WallTime,
 };
 use ordo_wire::v1::{Reason, SkipReason};
 use std::sync::Arc;
@@ -106,8 +106,8 @@ pub struct Assignment {
     pub incarnation: Incarnation,
     /// The stage.
     pub stage: Arc<str>,
-    /// The stage's number: a payload written by this stage or a later one is not the one that this turn is about.
-    pub stage_number: StageNumber,
+    /// The stage's position: a payload written by this stage or a later one is not the one that this turn is about.
+    pub stages_passed: u8,
     /// The current turn.
     pub turn: Turn,
     /// Failed attempts of this stage so far.

@@ -328,6 +328,7 @@ impl World {
             config: config.clone(),
             release_held: false,
             discard: false,
+            live: false,
         };
         self.apply(vec![Command::UpdateInterface(Box::new(update))]);
     }

@@ -126,7 +126,7 @@ impl Dispatcher {
             Some(_) => it,
             None => RunningStage { ms: 0, ..it },
         });
-        held.extend(&interface.config, running.as_ref(), now.cluster);
+        held.extend(interface, slot, running.as_ref(), now.cluster);
         held.listed_at = held.lease_until;
         worker.holds.add(held.listed_at, hold.message);
         self.held.insert(hold.message, held);
@@ -220,14 +220,14 @@ impl Dispatcher {
         now: Now,
     ) {
         for hold in holds {
-            let Some((interface, ..)) = assigned(state, hold) else {
+            let Some((interface, slot, _)) = assigned(state, hold) else {
                 continue;
             };
             let Some(held) = self.held.get_mut(&hold.message) else {
                 continue;
             };
             if held.session == session && held.turn == hold.turn {
-                held.extend(&interface.config, hold.running.as_ref(), now.cluster);
+                held.extend(interface, slot, hold.running.as_ref(), now.cluster);
                 held.extensions = held.extensions.saturating_add(1);
                 // The next stage of a chain may have less time left than the one before it.
                 if held.lease_until < held.listed_at

@@ -7,7 +7,7 @@ use super::frames::{Assignment, RunningStage, WorkPush, WorkerId};
 use super::leases::Leases;
 use super::now::Now;
 use crate::ids::{MessageRef, SessionId};
-use ordo_core::{ClusterTime, InterfaceConfig, Slot, StageConfig, StageNumber, Turn};
+use ordo_core::{ClusterTime, Interface, Slot, StageConfig, StageNumber, Turn};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc::UnboundedSender;
@@ -121,20 +121,28 @@ impl Held {
     /// that no worker can keep a message beyond the limits.
     pub(crate) fn extend(
         &mut self,
-        config: &InterfaceConfig,
+        interface: &Interface,
+        slot: &Slot,
         running: Option<&RunningStage>,
         now: ClusterTime,
     ) {
+        let config = &interface.config;
+        let position = |number| {
+            interface
+                .stages_left(slot)
+                .iter()
+                .position(|it| *it == number)
+        };
         if let Some(running) = running.filter(|_| self.chain)
             && let Some(number) = config.stage_number(&running.name)
-            && number >= self.stage
-            && Some(number) > self.running
+            && position(number) > self.running.and_then(position)
         {
             self.running = Some(number);
-            self.work_until = work_until(&config.stages[usize::from(number.0)], running.ms, now);
+            self.work_until =
+                work_until(&config.by_number()[usize::from(number.0)], running.ms, now);
         }
         let number = self.running.unwrap_or(self.stage);
-        if let Some(stage) = config.stages.get(usize::from(number.0)) {
+        if let Some(stage) = config.stage(number) {
             self.renew(now, stage.lease_ms);
         }
     }

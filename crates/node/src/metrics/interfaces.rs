@@ -106,7 +106,6 @@ impl Blocked {
         let head = interface.slot(interface.watermark.next());
         let wait = head.and_then(|head| interface.wait_of(head));
         let mut destinations = interface.destinations.iter();
-        let mut stages = interface.stages.values();
         let config = &interface.config;
         Self {
             held: matches!(wait, Some(Wait::Operator | Wait::Until(_)))
@@ -116,7 +115,7 @@ impl Blocked {
                 || destinations
                     .clone()
                     .any(|destination| destination.is_held()),
-            suspended: stages.any(|stage| stage.outage.is_some())
+            suspended: interface.suspended_stages().next().is_some()
                 || destinations.any(|there| there.suspended_until > now && !there.is_held()),
             full: wait == Some(Wait::DeadLetters)
                 || interface.dead_letters_full()

@@ -221,12 +221,12 @@ impl Examination<'_> {
     fn suspended_stages(&self) -> impl Iterator<Item = Finding> {
         let (interface, waiting) = (self.interface, self.interface.window());
         let is_blocking = waiting > 0 && !interface.is_work_stopped();
-        let outages = interface.stages.iter().filter_map(move |(number, stage)| {
-            let outage = stage.outage.as_ref().filter(|_| is_blocking)?;
+        let outages = interface.suspended_stages().filter_map(move |number| {
+            let outage = interface.outage(number).filter(|_| is_blocking)?;
             let since_ms = self.view.time_ms(outage.since);
             let finding = Finding::new(ProblemKind::StageSuspended, since_ms, waiting);
             Some(Finding {
-                place: Some(DeadLetterPlace::Stage(*number)),
+                place: Some(DeadLetterPlace::Stage(number)),
                 ..finding.because(&outage.reason)
             })
         });

@@ -66,7 +66,13 @@ impl Query {
             let mut parts = row.name.as_bytes().windows(part.len());
             parts.any(|it| it.eq_ignore_ascii_case(part))
         };
-        let has_stage = || config.stages.iter().any(|it| it.name == request.stage);
+        let has_stage = || {
+            config.stages.iter().any(|it| it.name == request.stage)
+                || row
+                    .removed_stages
+                    .iter()
+                    .any(|it| config.stage_name(*it) == request.stage)
+        };
         let has_destination = || config.destination_number(&request.destination).is_some();
         let has_problem = |id| row.findings.iter().any(|finding| finding.id == id);
         *row.name > *request.after

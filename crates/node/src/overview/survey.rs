@@ -7,7 +7,7 @@ use crate::fixed_map::FixedMap;
 use crate::leader::LeaderView;
 use crate::metrics::ProblemCount;
 use ordo_core::limits::DEAD_LETTER_GROUPS_LISTED;
-use ordo_core::{Activity, Incarnation, Interface, InterfaceConfig, InterfaceId};
+use ordo_core::{Activity, Incarnation, Interface, InterfaceConfig, InterfaceId, StageNumber};
 use ordo_wire::v1::{ProblemKind, Severity};
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -40,6 +40,8 @@ pub(crate) struct Row {
     pub(super) incarnation: Incarnation,
     pub(crate) name: Arc<str>,
     pub(super) config: Arc<InterfaceConfig>,
+    /// The removed stages that it still needs.
+    pub(super) removed_stages: Box<[StageNumber]>,
     pub(super) is_forwarding: bool,
     pub(super) is_first_sequence_pending: bool,
     pub(super) unreleased: u64,
@@ -162,6 +164,7 @@ impl Row {
             name: Arc::clone(&interface.name),
             config: Arc::clone(&interface.config),
             is_forwarding: interface.forwarding,
+            removed_stages: interface.removed_stages().map(|(stage, _)| stage).collect(),
             is_first_sequence_pending: interface.first_sequence_pending,
             unreleased: interface.window(),
             backlog: interface.backlog(),

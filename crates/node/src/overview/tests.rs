@@ -214,6 +214,7 @@ fn each_condition_has_its_kind() {
         },
         release_held: false,
         discard: false,
+        live: false,
     })));
     let silent = InterfaceConfig {
         silence_ms: 60_000,

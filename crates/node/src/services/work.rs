@@ -398,7 +398,7 @@ impl Pump {
             };
             let message = assignment.message;
             let write = |payload: &PayloadRow, headers: Vec<Header>| {
-                if !context.rules.entered(payload.row, assignment.stage_number) {
+                if !context.rules.entered(payload.row, assignment.stages_passed) {
                     return Written::Gone;
                 }
                 if !size.admits_body(body_bytes(&payload.payload, &headers)) {
@@ -524,7 +524,7 @@ mod tests {
     use super::*;
     use crate::leader::ChainedStage;
     use bytes::Bytes;
-    use ordo_core::{BodyId, Details, Incarnation, MessageId, MessageKey, StageNumber};
+    use ordo_core::{BodyId, Details, Incarnation, MessageId, MessageKey};
     use uuid::Uuid;
 
     #[test]
@@ -543,7 +543,7 @@ mod tests {
             interface: "lab".into(),
             incarnation: Incarnation(3),
             stage: "parse".into(),
-            stage_number: StageNumber(4),
+            stages_passed: 4,
             turn: Turn(5),
             attempts: 6,
             message_id: MessageId(Uuid::from_u128(7)),

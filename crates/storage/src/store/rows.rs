@@ -11,6 +11,8 @@
 //! A payload is stored as it was ingested. A payload that a stage wrote is followed by that stage's number + 1 (one
 //! byte) and [`MARK`]; an ingested payload that happens to end in the mark is followed by 0 and the mark.
 
+mod level_6;
+
 use ordo_core::{
     BlockAbsence, ConfigRow, CountersRow, DeadLetter, Destination, DestinationDetails,
     DestinationExtension, DestinationReplies, DestinationSet, Details, EventRow, Key, PayloadRow,
@@ -63,8 +65,11 @@ const DESTINATION_WITH_LEVEL_5: u8 = 7;
 const DESTINATION_WITH_UNMATCHED: u8 = 8;
 /// Version of a configuration whose first sequence is pending. It has the fields of version 4.
 const CONFIG_PENDING: u8 = 5;
+/// Version of a configuration, slot, dead letter or record that begins with what level 6 added, followed by a whole row
+/// of an earlier version.
+const WITH_LEVEL_6: u8 = 9;
 /// The highest version of any kind.
-const HIGHEST: u8 = 8;
+const HIGHEST: u8 = 9;
 /// Marks the end of a payload that is followed by a row number. Random bytes, drawn once.
 const MARK: [u8; 16] = [
     0x9f, 0xb4, 0x52, 0xc5, 0x9f, 0xe6, 0xe5, 0x1c, 0x8c, 0xf2, 0x7a, 0xb7, 0xf1, 0x56, 0x60, 0xf7,
@@ -136,6 +141,7 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
             }
         }
     }
+    level_6::prepend(row, out);
 }
 
 /// Reads the row stored under `key`.
@@ -143,6 +149,16 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
 /// # Errors
 /// If [`encode`] can't have written the bytes for this kind.
 pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
+    match (key, bytes) {
+        (
+            Key::Config(_) | Key::Slot(..) | Key::DeadLetter(..) | Key::Record(..),
+            [WITH_LEVEL_6, rest @ ..],
+        ) => level_6::decode(key, rest).ok_or(RowError::Unreadable(bytes.len())),
+        _ => decode_plain(key, bytes),
+    }
+}
+
+fn decode_plain(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
     Ok(match key {
         Key::Clock => Row::Clock(decode_fields(bytes)?),
         Key::Level => Row::Level(decode_fields(bytes)?),
@@ -264,6 +280,8 @@ fn decode_config(bytes: &[u8]) -> Result<ConfigRow, RowError> {
                 first_sequence: migration.0,
                 forwarding: migration.1,
                 first_sequence_pending: version == CONFIG_PENDING,
+                history: Default::default(),
+                stage_lists: Default::default(),
             })
         }
         Some((&CONFIG_WITH_WORK, fields)) => {

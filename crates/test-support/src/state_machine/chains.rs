@@ -34,6 +34,7 @@ impl Chains {
             config,
             release_held: false,
             discard: false,
+            live: false,
         }));
         let level = FeatureLevel::LATEST;
         this.apply(Command::RaiseLevel(RaiseLevel { level }), Replica::Writes);
@@ -64,7 +65,10 @@ impl Chains {
                             _ => None,
                         }
                     };
-                    let stages = report.stage.0 + 1..;
+                    let left = there
+                        .slot(report.sequence)
+                        .map_or(&[][..], |it| there.stages_left(it));
+                    let stages = left.iter().skip(1).map(|it| it.0).chain(0..);
                     report.chain = then.iter().zip(stages).filter_map(chained).collect();
                 }
                 (Command::Loss(loss), _) => loss.chain = !then.is_empty(),
@@ -97,7 +101,7 @@ impl Chains {
         let mut recorded = 0;
         for next in chain {
             let there = interface(driver);
-            let config = there.config.stages.get(usize::from(next.stage.0));
+            let config = there.config.stage(next.stage);
             let is_open = config.is_some_and(|it| it.chained) && there.outage(next.stage).is_none();
             let slot = there.slot(report.sequence);
             let Some(slot) = slot.filter(|_| is_open && report.outcome.is_complete()) else {

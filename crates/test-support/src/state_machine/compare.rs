@@ -48,7 +48,9 @@ pub fn state(state: &State, model: &Model) {
             interface.config_version, modelled.version,
             "configuration version"
         );
-        assert_eq!(*interface.config, modelled.config, "configuration");
+        let mut config = (*interface.config).clone();
+        config.numbered_stages.clear();
+        assert_eq!(config, modelled.config, "configuration");
         counters(interface, modelled);
         waits(interface, modelled);
         stages(interface, modelled, state.cluster_time());
@@ -159,6 +161,24 @@ fn stages(interface: &Interface, modelled: &InterfaceModel, now: ClusterTime) {
     for (number, expected) in modelled.stages.iter().enumerate() {
         let stage = StageNumber(u8::try_from(number).expect("small"));
         let at = |what: &str| format!("{what} of stage {number}");
+        assert_eq!(interface.stage_name(stage), expected.config.name);
+        if !modelled.list.contains(&number) {
+            let messages = modelled
+                .messages
+                .iter()
+                .filter(|it| it.status == super::model::Status::Pending && it.redrive_of.is_none());
+            let messages = messages.filter(|it| it.stages_left().contains(&number));
+            let dead_letters = modelled
+                .dead_letters
+                .iter()
+                .filter(|it| it.message.stages_left().contains(&number));
+            let (_, found) = interface
+                .removed_stages()
+                .find(|it| it.0 == stage)
+                .unwrap_or_default();
+            assert_eq!(found.messages, messages.count() as u64);
+            assert_eq!(found.dead_letters, dead_letters.count() as u64);
+        }
         let clock = interface.stage_time_ms(stage, now);
         assert_eq!(clock, expected.clock, "{}", at("clock"));
         let generation = interface.stages.get(&stage).map_or(0, |s| s.generation);
@@ -271,11 +291,7 @@ fn slots(interface: &Interface, modelled: &InterfaceModel) {
         assert_eq!(usize::from(slot.stage.0), message.stage, "{}", at("stage"));
         assert_eq!(
             slot.stage_times().len(),
-            if message.skipped_stages {
-                0
-            } else {
-                message.stage
-            },
+            message.stages_passed(),
             "{}",
             at("stage times")
         );

@@ -34,7 +34,8 @@ pub fn store(store: &Store, state: &State, model: &Model) {
             is_stored(store, modelled, slot.contents(), &message.body);
             let row = store.payload_row(modelled.id, slot.body);
             assert!(
-                row.is_some_and(|row| Production.entered(row, slot.stage)),
+                row.is_some_and(|row| slot.status == Status::Ready
+                    || Production.entered(row, slot.stages_passed())),
                 "the payload of {sequence} is of row {row:?}, and it is in stage {}",
                 slot.stage.0
             );

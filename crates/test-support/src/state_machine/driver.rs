@@ -203,7 +203,10 @@ impl Driver {
         let create = CreateInterface {
             interface,
             name,
-            config: (*there.config).clone(),
+            config: ordo_core::InterfaceConfig {
+                numbered_stages: Vec::new(),
+                ..(*there.config).clone()
+            },
             start: Default::default(),
         };
         vec![

@@ -224,6 +224,8 @@ impl Driver {
                 config: there.map_or_else(InterfaceConfig::default, |i| changed(i, *change)),
                 release_held: *release_held,
                 discard: *release_held,
+                live: matches!(change, Change::LiveStages(_))
+                    && self.bench.state.level() >= ordo_core::FeatureLevel::V6,
             })),
             // Refused where there is one of that name.
             Op::Create { name } => Command::CreateInterface(Box::new(CreateInterface {
@@ -637,6 +639,7 @@ fn dead_letter_turn(there: &Interface, key: DeadLetterKey, which: u16) -> Option
 
 fn changed(there: &Interface, change: Change) -> InterfaceConfig {
     let mut config = (*there.config).clone();
+    config.numbered_stages.clear();
     match change {
         Change::Same => {}
         Change::Caps(count, bytes) => {
@@ -653,6 +656,27 @@ fn changed(there: &Interface, change: Change) -> InterfaceConfig {
             if config.destinations.is_empty() {
                 config.destinations.push(DestinationConfig::named("only"));
             }
+        }
+        // The model never forgets a list.
+        Change::Stages(_) | Change::LiveStages(_) if there.config_version >= 16 => {}
+        Change::LiveStages(bits) => {
+            let mut left = self::config(Shape {
+                stages: 3,
+                destinations: 1,
+                rules: 0,
+            })
+            .stages;
+            let has_chains = config.stages.drain(..).any(|it| it.chained);
+            for at in [0, 2, 4].map(|shift| usize::from(bits >> shift & 3)) {
+                config
+                    .stages
+                    .extend((at < left.len()).then(|| left.remove(at)));
+            }
+            config
+                .stages
+                .iter_mut()
+                .skip(1)
+                .for_each(|it| it.chained = has_chains);
         }
         Change::Stages(count) => {
             let shape = Shape {

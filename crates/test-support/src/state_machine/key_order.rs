@@ -367,6 +367,7 @@ fn update(there: &Interface, config: InterfaceConfig) -> Command {
         config,
         release_held: true,
         discard: false,
+        live: false,
     }))
 }
 

@@ -75,7 +75,10 @@ pub struct InterfaceModel {
     pub redrives: u64,
     /// Milliseconds in which the interface was not paused, since cluster time began.
     pub clock: u64,
+    /// By number. After a live change, one without a name stands for the end of the stages.
     pub stages: Vec<Stage>,
+    /// The numbers of the current stages in order, followed by that of their end.
+    pub list: Vec<usize>,
     /// Messages released as FAILED since the last other one, or the last decision of an operator.
     pub failures: u32,
     pub held: Vec<Held>,
@@ -92,6 +95,7 @@ pub struct InterfaceModel {
 /// A stage of an interface.
 #[derive(Clone, Debug)]
 pub struct Stage {
+    pub config: ordo_core::StageConfig,
     /// The interface's clock without the time in which the stage was suspended.
     pub clock: u64,
     pub generation: u32,
@@ -187,6 +191,8 @@ pub struct Message {
     pub headers_set: (usize, usize),
     pub status: Status,
     pub stage: usize,
+    /// The list under which it was accepted, or started from its original.
+    pub list: Vec<usize>,
     pub turn: u32,
     pub entered: u32,
     pub attempts: u32,
@@ -211,8 +217,6 @@ pub struct Message {
     pub parked_for: Vec<usize>,
     /// The only destinations that its stages may choose, if it runs an original through them again.
     pub only_for: Option<Vec<u8>>,
-    /// True if it began behind the last stage.
-    pub skipped_stages: bool,
     /// The ingested payload, if that is kept.
     pub original: Option<Bytes>,
     /// True if it keeps the payloads of its root for as long as if they were its own.

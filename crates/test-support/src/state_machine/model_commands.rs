@@ -8,7 +8,7 @@ use ordo_core::limits::CLOCK_TOLERANCE_MS;
 use ordo_core::{
     Command, CreateInterface, DeleteInterface, Entry, Epoch, EventKind, FeatureLevel, Grant,
     GrantEnd, Ingest, InterfaceConfig, MessageId, Refusal, RefuseIngest, Reply, Sequence,
-    SetProducerSequence, UpdateInterface, merge_headers,
+    SetProducerSequence, StageConfig, UpdateInterface, merge_headers,
 };
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -188,10 +188,13 @@ impl Model {
         let (v3, v4, v5) = (FeatureLevel::V3, FeatureLevel::V4, FeatureLevel::V5);
         match command {
             Command::CreateInterface(c) => {
-                needs(v4, c.start.setting_of_level_4())?;
-                needs(v4, c.config.setting_of_level_4())
+                let all = c.start.needed_levels().chain(c.config.needed_levels());
+                all.filter(|it| it.0 > v3)
+                    .try_for_each(|(level, setting)| needs(level, Some(setting)))
             }
-            Command::UpdateInterface(c) => needs(v5, c.config.setting_of_level_5()),
+            Command::UpdateInterface(c) => {
+                needs(v5, c.config.keep_original.then_some("keep_original"))
+            }
             Command::ChangeAccess(_) => {
                 needs(v3, Some("changing tokens, roles or the audit retention"))
             }
@@ -259,7 +262,13 @@ impl Model {
             unreceived: Vec::new(),
             redrives: 0,
             clock: self.time,
-            stages: vec![Stage::new(self.time); c.config.stages.len()],
+            stages: c
+                .config
+                .stages
+                .iter()
+                .map(|it| Stage::new(it, self.time))
+                .collect(),
+            list: (0..=c.config.stages.len()).collect(),
             failures: 0,
             held: Vec::new(),
             holds: 0,
@@ -275,8 +284,9 @@ impl Model {
 }
 
 impl Stage {
-    fn new(clock: u64) -> Self {
+    fn new(config: &StageConfig, clock: u64) -> Self {
         Self {
+            config: config.clone(),
             clock,
             generation: 0,
             outages: 0,
@@ -379,7 +389,8 @@ impl InterfaceModel {
             edit: 0,
             headers_set: size_of(&c.headers),
             status: Status::Pending,
-            stage: 0,
+            stage: self.list[0],
+            list: self.list.clone(),
             turn: 1,
             entered: 1,
             attempts: 0,
@@ -388,7 +399,10 @@ impl InterfaceModel {
             deferrals: 0,
             defer_state: Bytes::new(),
             deadline: None,
-            outages_before: self.stages.first().map_or(0, |stage| stage.outages),
+            outages_before: self
+                .stages
+                .get(self.list[0])
+                .map_or(0, |stage| stage.outages),
             not_before: 0,
             failed_at: 0,
             given_up: None,
@@ -397,9 +411,7 @@ impl InterfaceModel {
             cancelled_for: Vec::new(),
             parked_for: Vec::new(),
             only_for: None,
-            skipped_stages: false,
-            original: (self.config.keep_original && !self.stages.is_empty())
-                .then(|| c.payload.clone()),
+            original: (self.config.keep_original && self.list.len() > 1).then(|| c.payload.clone()),
             keeps_root: false,
             retained_since: None,
             ends: vec![None; self.destinations.len()],
@@ -423,7 +435,7 @@ impl InterfaceModel {
     }
 
     pub fn push(&mut self, mut message: Message) {
-        message.status = match message.stage == self.config.stages.len() {
+        message.status = match message.stages_left().is_empty() {
             true => Status::Ready,
             false => Status::Pending,
         };
@@ -521,6 +533,41 @@ impl InterfaceModel {
         Ok(Reply::Done)
     }
 
+    /// From the first live change on, every stage keeps its number. The driver stays below the limit of lists.
+    fn set_stages(&mut self, stages: &[StageConfig], is_live: bool) {
+        let end = self.list[self.list.len() - 1];
+        if is_live && self.stages.len() == end {
+            self.stages
+                .push(Stage::new(&StageConfig::named(""), self.clock));
+        }
+        if self.stages.len() == end {
+            let stage_at = |(at, config): (usize, &StageConfig)| {
+                let same = self
+                    .stages
+                    .get(at)
+                    .filter(|it| it.config.name == config.name);
+                same.cloned()
+                    .unwrap_or_else(|| Stage::new(config, self.clock))
+            };
+            self.stages = stages.iter().enumerate().map(stage_at).collect();
+            self.list = vec![stages.len()];
+        } else {
+            self.list = vec![end];
+        }
+        for (position, config) in stages.iter().enumerate() {
+            let number = self
+                .stages
+                .iter()
+                .take_while(|it| it.config.name != config.name)
+                .count();
+            match self.stages.get_mut(number) {
+                Some(stage) => stage.config = config.clone(),
+                None => self.stages.push(Stage::new(config, self.clock)),
+            }
+            self.list.insert(position, number);
+        }
+    }
+
     fn update(&mut self, c: &UpdateInterface, now: u64) -> Result<Reply, Refusal> {
         if c.config_version != self.version {
             return Err(Refusal::ConfigVersion {
@@ -537,7 +584,7 @@ impl InterfaceModel {
                 .collect::<Vec<_>>()
         };
         let (old, new) = (names(&self.config), names(&c.config));
-        let change = if stages(&c.config) != stages(&self.config) {
+        let change = if !c.live && stages(&c.config) != stages(&self.config) {
             Some("changing stages")
         } else if new.len() < old.len() || new[..old.len()] != old[..] {
             Some("removing or reordering destinations")
@@ -559,15 +606,10 @@ impl InterfaceModel {
         } else if !c.release_held {
             self.check_held(&c.config)?;
         }
-        let stage_at = |at: usize| {
-            let before = self.config.stages.get(at);
-            let same = before.is_some_and(|before| before.name == c.config.stages[at].name);
-            match same {
-                true => self.stages[at].clone(),
-                false => Stage::new(self.clock),
-            }
-        };
-        self.stages = (0..c.config.stages.len()).map(stage_at).collect();
+        self.set_stages(
+            &c.config.stages,
+            c.live && stages(&c.config) != stages(&self.config),
+        );
         let place = |name: &String| old.iter().position(|there| there == name);
         let places: Vec<Option<usize>> = new.iter().map(place).collect();
         // The epoch and turn of a name never decrease, even if the destination is gone for a while.

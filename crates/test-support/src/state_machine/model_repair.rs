@@ -129,17 +129,22 @@ impl InterfaceModel {
         self.decided(sequence);
         let outages = self.stages[failed.stage].outages;
         let message = self.message_mut(sequence);
-        if failed.stage < message.stage {
+        if (failed.stage, failed.stages_passed()) != (message.stage, message.stages_passed()) {
             message.outages_before = outages;
         }
         message.stage = failed.stage;
+        message.list = failed.list;
         message.named = failed.named;
         message.defer_state = failed.defer_state;
         message.events.push(EventKind::Redriven);
         message.body = failed.body;
         message.edit = failed.edit;
         message.headers_set = failed.headers_set;
-        message.status = Status::Pending;
+        message.status = if message.stages_left().is_empty() {
+            Status::Ready
+        } else {
+            Status::Pending
+        };
         message.turn += 1;
         message.entered = message.turn;
         message.begin_again();
@@ -311,8 +316,7 @@ impl InterfaceModel {
                 message.only_for = Some(vec![destination]);
             }
             message.named = message.only_for.clone();
-            message.stage = 0;
-            message.skipped_stages = false;
+            message.start_with(&self.list);
             message.defer_state = Bytes::new();
         }
         self.message_mut(at.0).events.push(EventKind::Edited);
@@ -568,8 +572,7 @@ impl InterfaceModel {
         let (block, reply) = self.copies(&c.messages, &[number], EventKind::Resent)?;
         for mut again in block {
             again.headers_set = (0, 0);
-            again.stage = self.config.stages.len();
-            again.skipped_stages = true;
+            again.start_with(&self.list[self.list.len() - 1..]);
             again.only_for = None;
             self.push_made(again);
         }
@@ -589,8 +592,7 @@ impl InterfaceModel {
         for (mut again, original) in block.into_iter().zip(originals) {
             (again.edit, again.body) = self.edit(again.root, &original);
             again.headers_set = size_of(&original.headers);
-            again.stage = 0;
-            again.skipped_stages = false;
+            again.start_with(&self.list);
             again.only_for = Some(named.clone());
             self.push_made(again);
         }

@@ -8,6 +8,19 @@ use ordo_core::{
 };
 
 impl Message {
+    pub fn stages_passed(&self) -> usize {
+        self.list.iter().take_while(|it| **it != self.stage).count()
+    }
+
+    pub fn stages_left(&self) -> &[usize] {
+        &self.list[self.stages_passed()..self.list.len() - 1]
+    }
+
+    pub fn start_with(&mut self, list: &[usize]) {
+        self.list = list.to_vec();
+        self.stage = list[0];
+    }
+
     /// Forgets what counted in one stage only.
     pub fn begin_again(&mut self) {
         self.attempts = 0;
@@ -43,7 +56,11 @@ impl InterfaceModel {
             .message(sequence.0)
             .ok_or(Refusal::UnknownSequence(sequence, last))?;
         let number = u8::try_from(stage).expect("small");
-        if stage >= self.config.stages.len() {
+        if self
+            .stages
+            .get(stage)
+            .is_none_or(|it| it.config.name.is_empty())
+        {
             return Err(Refusal::UnknownStage(number));
         }
         let pending_there = message.status == Status::Pending && message.stage == stage;
@@ -64,7 +81,7 @@ impl InterfaceModel {
         let (sequence, stage) = (c.sequence.0, usize::from(c.stage.0));
         let completes = matches!(c.outcome, Outcome::Complete { .. });
         self.check_report(c.sequence, stage, c.turn.0, completes)?;
-        let deadline_ms = self.config.stages[stage].deadline_ms;
+        let deadline_ms = self.stages[stage].config.deadline_ms;
         if let Outcome::Defer { after_ms, .. } = c.outcome
             && after_ms > deadline_ms
         {
@@ -97,7 +114,7 @@ impl InterfaceModel {
                 message.attempts += 1;
                 message.events.push(EventKind::Retried);
                 let attempts = message.attempts;
-                let config = &self.config.stages[stage];
+                let config = &self.stages[stage].config;
                 let max = u64::from(config.backoff_ms_max);
                 let mut pause = u64::from(config.backoff_ms).min(max);
                 for _ in 1..attempts {
@@ -147,7 +164,7 @@ impl InterfaceModel {
     }
 
     fn complete(&mut self, sequence: u64, done: &Done<'_>) -> Result<(), Refusal> {
-        let (stages, destinations) = (self.config.stages.len(), self.destinations.len());
+        let destinations = self.destinations.len();
         let message = self.message(sequence).expect("it is pending");
         let mut named = done.named.iter();
         if let Some(unknown) = named.find(|d| usize::from(**d) >= destinations) {
@@ -189,19 +206,20 @@ impl InterfaceModel {
         if let Some(key) = done.key {
             message.key = Some(key.clone());
         }
-        message.stage += 1;
+        let passed = message.stages_passed() + 1;
+        message.stage = message.list[passed];
         message.turn += 1;
         message.entered = message.turn;
         message.begin_again();
         message.defer_state = Bytes::new();
-        if message.stage == stages {
+        if message.stages_left().is_empty() {
             message.status = Status::Ready;
         }
         let (stage, root, edit) = (message.stage, message.root, message.edit);
         let over = self.stages.get(stage).map_or(0, |there| there.outages);
         self.message_mut(sequence).outages_before = over;
         if !done.headers.is_empty() {
-            let writer = u8::try_from(stage).expect("small");
+            let writer = u8::try_from(passed).expect("small");
             self.stored.insert((root, edit, Some(writer)));
         }
         self.reenter(block);
@@ -211,7 +229,7 @@ impl InterfaceModel {
     pub fn loss(&mut self, c: &Loss, now: u64) -> Result<Reply, Refusal> {
         let stage = usize::from(c.stage.0);
         self.check_report(c.sequence, stage, c.turn.0, false)?;
-        let losses_max = self.config.stages[stage].max_losses;
+        let losses_max = self.stages[stage].config.max_losses;
         let is_probe = self.is_probe(stage, c.sequence.0, c.turn.0);
         let is_excused = c.excused && self.level >= FeatureLevel::V3;
         let message = self.message_mut(c.sequence.0);
@@ -273,7 +291,7 @@ impl InterfaceModel {
         let stage = self.message(sequence).expect("it is pending").stage;
         let (clock, allowed) = (
             self.stages[stage].clock,
-            self.config.stages[stage].deadline_ms,
+            self.stages[stage].config.deadline_ms,
         );
         let message = self.message_mut(sequence);
         if message.deferrals == 0 {
@@ -348,7 +366,7 @@ impl InterfaceModel {
 
     fn pause_of(&self, stage: usize, asked: u64) -> u64 {
         let asked = if asked == 0 { 1_000 } else { asked };
-        asked.min(self.config.stages[stage].pause_ms_max.into())
+        asked.min(self.stages[stage].config.pause_ms_max.into())
     }
 
     fn suspend(&mut self, stage: usize, asked: u64, reason: &str, now: u64) {

@@ -267,6 +267,8 @@ pub enum Change {
     AddDestination,
     DropDestination,
     Stages(u8),
+    /// A live change. Each pair of bits names a stage, or none.
+    LiveStages(u8),
     /// See [`Shape::rules`].
     Rules(u8),
     /// Settings of levels 3 to 5. Bits 0 and 1 hold keys for the first destination and for the others, bit 2 sets their

@@ -18,7 +18,7 @@
 //! resolve SEQUENCE[/DESTINATION] retry|skip|edit|time_up [turn=..|any] [payload=..] [headers=k:v,..]
 //! resolve_key KEY retry|skip|edit [hold=..] [payload=..] | cancel SEQUENCE[/DESTINATION]
 //! resend DESTINATION FIRST LAST                  forget SEQUENCE
-//! update version=.. [as for interface] [release_held] | delete [discard]
+//! update version=.. [as for interface] [release_held] [live] | delete [discard]
 //! by NAME: COMMAND [why=..]                      as an operator gives it; also: by NAME: member NODE
 //! time +MS|-MS                                   lost (a proposal)          position TERM.RUN.N (of the next one)
 //! see DESTINATION | slot SEQUENCE | dead_letters | stored SEQUENCE | known a | watermark | counts DESTINATION
@@ -489,6 +489,7 @@ impl Scenario {
                 config_version: words.value_number("version").expect("version="),
                 config: config(words),
                 release_held: words.has("release_held"),
+                live: words.has("live"),
                 discard: words.has("discard"),
             })),
             "delete" => Command::DeleteInterface(DeleteInterface {

@@ -50,6 +50,9 @@ struct UpdateInterfaces {
     /// Allow changes that release held messages.
     #[serde(default)]
     release_held: bool,
+    /// Allow changing stages while there are messages or dead letters, which keep theirs. Needs feature level 6.
+    #[serde(default)]
+    live: bool,
     /// Allow removing destinations that have unacknowledged messages or dead letters.
     #[serde(default)]
     discard: bool,
@@ -76,6 +79,7 @@ async fn update(admin: Admin, body: UpdateInterfaces) -> BulkAnswer<Report> {
         prefix: values::prefix(body.prefix, body.all)?,
         discard: body.discard,
         release_held: body.release_held,
+        live: body.live,
         ..Options::default()
     };
     body.settings
@@ -137,6 +141,9 @@ struct ApplyQuery {
     /// Allow changes that release held messages.
     #[serde(default)]
     release_held: bool,
+    /// Allow changing stages while there are messages or dead letters, which keep theirs. Needs feature level 6.
+    #[serde(default)]
+    live: bool,
     /// Change nothing, and only report the differences.
     #[serde(default)]
     dry_run: bool,
@@ -170,6 +177,7 @@ async fn apply(admin: Admin, query: ApplyQuery, file: Bytes) -> BulkAnswer<Repor
         prune: query.prune,
         discard: query.discard,
         release_held: query.release_held,
+        live: query.live,
         reset_omitted: query.reset_omitted,
         ..Options::default()
     };

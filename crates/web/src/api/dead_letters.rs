@@ -383,7 +383,9 @@ mod tests {
                 total: effect,
                 failed: u64::from(!error.is_empty()),
                 unknown: u64::from(unknown),
+                warnings: Vec::new(),
                 interfaces: vec![InterfaceOutcome {
+                    stages: Vec::new(),
                     interface: "rad".to_owned(),
                     effect,
                     error: error.to_owned(),

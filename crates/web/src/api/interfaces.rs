@@ -5,6 +5,7 @@ use ordo_client::proto;
 use ordo_model::changes::{Options, losses};
 use ordo_model::pipeline::Pipeline;
 use ordo_model::query::InterfacePage;
+use ordo_model::stages;
 use ordo_model::{Explanation, Interface};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -170,6 +171,9 @@ struct UpdateInterface {
     /// Allow a change that releases a held message.
     #[serde(default)]
     release_held: bool,
+    /// Allow changing stages while there are messages or dead letters, which keep theirs. Needs feature level 6.
+    #[serde(default)]
+    live: bool,
     /// Allow removing destinations that have unacknowledged messages or dead letters, which they then never receive.
     #[serde(default)]
     discard: bool,
@@ -180,7 +184,7 @@ struct UpdateInterface {
 struct UpdatedInterface {
     #[serde(flatten)]
     interface: Interface,
-    /// What the update takes away, such as kept payloads.
+    /// What the update takes away, such as kept payloads, and the stages that it needs and no worker serves.
     warnings: Vec<String>,
 }
 
@@ -195,8 +199,15 @@ async fn update_interface(
 ) -> Answer<UpdatedInterface> {
     let admin = caller.admin();
     let current = admin.get_interface(&body.interface).await?;
-    let mut config = current.config.clone().unwrap_or_default();
+    let before = current.config.clone().unwrap_or_default();
+    let mut config = before.clone();
     body.settings.apply(&mut config)?;
+    let unserved = stages::unserved(
+        &admin,
+        &current.name,
+        &stages::needed_after(&current, &config),
+    )
+    .await;
     let instance = body
         .instance
         .unwrap_or_else(|| ordo_model::instance::of(&current));
@@ -209,16 +220,18 @@ async fn update_interface(
         config_version: body.config_version.unwrap_or(current.config_version),
         config: Some(config),
         release_held: body.release_held,
+        live: body.live,
+        update_mask: None,
         discard: body.discard,
     };
-    let updated = admin.update_interface_with(request).await?;
+    let updated = admin.update_interface_from(&before, request).await?;
     // From the node's configuration, which has the defaults filled in.
     let lost = updated
         .config
         .iter()
         .flat_map(|config| losses(&current, config, &options));
     Ok(Json(UpdatedInterface {
-        warnings: lost.map(|loss| loss.text).collect(),
+        warnings: lost.map(|loss| loss.text).chain(unserved).collect(),
         interface: updated.into(),
     }))
 }

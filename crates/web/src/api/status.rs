@@ -4,6 +4,7 @@ use ordo_client::proto;
 use ordo_model::activity::Activity;
 use ordo_model::attention::{self, Attention};
 use ordo_model::clients::ClientList;
+use ordo_model::counts::{CountQuery, MessageCounts};
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
@@ -18,6 +19,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::default()
         .routes(routes!(get_status))
         .routes(routes!(get_activity))
+        .routes(routes!(count_messages))
         .routes(routes!(list_clients))
 }
 
@@ -53,6 +55,13 @@ struct ActivityQuery {
     /// Only samples after this time, in milliseconds since 1970.
     #[serde(default)]
     after_ms: u64,
+}
+
+/// Count accepted, failed and resent messages by day or hour
+#[utoipa::path(get, path = "/api/v1/messages/counts", tag = "status", params(CountQuery),
+    responses((status = 200, description = "The counts.", body = MessageCounts)))]
+async fn count_messages(caller: Caller, Query(query): Query<CountQuery>) -> Answer<MessageCounts> {
+    Ok(Json(query.run(&caller.admin(), false).await?))
 }
 
 /// Show the throughput, backlog and latency of the last hour

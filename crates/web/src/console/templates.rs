@@ -20,6 +20,7 @@ const TEMPLATES: &[(&str, &str)] = templates![
     "chart.html",
     "clients.html",
     "cluster.html",
+    "counts.html",
     "decisions/base.html",
     "decisions/browse.html",
     "decisions/contents.html",

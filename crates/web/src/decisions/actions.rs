@@ -15,6 +15,7 @@ mod interface;
 mod operator_holds;
 mod outcome;
 mod resend;
+mod stages;
 mod subject;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -282,6 +283,7 @@ async fn prepared(visitor: &Visitor, name: &str, uri: &Uri) -> Result<Action, Fa
         "hold-delivery" => operator_holds::hold(visitor, &target).await,
         "end-hold" if target.interface.is_empty() => operator_holds::end_all(visitor, uri).await,
         "end-hold" => operator_holds::end(visitor, &target).await,
+        "stages" => stages::prepare(visitor, &target, uri).await,
         "pause" => interface::prepare(visitor, &target, true).await,
         "resume" => interface::prepare(visitor, &target, false).await,
         _ => Err(Failure::not_found("There is no such action.")),

@@ -79,6 +79,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 config_version: c.config_version,
                 config: interface_config_from_entry(c.config.ok_or(DecodeError::Field("config"))?)?,
                 release_held: c.release_held,
+                live: c.live,
                 discard: c.discard,
             })),
             From::DiscardDeadLetter(c) => Command::DiscardDeadLetter(DiscardDeadLetter {

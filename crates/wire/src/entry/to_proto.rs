@@ -66,6 +66,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             config_version: c.config_version,
             config: Some(interface_config_to_proto(&c.config)),
             release_held: c.release_held,
+            live: c.live,
             discard: c.discard,
         }),
         Command::DiscardDeadLetter(c) => To::DiscardDeadLetter(proto::DiscardDeadLetter {

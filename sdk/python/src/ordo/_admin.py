@@ -42,6 +42,8 @@ _ORIGINALS_LEVEL = 5
 _MANAGED_LEVEL = 5
 _PENDING_LEVEL = 5
 _HOLD_REASONS_LEVEL = 5
+_LIVE_LEVEL = 6
+_MASK_LEVEL = 6
 
 
 class Admin:
@@ -158,19 +160,33 @@ class Admin:
         config_version: int,
         release_held: bool = False,
         discard: bool = False,
+        live: bool = False,
+        update_mask: Iterable[str] | None = None,
     ) -> Interface:
         """Replaces the configuration. Refused with CONFIG_VERSION if it has changed since `config_version`.
 
         Args:
             release_held: Allows a change that ends a hold.
             discard: Allows removing destinations that have a backlog or dead letters.
+            live: Allows adding, removing and reordering stages while there are messages. Needs feature level 6.
+            update_mask: Changes only these fields, such as "window" or "stages.lease_ms". Needs feature level 6.
         """
         request = pb.UpdateInterfaceRequest(
             name=to_name("name", name),
             config_version=to_int("config_version", config_version, 0, UINT64_MAX),
             release_held=release_held,
             discard=discard,
+            live=live,
         )
+        if live:
+            await self._require_level("live", _LIVE_LEVEL)
+        if update_mask is not None:
+            await self._require_level("update_mask", _MASK_LEVEL)
+            request.update_mask.SetInParent()
+            request.update_mask.paths.extend([update_mask] if isinstance(update_mask, str) else update_mask)
+        return await self._update(request, config)
+
+    async def _update(self, request: pb.UpdateInterfaceRequest, config: InterfaceConfig) -> Interface:
         request.config.SetInParent()
         to_wire(config, request.config, "config")
         await self._check_config(request.config)
@@ -199,8 +215,11 @@ class Admin:
             )
             if config == before:
                 return interface
+            request = pb.UpdateInterfaceRequest(name=name, config_version=interface.config_version)
+            # A leader that ignores the mask takes the whole configuration.
+            request.update_mask.paths.extend(["paused", "draining"])
             try:
-                return await self.update_interface(name, config, config_version=interface.config_version)
+                return await self._update(request, config)
             except RefusedError as error:
                 tries += 1
                 if error.reason is not Reason.CONFIG_VERSION or tries == _UPDATE_TRIES:

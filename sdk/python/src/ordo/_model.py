@@ -163,6 +163,8 @@ class Interface:
     """It is switched back: its new messages belong to another system."""
     first_sequence_pending: bool = False
     """It accepts nothing until its first sequence is set."""
+    stages_from_sequence: int = 0
+    """After a live change of stages: the first sequence that has the current ones."""
 
 
 @dataclass(frozen=True)

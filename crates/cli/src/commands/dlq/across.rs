@@ -151,6 +151,9 @@ pub async fn change(
     };
     // A closed pipe must not hide a failure.
     let printed = output.done(&report(&plan.summary, &outcome), &outcome);
+    for warning in &outcome.warnings {
+        output::note(&format!("warning: {warning}"));
+    }
     let failures = outcome.interfaces.iter().filter(|it| !it.error.is_empty());
     for failure in failures.take(SHOWN_MAX) {
         output::note(&format!("{}: {}", failure.interface, failure.error));
@@ -254,6 +257,7 @@ mod tests {
             total,
             failed: 1,
             unknown: 1,
+            warnings: Vec::new(),
             interfaces: Vec::new(),
         };
         let text = report(&Summary::default(), &outcome);

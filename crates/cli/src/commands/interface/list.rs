@@ -37,7 +37,7 @@ pub struct List {
     /// List only interfaces that this problem affects, as shown by `ordo status`.
     #[arg(long, value_name = "ID", value_parser = args::not_blank)]
     problem: Option<String>,
-    /// List only interfaces that have this stage.
+    /// List only interfaces that have this stage, or still need it after its removal.
     #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
     stage: Option<String>,
     /// List only interfaces that have this destination.

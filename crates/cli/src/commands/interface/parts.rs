@@ -80,9 +80,13 @@ pub fn configure<T: Part>(list: &mut Vec<T>, specs: &[Spec<T>]) -> Result<(), Us
     Ok(())
 }
 
+pub fn all_have_settings<T>(specs: &[Spec<T>]) -> bool {
+    !specs.is_empty() && specs.iter().all(|spec| !spec.settings.is_empty())
+}
+
 /// Fails if `specs` all have settings and `list` lacks one of them, so that [`configure`] would replace the list.
 pub fn check_exist<T: Part>(list: &[T], specs: &[Spec<T>]) -> Result<(), NotFound> {
-    if specs.iter().any(|spec| spec.settings.is_empty()) {
+    if !all_have_settings(specs) {
         return Ok(());
     }
     match specs

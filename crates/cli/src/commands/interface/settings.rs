@@ -27,7 +27,7 @@ pub struct Settings {
     ///
     /// Times are in milliseconds or take a unit, such as 30s, 1.5h or 14d. The value `default` resets a key.
     #[arg(long = "stage", value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<proto::StageConfig>::parse)]
-    stages: Vec<Spec<proto::StageConfig>>,
+    pub(super) stages: Vec<Spec<proto::StageConfig>>,
     /// A destination. Repeat the option for each destination (at most 16). An interface created without any has one
     /// named `default`.
     ///

@@ -7,6 +7,7 @@ use ordo_client::proto::{
 use ordo_client::{Admin, CallError, Reason};
 use ordo_model::changes::{Options, losses};
 use ordo_model::settings::{hours_text, kept_headers, set_kept_headers, set_managed_by};
+use ordo_model::stages;
 
 use super::bulk::Selection;
 use super::parts::{self, Spec};
@@ -36,6 +37,10 @@ pub struct Update {
     /// Remove a stage.
     #[arg(long, value_name = "NAME", value_parser = args::not_blank, conflicts_with = "no_stages")]
     remove_stage: Vec<String>,
+    /// Add, remove or reorder stages even if there are messages or dead letters. Those keep the stages under which they
+    /// were accepted. Needs feature level 6.
+    #[arg(long)]
+    live: bool,
     /// Add a destination. It receives the messages that are released from now on.
     #[arg(long, value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<DestinationConfig>::parse)]
     add_destination: Vec<Spec<DestinationConfig>>,
@@ -84,6 +89,12 @@ pub struct Update {
 impl Update {
     /// Changes the configuration, and says what that has removed.
     pub async fn run(self, admin: &Admin, output: Output) -> Result<()> {
+        if self.live && parts::all_have_settings(&self.settings.stages) {
+            bail!(UsageError(
+                "every --stage has a KEY=VALUE, which is ambiguous with --live: to replace the list, \
+                 name one stage without settings; to change only settings, leave out --live".to_owned()
+            ));
+        }
         let Some(name) = self.selection.single() else {
             return self.run_planned(admin, output).await;
         };
@@ -124,8 +135,10 @@ impl Update {
             config: Some(config.clone()),
             release_held: self.release_held,
             discard: self.discard,
+            live: self.live,
+            update_mask: None,
         };
-        let updated = admin.update_interface_with(request).await;
+        let updated = admin.update_interface_from(&before, request).await;
         let updated = updated.map_err(|error| self.explained(name, error, &before, &config))?;
         for name in parts::missing(&before.stages, &config.stages) {
             output.remark(&format!("removed stage {name}"))?;
@@ -159,6 +172,11 @@ impl Update {
         for loss in losses(&current, &config, &options) {
             output::note(&format!("warning: {name}: {}", loss.text));
         }
+        for warning in
+            stages::unserved(&admin, name, &stages::needed_after(&current, &config)).await
+        {
+            output::note(&format!("warning: {name}: {warning}"));
+        }
         if config.keep_record_hours != before.keep_record_hours
             && !self.settings.names_keep_records()
         {
@@ -182,6 +200,7 @@ impl Update {
         let options = Options {
             discard: self.discard,
             release_held: self.release_held,
+            live: self.live,
             ..Options::default()
         };
         let edit = |config: &mut InterfaceConfig| {
@@ -247,9 +266,10 @@ impl Update {
                 "this would remove destination {destinations}: let it receive its messages first, or add --discard to remove it \
                  with its backlog and dead letters"
             ),
+            Reason::NotDrained if self.live => return error.into(),
             Reason::NotDrained if !stages.is_empty() => {
                 format!(
-                    "this would remove stage {stages}: run `ordo interface drain {name}` and wait until all messages are delivered"
+                    "this would remove stage {stages}: add --live, or run `ordo interface drain {name}` and wait until all messages are delivered"
                 )
             }
             Reason::NotDrained => {

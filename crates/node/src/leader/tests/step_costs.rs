@@ -231,6 +231,7 @@ fn costs(size: Size) -> Vec<Cost> {
             config: config.clone(),
             release_held: false,
             discard: false,
+            live: false,
         }))]);
         version += 1;
     }));

@@ -73,7 +73,7 @@ classify! {
     MessageOutcome { destination status sequence corrected }
     DeadLetter {
         interface sequence destination message_id stage cause attempts losses reason failed_at_ms payload_bytes
-        redriven_as redrive_of origin edits timeouts deferrals outages parked turn instance [key]
+        redriven_as redrive_of origin edits timeouts deferrals outages parked turn instance stages_left [key]
     }
     Held {
         interface sequence destination since_ms ends_in_ms reason behind turn generation expired_orders ahead instance
@@ -114,7 +114,7 @@ classify! {
     InterfaceDeadLetters { interface dead_letters through_sequence last_failed_at_ms instance }
     DiscardDeadLetterResponse {}
     RedriveDeadLetterResponse { in_place sequence overtaken_by_key }
-    RedriveDeadLettersResponse { redrives more being_redriven key_held keys_counted_from }
+    RedriveDeadLettersResponse { redrives more being_redriven key_held keys_counted_from stages }
     ResolveMessageResponse { turn released }
     ResolveKeyResponse { first_sequence messages }
     CancelMessageResponse { sequence may_have_been_sent }
@@ -152,6 +152,8 @@ classify! {
     QueryInterfacesResponse { interfaces total more next_offset }
     ListClientsResponse { clients workers consumers more }
     GetPipelineResponse { interface stages ready unreleased counted destinations head_stage problems }
+    CountMessagesResponse { counts next_cursor complete_from_ms }
+    MessageCount { accepted failed resent }
     GetActivityResponse { samples interval_ms }
     Problem {
         id kind severity stage destination reason interfaces waiting count since_ms examples dead_letter_group cause
@@ -177,7 +179,9 @@ classify! {
         interface_id name incarnation config_version config last_sequence watermark destinations dead_letters failed
         filtered quarantine suspensions held_keys failures_in_a_row ingest_held delivery_held branches
         last_accepted_ms last_delivered_ms silent_for_ms first_sequence forwarding first_sequence_pending
+        stages_from_sequence removed_stages
     }
+    RemovedStage { name messages first_sequence last_sequence dead_letters dead_letter_sequences }
     Branch { incarnation branch_point last_sequence }
     ReceiverAhead { incarnation sequence kept lost through_sequence unrelated }
     DestinationAccount {

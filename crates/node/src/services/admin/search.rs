@@ -9,7 +9,7 @@ use super::parameters::{browse_parameters, dead_letter_parameters, search_parame
 use super::queries::Reader;
 use super::queries::search::browse::Browser;
 use super::queries::search::walk::Walk;
-use super::queries::search::{accounts, dead_letters, messages, summary};
+use super::queries::search::{accounts, counts, dead_letters, messages, summary};
 use super::scope::Scope;
 use crate::access::Caller;
 use crate::context::Context;
@@ -246,6 +246,17 @@ impl Searches {
             detail += &format!(" for {}", quoted(&asked.destination));
         }
         respond(disclosure.release(response, READ, detail).await)
+    }
+
+    async fn count_messages(
+        &self,
+        request: Request<v1::CountMessagesRequest>,
+    ) -> Answer<v1::CountMessagesResponse> {
+        let asked = request.get_ref();
+        let call = self
+            .begin(&request, &asked.prefix, &asked.interface, &asked.cursor)
+            .await?;
+        respond(counts::count(call.walk, request.into_inner().boundaries_ms).await)
     }
 
     async fn account_for_interfaces(

@@ -29,7 +29,7 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
     (&[Reader], "ReadMessage"),
     (
         &[Viewer, Reader, Operator],
-        "SummarizeDeadLetters SearchDeadLetters SearchMessages BrowseMessages AccountForInterfaces SearchAuditRows",
+        "SummarizeDeadLetters SearchDeadLetters SearchMessages BrowseMessages CountMessages AccountForInterfaces SearchAuditRows",
     ),
     (
         &[Producer, Viewer, Reader, Operator],
@@ -120,6 +120,9 @@ impl Method {
                 &interface.to_owned(),
                 &mut request,
             );
+        }
+        if self.name == "CountMessages" {
+            prost::encoding::uint64::encode_packed(3, &[0, u64::MAX], &mut request);
         }
         request.into()
     }
@@ -222,6 +225,11 @@ async fn no_role_reaches_or_learns_of_an_interface_outside_its_scope() {
                     }
                 };
                 let listed = match method.name.as_str() {
+                    "CountMessages" => {
+                        let counted = v1::CountMessagesResponse::decode(response).unwrap();
+                        assert_eq!(counted.counts, [v1::MessageCount::default()], "{call}");
+                        continue;
+                    }
                     // It names interfaces in its items, which its own tests cover.
                     "ChangeInterfaces" => response.len(),
                     "GetOwnership" => {

@@ -174,6 +174,8 @@ fn config() -> impl Strategy<Value = (Key, Row)> {
                 first_sequence: Sequence::first(),
                 forwarding: false,
                 first_sequence_pending: Default::default(),
+                history: Default::default(),
+                stage_lists: Default::default(),
             };
             (Key::Config(ID), Row::Config(Box::new(row)))
         },
@@ -927,6 +929,8 @@ fn the_layout_of_the_rows_about_migrations_is_permanent() {
             first_sequence,
             forwarding,
             first_sequence_pending: Default::default(),
+            history: Default::default(),
+            stage_lists: Default::default(),
         })))
     };
     let plain = config(Sequence(1), false);
@@ -934,6 +938,12 @@ fn the_layout_of_the_rows_about_migrations_is_permanent() {
     assert_eq!(plain[0], 3);
     assert_eq!(config(Sequence(9), true), followed_by([9, 1]));
     assert!(decode(&Key::Config(ID), &followed_by([1, 0])).is_err());
+
+    // Level 6: a history; one list of version 3, after sequence 4, with stage 0; no stage's settings.
+    let live = [from_hex("09 0102 07 01 03 04 7f 00 0100 01 00"), plain].concat();
+    let row = decode(&Key::Config(ID), &live).unwrap();
+    assert!(matches!(&row, Row::Config(it) if it.stage_lists.changed_at() == Some(Sequence(5))));
+    assert_eq!(bytes_of(&row), live);
 }
 
 fn from_hex(hex: &str) -> Vec<u8> {

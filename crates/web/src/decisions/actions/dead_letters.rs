@@ -95,6 +95,7 @@ pub(super) async fn matching(
     let tried = plan.preview(&admin, tried).await;
     require_effect(total, tried.total)?;
     let mut preview = plan_preview(&plan, &tried);
+    preview.warnings.extend(tried.warnings);
     preview.facts.splice(0..0, filter.facts());
     preview.back = filter.link();
     if total < matching {
@@ -172,6 +173,11 @@ pub(super) async fn ticked(
     if from_original {
         preview.title += " from the original";
         preview.warnings.push(FROM_ORIGINAL.to_owned());
+    }
+    if action == DeadLetterAction::Redrive {
+        preview
+            .warnings
+            .extend(forecast::unserved(&masked(visitor), &dead_letters, from_original).await?);
     }
     preview.columns = &["Where", "Reason", ">Turn", "Effect"];
     preview.rows = rows;

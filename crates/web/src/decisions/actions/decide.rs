@@ -17,6 +17,7 @@ use crate::session::Visitor;
 const KEY_IS_HELD: &str = "This message waits for the decision about its key. Retry, edit or skip that key on the \
                            page of holds.";
 
+const REDRIVE_ORIGINAL: &str = "Redrive from the original";
 pub(super) const FROM_ORIGINAL: &str = "A message begins again at the first stage, with the contents that it was ingested \
                                         with. The stages' side effects happen again.";
 
@@ -30,8 +31,7 @@ pub(super) async fn retry_original(visitor: &Visitor, target: &Target) -> Result
             subject.name()
         )));
     }
-    let mut preview =
-        retry_preview(&masked(visitor), &subject, "Redrive from the original").await?;
+    let mut preview = retry_preview(&masked(visitor), &subject, REDRIVE_ORIGINAL).await?;
     preview.title = format!("Redrive {} from the original", subject.name());
     if subject.has_failed_in_place() {
         preview.effects = vec!["It keeps its own sequence, and so the order.".to_owned()];
@@ -113,6 +113,11 @@ pub(super) async fn retry_preview(
             format!("Its sequence was skipped, so it goes to the tail under a new one{behind}.")
         }
     };
+    if let State::DeadLetter(it) = &subject.state {
+        preview.warnings.extend(
+            forecast::unserved(admin, std::slice::from_ref(it), verb == REDRIVE_ORIGINAL).await?,
+        );
+    }
     preview.effects.push(effect);
     Ok(preview)
 }

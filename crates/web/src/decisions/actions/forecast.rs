@@ -2,6 +2,8 @@
 
 use ordo_client::proto::{DeadLetter, DeadLetterFilter, Redrive, RedriveDeadLettersRequest};
 use ordo_client::{Admin, CallError};
+use ordo_model::stages;
+use std::collections::BTreeMap;
 
 /// A dry run reads every earlier dead letter of the interface, so it is made only if there are at most so many.
 const READ_MAX: u64 = 10_000;
@@ -58,6 +60,31 @@ pub(super) async fn of(
     Ok(dead_letters
         .iter()
         .map(|dead_letter| find(dead_letter, &redrives))
+        .collect())
+}
+
+/// Warns of the stages that these redrives need and no worker serves.
+pub(super) async fn unserved(
+    admin: &Admin,
+    dead_letters: &[DeadLetter],
+    from_original: bool,
+) -> Result<Vec<String>, CallError> {
+    let mut needed = BTreeMap::<&str, Vec<String>>::new();
+    for it in dead_letters {
+        needed
+            .entry(&it.interface)
+            .or_default()
+            .extend_from_slice(&it.stages_left);
+    }
+    if from_original {
+        for (name, all) in &mut needed {
+            *all = stages::names(admin.get_interface(name).await?.config.as_ref());
+        }
+    }
+    let needed = needed.iter().map(|(name, all)| (*name, &all[..])).collect();
+    Ok(stages::unserved_of_many(admin, needed)
+        .await
+        .into_keys()
         .collect())
 }
 

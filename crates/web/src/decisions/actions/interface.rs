@@ -1,5 +1,6 @@
 //! Pausing and resuming an interface.
 
+use ordo_client::proto::UpdateInterfaceRequest;
 use ordo_model::command::about;
 use ordo_model::instance;
 
@@ -87,9 +88,16 @@ pub(super) async fn prepare(
         back: link("/interface", &[("name", &name)]),
         ..Preview::default()
     };
+    let before = config.clone();
     (config.paused, config.draining) = (pause, false);
+    let request = UpdateInterfaceRequest {
+        name: name.clone(),
+        config_version: version,
+        config: Some(config),
+        ..Default::default()
+    };
     Ok(Action::new(preview, move |admin| async move {
-        let result = admin.update_interface(&name, version, config).await;
+        let result = admin.update_interface_from(&before, request).await;
         Outcome::of(result.map(|_| format!("{name} is {new_state}.")))
     }))
 }

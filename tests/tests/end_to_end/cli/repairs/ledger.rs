@@ -16,6 +16,8 @@ pub struct Order {
     pub edited_at: u64,
     pub mapped_at: u64,
     pub is_wrong: bool,
+    /// The digits of the other stages that it has passed, in order.
+    pub marks: u32,
 }
 
 /// What a receiver is to get next of an order.

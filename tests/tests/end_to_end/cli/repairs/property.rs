@@ -90,7 +90,7 @@ impl Operator<'_> {
             "--outcome failed",
             "--outcome waiting",
         ]);
-        match self.random.random_range(0..26) {
+        match self.random.random_range(0..28) {
             0..6 => {
                 let patient = self.pick(&[0, 1, 2]);
                 self.ward.send(patient).await;
@@ -126,6 +126,10 @@ impl Operator<'_> {
             24 => {
                 self.repair(&format!("--outcome rejected {later}"), None)
                     .await
+            }
+            25..27 => {
+                let names = self.pick(&["map", "1 map", "map 1 2", "2 map 1"]);
+                self.ward.change_stages(names).await;
             }
             _ => self.repeat_confirmed().await,
         }

@@ -24,6 +24,8 @@ pub struct Ward<'a> {
     consumer: Consumer,
     worker: Option<Worker>,
     stage_sets_keys: bool,
+    /// The marks of each list of stages, by its first sequence.
+    lists: BTreeMap<u64, u32>,
     ledger: Arc<Mutex<Ledger>>,
     /// What the receivers have accepted since the last step.
     inbox: Arc<Mutex<Vec<Receipt>>>,
@@ -45,6 +47,7 @@ impl<'a> Ward<'a> {
             cluster,
             worker: None,
             stage_sets_keys,
+            lists: [(0, 0)].into(),
             ledger: Arc::default(),
             inbox: Arc::default(),
             receivers: JoinSet::new(),
@@ -122,7 +125,26 @@ impl<'a> Ward<'a> {
                     mapped
                 }
             });
+        let worker = [1, 2].into_iter().fold(worker, |worker, digit| {
+            worker.stage_sync(digit.to_string(), move |assignment| {
+                let mut order: Order = serde_json::from_slice(assignment.payload()).unwrap();
+                order.marks = order.marks * 10 + digit;
+                Outcome::complete_with(serde_json::to_vec(&order).unwrap())
+            })
+        });
         self.worker = is_working.then(|| worker.start().unwrap());
+    }
+
+    pub async fn change_stages(&mut self, names: &str) {
+        let command = format!(
+            "interface update % --live --stage {}",
+            names.replace(' ', " --stage ")
+        );
+        let first = self.ordo(&command).await.unwrap()["stages_from_sequence"]
+            .as_u64()
+            .unwrap();
+        let marks = names.replace(|it: char| !it.is_numeric(), "").parse();
+        self.lists.insert(first, marks.unwrap_or(0));
     }
 
     pub fn ledger(&self) -> MutexGuard<'_, Ledger> {
@@ -207,6 +229,14 @@ impl<'a> Ward<'a> {
                 "{} gets order {} as #{}",
                 receipt.destination, receipt.order.number, receipt.sequence
             ));
+            // An order that was neither edited nor started again has passed the stages of its origin.
+            let order = receipt.order;
+            if self.ledger().account(order.number, receipt.destination).due
+                == Some(Due::Original(0))
+            {
+                let origin = self.origins.keys().nth(order.number).unwrap();
+                assert_eq!(order.marks, *self.lists.range(..=origin).last().unwrap().1);
+            }
             self.ledger().receive(receipt);
         }
         interface

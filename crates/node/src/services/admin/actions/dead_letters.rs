@@ -5,6 +5,7 @@ use crate::leader::LeaderView;
 use crate::services::admin::arguments::{LIST_MAX, bounded, turn_of};
 use crate::services::admin::change::unexpected;
 use crate::services::admin::convert::dead_letters::dead_letter_to_proto;
+use crate::services::admin::convert::interfaces::stage_names;
 use crate::services::admin::disclosure::Disclosure;
 use crate::services::admin::queries::overtaken::{Again, overtaken_within};
 use crate::services::admin::queries::search::dead_letters::{Convert, Selection};
@@ -15,6 +16,7 @@ use ordo_core::{
 };
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
+use std::collections::BTreeSet;
 
 /// A dead letter that is to be redriven, with what that does to the order.
 #[derive(Clone, Debug)]
@@ -22,6 +24,7 @@ struct Found {
     at: DeadLetterKey,
     again: Option<Again>,
     redrive: v1::Redrive,
+    stages: Vec<String>,
 }
 
 /// A dead letter that is to be discarded.
@@ -144,7 +147,9 @@ impl Operator {
         for ((redrive, before), within) in redrives.into_iter().zip(overtaken.counts).zip(within) {
             redrive.overtaken_by_key = before + within;
         }
+        let stages = BTreeSet::from_iter(found.iter().flat_map(|it| &it.stages));
         Ok(v1::RedriveDeadLettersResponse {
+            stages: stages.into_iter().cloned().collect(),
             redrives: found.into_iter().map(|found| found.redrive).collect(),
             more: selected.more,
             being_redriven: selected.being_redriven,
@@ -212,6 +217,7 @@ fn found(interface: &Interface, at: DeadLetterKey, dead_letter: &DeadLetter) -> 
     let mut found = Found {
         at,
         again: Again::of_dead_letter(dead_letter),
+        stages: stage_names(&interface.config, interface.stages_left_of(dead_letter)),
         redrive: v1::Redrive {
             sequence: at.sequence.0,
             destination: destination.unwrap_or_default().to_owned(),
@@ -261,6 +267,7 @@ mod tests {
                 destination: destination.map(DestinationNumber),
             },
             again: None,
+            stages: Vec::new(),
             redrive: v1::Redrive {
                 sequence,
                 ..v1::Redrive::default()

@@ -1,6 +1,6 @@
 //! Creates, deletes and repairs an interface, and sets the last sequence of a producer that does its own numbering.
 
-use super::{Operator, check_level_3};
+use super::Operator;
 use crate::services::admin::arguments::check_level;
 use ordo_core::limits::PRODUCER_SEQUENCE_MAX;
 use ordo_core::{
@@ -36,14 +36,8 @@ impl Operator {
         validate_interface_name(&request.name)?;
         let start = start_of(&request)?;
         let config = interface_config_from_proto(request.config.unwrap_or_default())?;
-        if let Some(setting) = config.setting_of_level_3() {
-            check_level_3(level, &setting)?;
-        }
-        if let Some(setting) = start.setting_of_level_4().or(config.setting_of_level_4()) {
-            check_level(level, FeatureLevel::V4, setting)?;
-        }
-        if let Some(setting) = start.setting_of_level_5().or(config.setting_of_level_5()) {
-            check_level(level, FeatureLevel::V5, setting)?;
+        for (needed, setting) in start.needed_levels().chain(config.needed_levels()) {
+            check_level(level, needed, setting)?;
         }
         Ok(CreateInterface {
             interface: InterfaceId(self.reader.context.draw_uuid()),

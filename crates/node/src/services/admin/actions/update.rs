@@ -1,4 +1,4 @@
-//! Updates an interface, and keeps the settings that an older client leaves out.
+//! Updates an interface, by a mask or else with the settings kept that an older client leaves out.
 
 use super::{Operator, check_level_3};
 use crate::services::admin::arguments::check_level;
@@ -6,6 +6,7 @@ use ordo_core::{
     Command, FeatureLevel, Interface, InterfaceConfig, InterfaceId, Reply, UpdateInterface,
 };
 use ordo_wire::convert::{interface_config_from_proto, interface_config_to_proto};
+use ordo_wire::mask::{self, Settings, same_name};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 use std::sync::Arc;
@@ -29,6 +30,7 @@ impl Current {
 pub(super) struct Update {
     pub(super) command: UpdateInterface,
     removes_destinations: bool,
+    changes_stages: bool,
 }
 
 impl Update {
@@ -38,18 +40,24 @@ impl Update {
         level: FeatureLevel,
     ) -> Result<Self, Failure> {
         // If this is not the version that the request names, apply refuses it.
-        let mut config = request.config.unwrap_or_default();
-        keep_unknown_settings(&mut config, interface_config_to_proto(&current.config));
+        let mut given = request.config.unwrap_or_default();
+        let mut config = interface_config_to_proto(&current.config);
+        if let Some(mask) = &request.update_mask {
+            mask::apply(mask, &given, &mut config)?;
+        } else {
+            keep_unknown_settings(&mut given, config);
+            config = given;
+        }
         let config = interface_config_from_proto(config)?;
-        if let Some(setting) = config.setting_of_level_3() {
-            check_level_3(level, &setting)?;
+        let live = request
+            .live
+            .then_some((FeatureLevel::V6, "a live change of stages"));
+        for (needed, setting) in config.needed_levels().chain(live) {
+            check_level(level, needed, setting)?;
         }
-        if let Some(setting) = config.setting_of_level_4() {
-            check_level(level, FeatureLevel::V4, setting)?;
-        }
-        if let Some(setting) = config.setting_of_level_5() {
-            check_level(level, FeatureLevel::V5, setting)?;
-        }
+        let [before, after] =
+            [&*current.config, &config].map(|it| it.stages.iter().map(|stage| &stage.name));
+        let changes_stages = before.ne(after);
         let mut destinations = current.config.destinations.iter();
         let removes_destinations =
             destinations.any(|there| config.destination_number(&there.name).is_none());
@@ -63,15 +71,22 @@ impl Update {
             config,
             release_held: request.release_held,
             discard,
+            live: request.live,
         };
         Ok(Self {
             command,
             removes_destinations,
+            changes_stages,
         })
     }
 
     /// Adds to a refusal the option that would allow the update.
     pub(super) fn with_hint(&self, mut failure: Failure) -> Failure {
+        if failure.reason == Reason::NotDrained && self.changes_stages && !self.command.live {
+            failure.text.push_str(
+                "; with `--live`, these keep their stages and only new messages get the new ones",
+            );
+        }
         if failure.reason == Reason::NotDrained
             && self.removes_destinations
             && !self.command.discard
@@ -119,23 +134,14 @@ impl Operator {
 /// Fills in the current values of the settings that the client which sent `given` does not know.
 fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::InterfaceConfig) {
     let is_of_format_1 = is_of_format_1(given);
-    given.keep_original = given.keep_original.or(current.keep_original);
-    given.managed_by = given
-        .managed_by
-        .take()
-        .or_else(|| current.managed_by.clone());
-    given.silence_ms = given.silence_ms.or(current.silence_ms);
+    given.fill_absent(&current);
     given.kept_headers = given
         .kept_headers
         .take()
         .or_else(|| current.kept_headers.clone());
     for destination in &mut given.destinations {
-        let mut there = current.destinations.iter();
-        if let Some(there) = there.find(|there| there.name == destination.name) {
-            destination.max_losses = destination.max_losses.or(there.max_losses);
-            destination.halt_after_failures = destination
-                .halt_after_failures
-                .or(there.halt_after_failures);
+        if let Some(there) = same_name(&current.destinations, destination) {
+            destination.fill_absent(there);
             if is_of_format_1 {
                 destination.on_failure = there.on_failure;
             }
@@ -143,14 +149,15 @@ fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::Interface
     }
     // One that becomes the first has no stage to be chained to.
     for stage in given.stages.iter_mut().skip(1) {
-        let there = current.stages.iter().find(|there| there.name == stage.name);
-        stage.chained = stage.chained.or(there.and_then(|there| there.chained));
+        if let Some(there) = same_name(&current.stages, stage) {
+            stage.fill_absent(there);
+        }
     }
     if !is_of_format_1 {
         return;
     }
     for stage in &mut given.stages {
-        if let Some(there) = current.stages.iter().find(|there| there.name == stage.name) {
+        if let Some(there) = same_name(&current.stages, stage) {
             stage.deadline_ms = there.deadline_ms;
             stage.pause_ms_max = there.pause_ms_max;
             stage.work_ms_max = there.work_ms_max;
@@ -250,6 +257,49 @@ mod tests {
         (given.on_failure, given.hold_key) = (None, false);
         (given.keep_payload_hours, given.keep_record_hours) = (0, 0);
         assert_eq!(updated(given), expected);
+    }
+
+    #[test]
+    fn a_mask_changes_only_what_it_names() {
+        let mut given = v1::InterfaceConfig::default();
+        given
+            .stages
+            .extend(["new", "check"].map(|name| v1::StageConfig {
+                name: name.into(),
+                lease_ms: 7_000,
+                ..Default::default()
+            }));
+        let masked = |paths: &str| {
+            let paths = paths.split_whitespace().map(str::to_owned).collect();
+            let mut config = current();
+            mask::apply(&mask::FieldMask { paths }, &given, &mut config)
+                .map(|()| config)
+                .map_err(|it| it.text)
+        };
+        let mut expected = current();
+        expected.silence_ms = None;
+        expected.stages[0].lease_ms = 7_000;
+        expected.stages.insert(0, given.stages[0].clone());
+        let paths = mask::between(&current(), &expected)
+            .unwrap_or_default()
+            .paths
+            .join(" ");
+        assert_eq!(paths, "stages.name stages.lease_ms silence_ms");
+        assert_eq!(masked(&paths), Ok(expected));
+        assert!(masked("stages").is_ok_and(|it| it.stages == given.stages && it.hold_key));
+        for wrong in [
+            "",
+            "*",
+            "windows",
+            "stages.lease",
+            "stages.lease_ms",
+            "on_failure.action",
+        ] {
+            assert!(
+                masked(wrong).is_err_and(|it| it.starts_with("update_mask has")),
+                "{wrong}"
+            );
+        }
     }
 
     #[test]

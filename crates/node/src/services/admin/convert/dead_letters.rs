@@ -1,6 +1,6 @@
 //! Dead letters in the protocol.
 
-use super::interfaces::{instance_of, stage_of};
+use super::interfaces::{instance_of, stage_names};
 use crate::services::ids::bytes_of;
 use ordo_core::{DeadLetter, DeadLetterKey, FailCause, Interface};
 use ordo_wire::convert::key_to_proto;
@@ -22,7 +22,8 @@ pub(crate) fn dead_letter_to_proto(
         interface: interface.name.to_string(),
         sequence: key.sequence.0,
         // Past the last stage if a destination rejected it.
-        stage: stage_of(&interface.config, usize::from(dead_letter.stage.0)),
+        stage: interface.stage_name(dead_letter.stage).to_owned(),
+        stages_left: stage_names(&interface.config, interface.stages_left_of(dead_letter)),
         destination: destination.unwrap_or_default(),
         message_id: bytes_of(dead_letter.message_id.0),
         cause: cause_of(dead_letter.cause).into(),

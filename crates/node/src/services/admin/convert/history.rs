@@ -1,9 +1,6 @@
 //! Puts a message's history together from its event rows and from what its slot, record or dead letter says.
 
-use super::interfaces::stage_of;
-use ordo_core::{
-    BodyId, DeadLetter, Details, EventKind, EventRow, InterfaceConfig, Record, Sequence, Slot,
-};
+use ordo_core::{BodyId, DeadLetter, Details, EventKind, EventRow, Record, Sequence, Slot};
 use ordo_wire::v1::{self, MessageEventKind};
 
 /// The parts of a message's history that are in its slot, record or dead letter.
@@ -63,14 +60,13 @@ fn accepted_as(sequence: Sequence, body: BodyId, details: Option<&Details>) -> S
     }
 }
 
-/// All events of a message, in the order in which they happened. Stages appear by name if `named`.
+/// All events of a message, in the order in which they happened. `stages` has the names of its stages, if known.
 ///
 /// Rows are in the order of the log. The others have only times, which may be equal or from a wrong clock, so a time
 /// chooses only among the places at which its event can have happened.
 pub(crate) fn history(
     past: &Past<'_>,
-    config: &InterfaceConfig,
-    named: bool,
+    stages: &[String],
     rows: Vec<EventRow>,
 ) -> Vec<v1::MessageEvent> {
     let event =
@@ -82,11 +78,10 @@ pub(crate) fn history(
             ..Default::default()
         };
     let stage = |number: usize| {
-        if named {
-            stage_of(config, number)
-        } else {
-            format!("stage {}", number + 1)
-        }
+        stages
+            .get(number)
+            .cloned()
+            .unwrap_or_else(|| format!("stage {}", number + 1))
     };
     let mut events: Vec<v1::MessageEvent> = Vec::new();
     for row in rows {
@@ -117,8 +112,13 @@ pub(crate) fn history(
         events.insert(events.len() - later, event);
     }
     // An edit may have taken the message back to its first stage.
-    let edited =
-        |it: &v1::MessageEvent| it.kind() == MessageEventKind::Edited && !it.reason.is_empty();
+    let first_completed =
+        past.accepted_at + u64::from(past.stage_times.first().copied().unwrap_or(0));
+    let edited = |it: &v1::MessageEvent| {
+        it.kind() == MessageEventKind::Edited
+            && !it.reason.is_empty()
+            && it.at_ms <= first_completed
+    };
     let mut from = after_last(&events, edited);
     for (number, after) in past.stage_times.iter().enumerate() {
         let (at_ms, name) = (past.accepted_at + u64::from(*after), stage(number));
@@ -127,10 +127,8 @@ pub(crate) fn history(
         }));
         let is_before = |it: &&v1::MessageEvent| {
             let is_of_later_stage = is_of_stage(it.kind())
-                && config
-                    .stage_number(&it.place)
-                    .is_some_and(|it| usize::from(it.0) > number);
-            it.at_ms <= at_ms && !is_of_delivery(it.kind()) && !(named && is_of_later_stage)
+                && stages.iter().skip(number + 1).any(|name| *name == it.place);
+            it.at_ms <= at_ms && !is_of_delivery(it.kind()) && !is_of_later_stage
         };
         from += events[from..].iter().take_while(is_before).count();
         events.insert(
@@ -251,7 +249,7 @@ mod tests {
             stage_times: &[5],
             finished: Some((finished_at, MessageEventKind::Skipped)),
         };
-        let events = history(&past, &InterfaceConfig::default(), true, rows);
+        let events = history(&past, &[], rows);
         events.iter().map(v1::MessageEvent::kind).collect()
     }
 
@@ -271,6 +269,12 @@ mod tests {
         assert_eq!(kinds(40, rows()), expected, "discarded at once");
         let unreleased = [Accepted, Retried, Completed, Rejected, Discarded, Skipped];
         assert_eq!(kinds(50, rows()), unreleased);
+        let mut restarted_as_a_copy = rows();
+        restarted_as_a_copy[2] = EventRow {
+            reason: "original".to_owned(),
+            ..row(EventKind::Edited, 40)
+        };
+        assert_eq!(kinds(30, restarted_as_a_copy)[..5], expected[..5]);
     }
 
     #[test]
@@ -278,10 +282,7 @@ mod tests {
         use MessageEventKind::{
             Accepted, Completed, DeliveryRetried, Noted, Rejected, Retried, Skipped,
         };
-        let config = InterfaceConfig {
-            stages: ["check", "map"].map(ordo_core::StageConfig::named).into(),
-            ..InterfaceConfig::default()
-        };
+        let stages = ["check", "map"].map(str::to_owned);
         let order = |stage_times, finished_at, rows: &[(EventKind, u64, &str)]| {
             let past = Past {
                 accepted_at: 100,
@@ -294,7 +295,7 @@ mod tests {
                 ..row(*kind, *at)
             });
             Vec::from_iter(
-                history(&past, &config, true, rows.collect())
+                history(&past, &stages, rows.collect())
                     .iter()
                     .map(v1::MessageEvent::kind),
             )

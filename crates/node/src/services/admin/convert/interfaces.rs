@@ -3,7 +3,8 @@
 use crate::leader::{DestinationKey, LeaderView};
 use crate::services::ids::bytes_of;
 use ordo_core::{
-    Branch, Destination, DestinationNumber, Interface, InterfaceConfig, Try, TryKind, invariants,
+    Branch, Destination, DestinationNumber, Interface, InterfaceConfig, StageNumber, Try, TryKind,
+    invariants,
 };
 use ordo_wire::convert::interface_config_to_proto;
 use ordo_wire::instance::Instance;
@@ -47,6 +48,11 @@ pub(crate) fn interface_to_proto(interface: &Interface, view: &LeaderView<'_>) -
         first_sequence: interface.first_sequence.0,
         forwarding: interface.forwarding,
         first_sequence_pending: interface.first_sequence_pending,
+        stages_from_sequence: interface
+            .stage_lists
+            .changed_at()
+            .map_or(0, |it| it.max(interface.first_sequence).0),
+        removed_stages: removed_stages(interface).collect(),
     }
 }
 
@@ -62,15 +68,14 @@ fn suspensions(
     view: &LeaderView<'_>,
 ) -> impl Iterator<Item = v1::StageSuspension> {
     let now = view.cluster_time().0;
-    let stages = interface.stages.keys();
-    stages.filter_map(move |stage| {
-        let outage = interface.outage(*stage)?;
+    interface.suspended_stages().filter_map(move |stage| {
+        let outage = interface.outage(stage)?;
         Some(v1::StageSuspension {
-            stage: interface.stage_name(*stage).to_owned(),
+            stage: interface.stage_name(stage).to_owned(),
             since_ms: outage.since.0,
             retry_in_ms: outage.until.0.saturating_sub(now),
             probes: outage.probes,
-            probe: interface.probe(*stage).unwrap_or_default().0,
+            probe: interface.probe(stage).unwrap_or_default().0,
             reason: outage.reason.clone(),
         })
     })
@@ -195,10 +200,23 @@ pub(crate) fn ahead_text(destination: &Destination) -> Option<String> {
     ))
 }
 
-pub(super) fn stage_of(config: &InterfaceConfig, number: usize) -> String {
-    config
-        .stages
-        .get(number)
-        .map(|stage| stage.name.clone())
-        .unwrap_or_default()
+fn removed_stages(interface: &Interface) -> impl Iterator<Item = v1::RemovedStage> {
+    interface.removed_stages().map(|(stage, found)| {
+        let (first, last) = found.sequences.unwrap_or_default();
+        v1::RemovedStage {
+            name: interface.stage_name(stage).to_owned(),
+            messages: found.messages,
+            first_sequence: first.0,
+            last_sequence: last.0,
+            dead_letters: found.dead_letters,
+            dead_letter_sequences: found.first_dead_letters.iter().map(|it| it.0).collect(),
+        }
+    })
+}
+
+pub(crate) fn stage_names(config: &InterfaceConfig, stages: &[StageNumber]) -> Vec<String> {
+    stages
+        .iter()
+        .map(|it| config.stage_name(*it).to_owned())
+        .collect()
 }

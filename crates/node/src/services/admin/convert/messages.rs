@@ -1,6 +1,6 @@
 //! Messages in the protocol, from their slots, records and dead letters.
 
-use super::interfaces::{instance_of, stage_of};
+use super::interfaces::instance_of;
 use crate::leader::{Assignee, LeaderView, MessageRef};
 use crate::services::ids::bytes_of;
 use ordo_core::limits::DESTINATIONS_MAX;
@@ -38,10 +38,9 @@ pub(crate) fn unfinished(
         interface: interface.name.to_string(),
         sequence: sequence.0,
         message_id: bytes_of(slot.message_id.0),
-        stage: stage_of(
-            &interface.config,
-            usize::from(running.unwrap_or(slot.stage).0),
-        ),
+        stage: interface
+            .stage_name(running.unwrap_or(slot.stage))
+            .to_owned(),
         turn: slot.turn.0,
         attempts: slot.attempts.into(),
         losses: slot.losses.into(),
@@ -135,7 +134,7 @@ pub(crate) fn describe_dead_letter(
     let details = dead_letter.details.as_deref();
     message.attempts = dead_letter.attempts;
     message.losses = dead_letter.losses;
-    message.stage = stage_of(config, usize::from(dead_letter.stage.0));
+    message.stage = config.stage_name(dead_letter.stage).to_owned();
     message.edits = dead_letter.body.edits().into();
     message.timeouts = details.map_or(0, |details| details.timeouts.into());
     message.deferrals = details.map_or(0, |details| details.deferrals);

@@ -6,6 +6,7 @@ use crate::leader::LeaderView;
 use crate::services::admin::arguments::sequence_of;
 use crate::services::admin::convert::dead_letters::dead_letter_to_proto;
 use crate::services::admin::convert::history::{Past, history};
+use crate::services::admin::convert::interfaces::stage_names;
 use crate::services::response_size::shorten_history;
 use ordo_core::{DeadLetterKey, Interface, InterfaceId, Refusal};
 use ordo_storage::StateStore;
@@ -13,7 +14,6 @@ use ordo_wire::convert::headers_to_proto;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use prost::Message as _;
-use std::sync::Arc;
 
 impl Reader {
     pub(crate) async fn dead_letter(
@@ -26,10 +26,14 @@ impl Reader {
         let look = move |interface: &Interface, view: &LeaderView<'_>| {
             let stored = view.dead_letter(interface.id, key)?;
             let converted = dead_letter_to_proto(interface, key, &stored);
-            Some((stored, converted, Arc::clone(&interface.config)))
+            let stages =
+                interface
+                    .stage_lists
+                    .of(&interface.config, stored.body, stored.details.as_deref());
+            Some((stored, converted, stage_names(&interface.config, stages)))
         };
         let found = self.read_interface(&request.interface, true, look).await?;
-        let (stored, dead_letter, config) =
+        let (stored, dead_letter, stages) =
             found.ok_or_else(|| Failure::from(&Refusal::UnknownDeadLetter(key)))?;
         let read = move |store: &StateStore| {
             let body = store.body(id, stored.body, stored.header_rows)?;
@@ -46,12 +50,7 @@ impl Reader {
             payload: body.payload,
             events: Vec::new(),
         };
-        let mut events = history(
-            &Past::of_dead_letter(key.sequence, &stored),
-            &config,
-            true,
-            rows,
-        );
+        let mut events = history(&Past::of_dead_letter(key.sequence, &stored), &stages, rows);
         shorten_history(&mut events, response.encoded_len());
         response.events = events;
         Ok(response)

@@ -128,9 +128,9 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
     // The head's sentence says it of its own stage, unless a worker has the head.
     let head_stage = head.filter(|head| head.worker.is_empty());
     let head_stage = head_stage.map_or("", |head| head.stage.as_str());
-    for stage in interface.stages.keys() {
-        let name = interface.stage_name(*stage);
-        if let Some(outage) = outage_text(interface, *stage, now, view)
+    for stage in interface.suspended_stages() {
+        let name = interface.stage_name(stage);
+        if let Some(outage) = outage_text(interface, stage, now, view)
             && (name != head_stage || interface.is_work_stopped())
         {
             response.sentences.push(format!("stage {name} {outage}"));
@@ -405,7 +405,7 @@ fn waits_for_worker(
 
 /// ", attempt 2 of 3, 1 of 3 losses, deferred 4 times and for 29 d more at most"
 fn tries(interface: &Interface, slot: &Slot, message: &v1::Message) -> String {
-    let limits = interface.config.stages.get(usize::from(slot.stage.0));
+    let limits = interface.config.stage(slot.stage);
     let (attempts_max, losses_max) =
         limits.map_or((0, 0), |stage| (stage.max_attempts, stage.max_losses));
     let mut text = format!(", attempt {} of {attempts_max}", message.attempts + 1);
@@ -427,7 +427,7 @@ fn chain_text(interface: &Interface, slot: &Slot, message: &v1::Message) -> &'st
         .config
         .stage_number(&message.stage)
         .unwrap_or(slot.stage);
-    let next = StageNumber(stage.0.saturating_add(1));
+    let next = interface.stage_after(slot, stage);
     if slot.is_unchained() {
         ", one stage at a time since a chain of its stages was lost"
     } else if !message.worker.is_empty() && interface.chains_to(next) {

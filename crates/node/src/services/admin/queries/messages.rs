@@ -4,6 +4,7 @@ use super::Reader;
 use crate::context::Context;
 use crate::leader::LeaderView;
 use crate::services::admin::convert::history::{Past, history};
+use crate::services::admin::convert::interfaces::stage_names;
 use crate::services::admin::convert::interfaces::{destination_to_proto, instance_of};
 use crate::services::admin::convert::messages::{
     describe_dead_letter, describe_record, unfinished, was_delivered,
@@ -14,7 +15,7 @@ use crate::services::store::{read_ahead, store_failed};
 use ordo_core::{
     BodyId, DeadLetter, DeadLetterKey, Destination, DestinationNumber, DestinationSet, Details,
     EventRow, Header, Interface, InterfaceConfig, InterfaceId, MessageId, Record, ReplyRow,
-    Sequence, Slot,
+    Sequence, Slot, StageLists,
 };
 use ordo_storage::{BodyLocation, StateStore, StoreError};
 use ordo_wire::convert::headers_to_proto;
@@ -40,7 +41,8 @@ enum Purpose {
 struct Known {
     interface: InterfaceId,
     config: Arc<InterfaceConfig>,
-    config_version: u64,
+    stage_lists: StageLists,
+    stages_known_from: u64,
     last: Sequence,
     /// What can be said without the store.
     message: v1::Message,
@@ -231,7 +233,8 @@ fn known(interface: &Interface, wanted: Wanted, view: &LeaderView<'_>) -> Option
     Some(Known {
         interface: interface.id,
         config: Arc::clone(&interface.config),
-        config_version: interface.config_version,
+        stage_lists: interface.stage_lists.clone(),
+        stages_known_from: interface.stages_known_from(),
         last: interface.last_sequence,
         message,
         slot: slot.cloned(),
@@ -353,9 +356,13 @@ async fn describe(
         let results = recipients.filter_map(|(it, reply)| it.result(kept, &rows, reply.as_ref()));
         message.results = results.collect();
     }
+    let stages_of = |body, details: Option<&_>| {
+        stage_names(&config, known.stage_lists.of(&config, body, details))
+    };
     let (body, header_rows) = match &known.slot {
         Some(slot) => {
-            message.events = history(&Past::of_slot(sequence, slot), &config, true, rows);
+            let stages = stages_of(slot.body, slot.details.as_deref());
+            message.events = history(&Past::of_slot(sequence, slot), &stages, rows);
             (slot.body, slot.header_rows)
         }
         None => {
@@ -368,9 +375,12 @@ async fn describe(
             };
             let was_delivered = was_delivered(&record, destinations);
             describe_record(&mut message, &record, was_delivered, dead_letter);
-            let same = record.config_version == known.config_version;
+            let mut stages = stages_of(record.body_of(sequence), record.details.as_deref());
+            if record.config_version < known.stages_known_from {
+                stages.clear();
+            }
             let past = Past::of_record(sequence, &record, was_delivered);
-            message.events = history(&past, &config, same, rows);
+            message.events = history(&past, &stages, rows);
             (record.body_of(sequence), record.header_rows)
         }
     };

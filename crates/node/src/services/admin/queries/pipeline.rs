@@ -7,7 +7,7 @@ use crate::overview::{Row, problems_of};
 use crate::services::admin::arguments::{PAGE_DEFAULT, unknown_interface};
 use crate::services::admin::convert::interfaces::interface_to_proto;
 use crate::services::leadership::stopped;
-use ordo_core::{Interface, Sequence, StageNumber, Status};
+use ordo_core::{Interface, Sequence, Status};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
@@ -60,11 +60,17 @@ impl Reader {
 impl Counting {
     fn new(interface: &Interface, view: &LeaderView<'_>, row: Row) -> Self {
         let proto = interface_to_proto(interface, view);
-        let stages = (0..=u8::MAX).zip(&interface.config.stages);
-        let stages = stages.map(|(number, stage)| v1::StagePipeline {
-            name: stage.name.clone(),
-            workers: view.workers_for(&stage.name, &interface.name) as u32,
-            suspended: interface.outage(StageNumber(number)).is_some(),
+        let removed = proto.removed_stages.iter().map(|it| &it.name);
+        let names = interface
+            .config
+            .stages
+            .iter()
+            .map(|it| &it.name)
+            .chain(removed);
+        let stages = names.map(|name| v1::StagePipeline {
+            name: name.clone(),
+            workers: view.workers_for(name, &interface.name) as u32,
+            suspended: proto.suspensions.iter().any(|it| it.stage == *name),
             ..v1::StagePipeline::default()
         });
         let watermark = interface.watermark.0;
@@ -111,7 +117,8 @@ impl Counting {
         response.counted += 1;
         // One without a slot was delivered since the count began.
         let slot = interface.slot(sequence);
-        let stage = slot.and_then(|slot| response.stages.get_mut(usize::from(slot.stage.0)));
+        let name = slot.map_or("", |slot| interface.stage_name(slot.stage));
+        let stage = response.stages.iter_mut().find(|it| it.name == name);
         let message = MessageRef {
             interface: interface.id,
             sequence,

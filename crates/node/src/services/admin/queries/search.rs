@@ -7,6 +7,7 @@
 
 pub(crate) mod accounts;
 pub(crate) mod browse;
+pub(crate) mod counts;
 pub(crate) mod dead_letters;
 mod filter;
 mod find;

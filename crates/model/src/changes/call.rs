@@ -1,0 +1,73 @@
+//! One call of a plan, which survives a change of the leader if it has only updates.
+
+use futures_util::future::join_all;
+use ordo_client::proto::interface_change::Change;
+use ordo_client::proto::{InterfaceChange, UpdateInterfaceRequest};
+use ordo_client::{Admin, CallError, Reason, Refusal};
+
+use crate::settings;
+
+/// Interfaces that are read at the same time.
+const READ_AT_ONCE: usize = 50;
+
+/// Repeats updates once whose outcome is unknown. Each names its version, so none is made twice.
+pub(super) async fn change(
+    admin: &Admin,
+    changes: Vec<InterfaceChange>,
+    instances: Vec<String>,
+    dry_run: bool,
+) -> Result<Vec<Result<u64, Refusal>>, CallError> {
+    let call = || admin.change_instances(changes.clone(), instances.clone(), dry_run);
+    let first = call().await;
+    let is_unknown = match &first {
+        Ok(results) => results
+            .iter()
+            .any(|it| it.as_ref().is_err_and(Refusal::is_transient)),
+        Err(error) => matches!(error, CallError::OutcomeUnknown(_)),
+    };
+    let updates: Option<Vec<_>> = changes
+        .iter()
+        .map(|it| match &it.change {
+            Some(Change::Update(request)) => Some(request),
+            _ => None,
+        })
+        .collect();
+    let Some(updates) = updates.filter(|_| is_unknown && !dry_run) else {
+        return first;
+    };
+    let Ok(mut results) = call().await else {
+        return first;
+    };
+    for (updates, results) in updates
+        .chunks(READ_AT_ONCE)
+        .zip(results.chunks_mut(READ_AT_ONCE))
+    {
+        let checks = Vec::from_iter(
+            updates
+                .iter()
+                .zip(results)
+                .map(|(update, result)| accept_if_made(admin, update, result)),
+        );
+        join_all(checks).await;
+    }
+    Ok(results)
+}
+
+async fn accept_if_made(
+    admin: &Admin,
+    update: &UpdateInterfaceRequest,
+    result: &mut Result<u64, Refusal>,
+) {
+    if result
+        .as_ref()
+        .is_err_and(|it| it.reason == Reason::ConfigVersion)
+        && let Ok(now) = admin.get_interface(&update.name).await
+        && now.config
+            == update
+                .config
+                .clone()
+                .and_then(|it| settings::completed(it).ok())
+    {
+        *result = Ok(now.config_version);
+    }
+}

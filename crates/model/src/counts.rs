@@ -1,0 +1,255 @@
+//! Numbers of messages by hour or day, in a time zone.
+
+use jiff::civil::Date;
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ToSpan, ZonedDateTime};
+use ordo_client::proto::CountMessagesRequest;
+use ordo_client::{Admin, CallError};
+use ordo_format::Row;
+use ordo_wire::limits::COUNT_PERIODS_MAX;
+use ordo_wire::request::quoted;
+use ordo_wire::status::Failure;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::query::require_interfaces;
+use crate::refused;
+use crate::spreadsheet::Format;
+
+const MINUTE_FORMAT: &str = "%Y-%m-%d %H:%M%:z";
+
+/// The length of a period.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, clap::ValueEnum,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum CountBy {
+    /// An hour.
+    Hour,
+    /// A calendar day.
+    #[default]
+    Day,
+}
+
+/// What is counted. An empty text stands for the default.
+#[derive(Debug, Default, Serialize, Deserialize, IntoParams)]
+#[serde(default, deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct CountQuery {
+    /// Only this interface. Not together with `prefix`.
+    pub interface: String,
+    /// Only interfaces whose names begin with this.
+    pub prefix: String,
+    /// The length of a period. Default: day.
+    #[param(inline)]
+    pub by: CountBy,
+    /// The first day, such as 2026-01-05. Default: six days before the last, or by hour the last itself.
+    pub from: String,
+    /// The last day. Default: today.
+    pub through: String,
+    /// A time zone, such as Europe/Berlin. Default: UTC.
+    pub zone: String,
+}
+
+/// Numbers of messages, from those that are unfinished and the records that are kept.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct MessageCounts {
+    /// The time zone.
+    pub zone: String,
+    /// Oldest first.
+    pub periods: Vec<MessageCount>,
+    /// The sum of all periods.
+    pub total: MessageCount,
+    /// Records before this time have expired, in milliseconds since 1970; 0 if none has.
+    pub complete_from_ms: u64,
+    /// Says that for people, if it affects a period; otherwise empty.
+    pub note: String,
+}
+
+/// The messages of one period. Each counts at the time at which it got its sequence.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub struct MessageCount {
+    /// Its day, or its hour with the offset from UTC.
+    pub period: String,
+    /// Its start, in milliseconds since 1970.
+    pub from_ms: u64,
+    /// The start of the next one.
+    pub before_ms: u64,
+    /// Messages from producers, without duplicates and copies.
+    pub accepted: u64,
+    /// Messages and copies that failed in a stage, or that a receiver refused.
+    pub failed: u64,
+    /// Copies: resends, reprocessed messages, redrives at the tail, and messages that were requeued behind those.
+    pub resent: u64,
+    /// False if records of this period may have expired.
+    pub complete: bool,
+}
+
+impl CountQuery {
+    /// Counts the messages. With `is_local`, the default zone is that of this machine.
+    pub async fn run(&self, admin: &Admin, is_local: bool) -> Result<MessageCounts, CallError> {
+        let zone = match self.zone.trim() {
+            "" if is_local => TimeZone::system(),
+            "" => TimeZone::UTC,
+            name => TimeZone::get(name)
+                .map_err(|_| invalid("zone", name, "a name such as Europe/Berlin or UTC"))?,
+        };
+        let starts = self.boundaries(&Timestamp::now().to_zoned_datetime(zone.clone()))?;
+        let unix_ms = |at: &ZonedDateTime| at.timestamp().as_millisecond().max(0) as u64;
+        let empty = |period: String, from, before| MessageCount {
+            period,
+            from_ms: unix_ms(from),
+            before_ms: unix_ms(before),
+            ..MessageCount::default()
+        };
+        let format = if self.by == CountBy::Day {
+            "%Y-%m-%d"
+        } else {
+            MINUTE_FORMAT
+        };
+        let mut periods = Vec::from_iter(
+            starts
+                .windows(2)
+                .map(|it| empty(it[0].strftime(format).to_string(), &it[0], &it[1])),
+        );
+        let mut total = empty("total".to_owned(), &starts[0], &starts[periods.len()]);
+        let mut request = CountMessagesRequest {
+            prefix: self.prefix.clone(),
+            interface: self.interface.clone(),
+            boundaries_ms: starts.iter().map(unix_ms).collect(),
+            cursor: String::new(),
+        };
+        require_interfaces(admin, &self.prefix).await?;
+        let mut complete_from_ms = 0;
+        loop {
+            let page = admin.count_messages(request.clone()).await?;
+            complete_from_ms = page.complete_from_ms.max(complete_from_ms);
+            for (period, count) in periods.iter_mut().zip(page.counts) {
+                for sum in [period, &mut total] {
+                    sum.accepted += count.accepted;
+                    sum.failed += count.failed;
+                    sum.resent += count.resent;
+                    sum.complete = sum.from_ms >= complete_from_ms;
+                }
+            }
+            request.cursor = page.next_cursor;
+            if request.cursor.is_empty() {
+                break;
+            }
+        }
+        let end = Timestamp::from_millisecond(complete_from_ms as i64)
+            .ok()
+            .filter(|_| !total.complete);
+        let note = end.map_or_else(String::new, |end| {
+            let end = end.to_zoned_datetime(zone.clone());
+            format!("Records before {} have expired (setting: keep_records), so earlier counts may be too low.", end.strftime(MINUTE_FORMAT))
+        });
+        let zone = zone
+            .iana_name()
+            .map_or_else(|| starts[0].strftime("UTC%:z").to_string(), str::to_owned);
+        Ok(MessageCounts {
+            zone,
+            periods,
+            total,
+            complete_from_ms,
+            note,
+        })
+    }
+
+    /// The start of each period, and the end of the last one.
+    fn boundaries(&self, now: &ZonedDateTime) -> Result<Vec<ZonedDateTime>, CallError> {
+        let day = |field, text: &str, default| match text.trim() {
+            "" => Ok(default),
+            text => Date::strptime("%Y-%m-%d", text)
+                .ok()
+                .filter(|it| (1970..9999).contains(&it.year()))
+                .ok_or_else(|| invalid(field, text, "a day such as 2026-01-05")),
+        };
+        let last = day("through", &self.through, now.date())?;
+        let is_by_day = self.by == CountBy::Day;
+        let first = day(
+            "from",
+            &self.from,
+            if is_by_day { last - 6.days() } else { last },
+        )?;
+        let start_of = |day: Date| {
+            day.to_zoned_datetime(now.time_zone().clone())
+                .expect("the year is in range")
+        };
+        let end = start_of(last + 1.day());
+        let next = |at: &ZonedDateTime| {
+            Some(if is_by_day {
+                start_of(at.date() + 1.day())
+            } else {
+                at + 1.hour()
+            })
+        };
+        let starts = std::iter::successors(Some(start_of(first)), next).take_while(|at| *at < end);
+        let mut starts = Vec::from_iter(starts.take(COUNT_PERIODS_MAX + 1));
+        if !(1..=COUNT_PERIODS_MAX).contains(&starts.len()) {
+            let allowed =
+                format!("a day that leaves 1 to {COUNT_PERIODS_MAX} periods through {last}");
+            return Err(invalid("from", &first.to_string(), &allowed));
+        }
+        starts.push(end);
+        Ok(starts)
+    }
+}
+
+fn invalid(field: &str, value: &str, allowed: &str) -> CallError {
+    refused(Failure::field(
+        field,
+        format!("{field} is {}; allowed: {allowed}", quoted(value)),
+    ))
+}
+
+impl MessageCounts {
+    /// The periods as a file for a spreadsheet.
+    pub fn csv(&self) -> Vec<u8> {
+        let headings = MessageCount::HEADINGS
+            .iter()
+            .map(|it| it.trim_start_matches('>'));
+        let rows = self
+            .periods
+            .iter()
+            .map(|it| [it.cells(), vec![self.zone.clone()]].concat());
+        Format::Csv.file(&Vec::from_iter(headings.chain(["zone"])), rows)
+    }
+}
+
+impl Row for MessageCount {
+    const HEADINGS: &'static [&'static str] =
+        &["period", ">accepted", ">failed", ">resent", "records"];
+
+    fn cells(&self) -> Vec<String> {
+        let mut cells = vec![self.period.clone()];
+        cells.extend([self.accepted, self.failed, self.resent].map(|it| it.to_string()));
+        cells.push(if self.complete { "complete" } else { "expired" }.to_owned());
+        cells
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_day_has_the_hours_of_its_zone() -> anyhow::Result<()> {
+        for (now, hours) in [
+            ("2026-10-25T12:00[Europe/Berlin]", 25),
+            ("2026-09-06T12:00[America/Santiago]", 23),
+            ("2026-01-05T00:10[Asia/Kathmandu]", 24),
+        ] {
+            let mut query = CountQuery::default();
+            let days = query.boundaries(&now.parse()?)?;
+            query.by = CountBy::Hour;
+            let starts = query.boundaries(&now.parse()?)?;
+            assert_eq!(days[6..], [starts[0].clone(), starts[hours].clone()]);
+            for wrong in ["2025-01-01", "2027-01-01", "5.1.2026"] {
+                query.from = wrong.to_owned();
+                assert!(query.boundaries(&now.parse()?).is_err(), "{wrong}");
+            }
+        }
+        Ok(())
+    }
+}

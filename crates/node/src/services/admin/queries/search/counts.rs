@@ -1,0 +1,141 @@
+//! Counts messages by period: unfinished ones on the machine thread, and the records of the others from the store.
+
+use super::gaps::latest_ms;
+use super::walk::{Visit, Walk};
+use ordo_core::{DestinationNumber, Interface, InterfaceId, Sequence, Undelivered, WallTime};
+use ordo_storage::{StateStore, StoreError};
+use ordo_wire::limits::COUNT_PERIODS_MAX;
+use ordo_wire::status::Failure;
+use ordo_wire::v1;
+use std::ops::RangeInclusive;
+
+/// Work of one message. A slice thus has 8,000.
+const MESSAGE_WORK: usize = 4;
+/// Records after which a call responds.
+const READ_PER_CALL: usize = 50_000;
+/// Records from which on the first and the last are read first, to skip a range that is outside all periods.
+const PROBED_MIN: usize = 100;
+
+struct Counting {
+    boundaries_ms: Vec<u64>,
+    now: WallTime,
+    response: v1::CountMessagesResponse,
+    /// Finished sequences, with their interface's [`Interface::time_disorder_ms`].
+    unread: Vec<(InterfaceId, RangeInclusive<u64>, u64)>,
+    read: usize,
+}
+
+pub(crate) async fn count(
+    mut walk: Walk,
+    boundaries_ms: Vec<u64>,
+) -> Result<v1::CountMessagesResponse, Failure> {
+    let periods = boundaries_ms.len().saturating_sub(1);
+    if !(1..=COUNT_PERIODS_MAX).contains(&periods) || !boundaries_ms.is_sorted() {
+        let text = format!(
+            "boundaries_ms has {periods} periods; allowed: 1 to {COUNT_PERIODS_MAX}, in ascending order"
+        );
+        return Err(Failure::field("boundaries_ms", text));
+    }
+    let mut counting = Counting {
+        boundaries_ms,
+        now: walk.reader.read(true, |view| view.wall_time).await?,
+        response: v1::CountMessagesResponse::default(),
+        unread: Vec::new(),
+        read: 0,
+    };
+    counting.response.counts = vec![v1::MessageCount::default(); periods];
+    while walk.goes_on() && counting.read < READ_PER_CALL {
+        counting = walk.slice(counting, Counting::visit).await?;
+        counting = walk
+            .reader
+            .read_store(move |store| counting.read_records(store))
+            .await?;
+    }
+    counting.response.next_cursor = walk.cursor();
+    Ok(counting.response)
+}
+
+impl Counting {
+    fn visit(&mut self, interface: &Interface, visit: &mut Visit) -> Option<Sequence> {
+        let latest_ms = latest_ms(interface);
+        if latest_ms < self.boundaries_ms[0] {
+            return None;
+        }
+        if interface.forgotten_through >= interface.first_sequence {
+            let from_ms = interface
+                .records_kept_from(self.now)
+                .0
+                .min(latest_ms.saturating_add(1));
+            self.response.complete_from_ms = self.response.complete_from_ms.max(from_ms);
+        }
+        let last = interface.last_sequence.0;
+        let after = visit
+            .position
+            .after
+            .max(interface.forgotten_through)
+            .0
+            .min(last);
+        let through = last.min(after + visit.work.div_ceil(MESSAGE_WORK) as u64);
+        visit.spend((through - after) as usize * MESSAGE_WORK);
+        let finished = interface.finished_through().0.clamp(after, through);
+        if after < finished {
+            self.unread.push((
+                interface.id,
+                after + 1..=finished,
+                interface.time_disorder_ms(),
+            ));
+        }
+        for sequence in (finished + 1..=through).map(Sequence) {
+            let slot = interface.slot(sequence)?;
+            let has_failed = (0..).zip(&interface.destinations).any(|(number, there)| {
+                slot.undelivered(DestinationNumber(number)) == Some(Undelivered::Failed)
+                    || there.refused.is_some() && sequence == there.checkpoint.next()
+            });
+            self.add(
+                slot.listed_at(sequence),
+                slot.origin() != sequence,
+                has_failed,
+            );
+        }
+        (through < last).then_some(Sequence(through))
+    }
+
+    fn read_records(mut self, store: &StateStore) -> Result<Self, StoreError> {
+        let from_ms = self.boundaries_ms[0];
+        let before_ms = self.boundaries_ms[self.boundaries_ms.len() - 1];
+        for (id, range, disorder_ms) in std::mem::take(&mut self.unread) {
+            let time_of = |at: &u64| store.record(id, Sequence(*at)).map(|it| it?.listed_at());
+            let sequences = Vec::from_iter(range.clone().map(Sequence));
+            if sequences.len() >= PROBED_MIN
+                && (time_of(range.end())?
+                    .is_some_and(|at| at.0.saturating_add(disorder_ms) < from_ms)
+                    || time_of(range.start())?
+                        .is_some_and(|at| at.0.saturating_sub(disorder_ms) >= before_ms))
+            {
+                continue;
+            }
+            self.read += sequences.len();
+            for (_, record) in store.records(id, &sequences)? {
+                let has_failed = record
+                    .undelivered_anywhere()
+                    .any(|it| it == Undelivered::Failed);
+                self.add(record.listed_at(), record.derived, has_failed);
+            }
+        }
+        Ok(self)
+    }
+
+    /// A copy from below feature level 5 has no time, and is not counted.
+    fn add(&mut self, at: Option<WallTime>, is_copy: bool, has_failed: bool) {
+        let period = at.and_then(|at| {
+            self.boundaries_ms
+                .partition_point(|it| *it <= at.0)
+                .checked_sub(1)
+        });
+        if let Some(count) = period.and_then(|period| self.response.counts.get_mut(period)) {
+            count.accepted += u64::from(!is_copy);
+            count.resent += u64::from(is_copy);
+            count.failed += u64::from(has_failed);
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! The fields that stand before a row of version [`WITH_LEVEL_6`].
+
+use super::{WITH_LEVEL_6, decode_plain, encode_fields};
+use ordo_core::{ConfigHistory, InterfaceConfig, Key, Row};
+use ordo_wire::convert::{interface_config_from_entry, interface_config_to_proto};
+use ordo_wire::v1;
+use prost::Message as _;
+use serde::Serialize;
+
+/// Puts them before an encoded row, if it has any.
+pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
+    let details = match row {
+        Row::Config(row) if row.history != ConfigHistory::default() => {
+            let numbered = InterfaceConfig {
+                stages: row.config.numbered_stages.clone(),
+                ..InterfaceConfig::default()
+            };
+            let stages = interface_config_to_proto(&numbered).stages;
+            let stages = Vec::from_iter(stages.iter().map(v1::StageConfig::encode_to_vec));
+            return prepend_fields(&(row.history, &row.stage_lists, stages), out);
+        }
+        Row::Slot(row) => &row.details,
+        Row::DeadLetter(row) => &row.details,
+        Row::Record(row) => &row.details,
+        _ => return,
+    };
+    if let Some(details) = details.as_ref().filter(|it| it.stage_list > 0) {
+        prepend_fields(&details.stage_list, out);
+    }
+}
+
+fn prepend_fields(fields: &impl Serialize, out: &mut Vec<u8>) {
+    let row = std::mem::take(out);
+    encode_fields(fields, out);
+    out[0] = WITH_LEVEL_6;
+    out.extend(row);
+}
+
+/// Reads what follows the version.
+pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
+    if matches!(key, Key::Config(_)) {
+        let ((history, lists, stages), rest) =
+            postcard::take_from_bytes::<(_, _, Vec<&[u8]>)>(bytes).ok()?;
+        let mut row = super::decode_config(rest).ok()?;
+        let mut numbered = interface_config_to_proto(&InterfaceConfig::default());
+        numbered.stages = stages
+            .into_iter()
+            .map(|it| v1::StageConfig::decode(it).ok())
+            .collect::<Option<_>>()?;
+        row.config.numbered_stages = interface_config_from_entry(numbered).ok()?.stages;
+        row.history = history;
+        row.stage_lists = lists;
+        return (history != ConfigHistory::default()).then(|| Row::Config(Box::new(row)));
+    }
+    let (stage_list, rest) = postcard::take_from_bytes(bytes).ok()?;
+    let mut row = decode_plain(key, rest).ok()?;
+    let details = match &mut row {
+        Row::Slot(row) => &mut row.details,
+        Row::DeadLetter(row) => &mut row.details,
+        Row::Record(row) => &mut row.details,
+        _ => return None,
+    };
+    details.as_mut()?.stage_list = stage_list;
+    (stage_list > 0).then_some(row)
+}

@@ -1,0 +1,42 @@
+//! The chart of messages by day or hour.
+
+use axum::http::Uri;
+use axum::response::Response;
+use ordo_model::counts::{CountQuery, MessageCounts};
+use ordo_model::spreadsheet::Format;
+use serde_json::json;
+
+use super::{Failure, Page, csv, parse_query, respond};
+use crate::session::Visitor;
+
+pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
+    respond(&visitor, load(&visitor, &uri).await)
+}
+
+async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
+    let query: CountQuery = parse_query(uri)?;
+    // Without a zone, the script loads the page again with that of the browser.
+    let counts = if query.zone.is_empty() {
+        None
+    } else {
+        Some(count(visitor, uri).await?)
+    };
+    let periods = counts.iter().flat_map(|it| &it.periods);
+    let highest = periods
+        .flat_map(|it| [it.accepted, it.failed, it.resent])
+        .fold(2, u64::max);
+    let values = json!({ "query": query, "counts": counts, "top": highest.next_multiple_of(2 * 10u64.pow((highest / 2).ilog10())) });
+    Ok(Page::new("counts.html", values).section("messages"))
+}
+
+pub(super) async fn export(visitor: Visitor, uri: Uri) -> Response {
+    match count(&visitor, &uri).await {
+        Ok(counts) => csv::attachment("counts", Format::Csv, counts.csv()),
+        Err(failure) => csv::download(&visitor, Err(failure)),
+    }
+}
+
+async fn count(visitor: &Visitor, uri: &Uri) -> Result<MessageCounts, Failure> {
+    let query: CountQuery = parse_query(uri)?;
+    Ok(query.run(&visitor.admin(), false).await?)
+}

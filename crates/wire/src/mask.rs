@@ -1,0 +1,179 @@
+//! The `update_mask` of an update. The settings come from the protos, so a new one needs no change here.
+
+use crate::request::quoted;
+use crate::status::Failure;
+use crate::v1::{DestinationConfig, InterfaceConfig, StageConfig};
+use ordo_core::limits::STAGES_MAX;
+pub use prost_types::FieldMask;
+use std::collections::BTreeSet;
+
+/// The configuration of an interface, a stage or a destination.
+pub trait Settings: Clone + Default {
+    /// The names of its fields.
+    const FIELDS: &[&str];
+    /// Returns true if it differs from `other` in a field.
+    fn differs(&self, other: &Self, field: &str) -> bool;
+    /// Takes a field from `other`.
+    fn copy(&mut self, other: &Self, field: &str);
+    /// Takes the optional fields that it lacks from `other`.
+    fn fill_absent(&mut self, other: &Self);
+    /// Sets those to 0 instead, so that an update without a mask resets them.
+    fn reset_absent(&mut self, other: &Self);
+}
+
+macro_rules! settings {
+    ($config:ident: $($field:ident)*; $($optional:ident)*) => {
+        impl Settings for $config {
+            const FIELDS: &[&str] = &[$(stringify!($field)),*];
+
+            fn differs(&self, other: &Self, field: &str) -> bool {
+                $((field == stringify!($field) && self.$field != other.$field))||*
+            }
+
+            fn copy(&mut self, other: &Self, field: &str) {
+                $(if field == stringify!($field) {
+                    self.$field.clone_from(&other.$field);
+                })*
+            }
+
+            fn fill_absent(&mut self, other: &Self) {
+                $(if self.$optional.is_none() {
+                    self.$optional.clone_from(&other.$optional);
+                })*
+            }
+
+            fn reset_absent(&mut self, other: &Self) {
+                $(if other.$optional.is_some() {
+                    self.$optional.get_or_insert_default();
+                })*
+            }
+        }
+    };
+}
+
+include!(concat!(env!("OUT_DIR"), "/settings.rs"));
+
+/// The stage or destination among `parts` that has the name of `part`.
+pub fn same_name<'a, T: Settings>(parts: &'a [T], part: &T) -> Option<&'a T> {
+    parts.iter().find(|it| !it.differs(part, "name"))
+}
+
+/// The mask that changes `before` into `after`; `None` if they are equal.
+#[must_use]
+pub fn between(before: &InterfaceConfig, after: &InterfaceConfig) -> Option<FieldMask> {
+    let mut paths = Vec::new();
+    for field in InterfaceConfig::FIELDS
+        .iter()
+        .filter(|field| before.differs(after, field))
+    {
+        match *field {
+            "stages" => paths.extend(between_parts(field, &before.stages, &after.stages)),
+            "destinations" => paths.extend(between_parts(
+                field,
+                &before.destinations,
+                &after.destinations,
+            )),
+            _ => paths.push((*field).to_owned()),
+        }
+    }
+    (!paths.is_empty()).then_some(FieldMask { paths })
+}
+
+fn between_parts<T: Settings>(
+    list: &str,
+    before: &[T],
+    after: &[T],
+) -> impl Iterator<Item = String> {
+    let differs = move |field: &str| {
+        after
+            .iter()
+            .any(|part| same_name(before, part).is_some_and(|it| it.differs(part, field)))
+    };
+    let fields = T::FIELDS
+        .iter()
+        .filter(move |field| **field == "name" || differs(field));
+    fields.map(move |field| format!("{list}.{field}"))
+}
+
+/// Gives `config` the fields of `given` that the mask names.
+///
+/// # Errors
+/// If the mask is empty, or names an unknown field, stage or destination.
+pub fn apply(
+    mask: &FieldMask,
+    given: &InterfaceConfig,
+    config: &mut InterfaceConfig,
+) -> Result<(), Failure> {
+    if mask.paths.is_empty() {
+        return Err(invalid("no path; name at least one field"));
+    }
+    let paths = BTreeSet::from_iter(mask.paths.iter().map(String::as_str));
+    // Whole lists and their members come before the members' settings.
+    let (first, rest): (Vec<_>, Vec<_>) = paths
+        .iter()
+        .copied()
+        .partition(|it| !it.contains('.') || it.ends_with(".name"));
+    for path in first.into_iter().chain(rest) {
+        match path.split_once('.') {
+            Some(("stages", field)) => {
+                apply_to_parts(path, field, &given.stages, &mut config.stages)?
+            }
+            Some(("destinations", field)) => {
+                apply_to_parts(path, field, &given.destinations, &mut config.destinations)?
+            }
+            _ => config.copy(given, known::<InterfaceConfig>(path, path)?),
+        }
+    }
+    // One that becomes the first has no stage to be chained to.
+    if paths.contains("stages.name")
+        && let (Some(first), Some(given)) = (config.stages.first_mut(), given.stages.first())
+    {
+        first.chained = given.chained;
+    }
+    Ok(())
+}
+
+fn apply_to_parts<T: Settings>(
+    path: &str,
+    field: &str,
+    given: &[T],
+    parts: &mut Vec<T>,
+) -> Result<(), Failure> {
+    if given.len() > STAGES_MAX {
+        // Validation refuses so long a list. Searching it would take quadratic time.
+        given.clone_into(parts);
+        return Ok(());
+    }
+    if known::<T>(path, field)? == "name" {
+        *parts = given
+            .iter()
+            .map(|it| same_name(parts, it).unwrap_or(it).clone())
+            .collect();
+        return Ok(());
+    }
+    for (index, given) in given.iter().enumerate() {
+        let part = parts.iter_mut().find(|it| !it.differs(given, "name"));
+        let unknown = || {
+            invalid(&format!(
+                "{path:?}, but the interface lacks item {index} of that list"
+            ))
+        };
+        part.ok_or_else(unknown)?.copy(given, field);
+    }
+    Ok(())
+}
+
+fn known<'a, T: Settings>(path: &str, field: &'a str) -> Result<&'a str, Failure> {
+    if T::FIELDS.contains(&field) {
+        return Ok(field);
+    }
+    Err(invalid(&format!(
+        "the unknown path {}; allowed: {}",
+        quoted(path),
+        T::FIELDS.join(", ")
+    )))
+}
+
+fn invalid(what: &str) -> Failure {
+    Failure::field("update_mask", format!("update_mask has {what}"))
+}
