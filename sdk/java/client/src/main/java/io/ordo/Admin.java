@@ -66,6 +66,7 @@ public final class Admin {
   private static final int MANAGED_LEVEL = 5;
   private static final int PENDING_LEVEL = 5;
   private static final int HOLD_REASONS_LEVEL = 5;
+  private static final int LIVE_LEVEL = 6;
 
   private final Caller caller;
 
@@ -180,7 +181,7 @@ public final class Admin {
    * the program has not set keeps its value.
    */
   public InterfaceInfo updateInterface(String name, long configVersion, InterfaceConfig config) {
-    return write(name, configVersion, checked(config));
+    return write(update(name).setConfigVersion(configVersion).setConfig(checked(config)));
   }
 
   /**
@@ -188,25 +189,38 @@ public final class Admin {
    * update comes first, {@code change} is applied again to the new configuration.
    */
   public InterfaceInfo updateInterface(String name, UnaryOperator<InterfaceConfig.Builder> change) {
-    return modify(
-        name, config -> checked(change.apply(ConfigMapping.fromWire(config).toBuilder()).build()));
+    return modify(update(name), onWire(change));
+  }
+
+  /**
+   * Like {@link #updateInterface(String, UnaryOperator)}, but it may add, remove and reorder stages
+   * while there are messages or dead letters. Those keep the stages under which they were accepted.
+   * Needs feature level 6.
+   */
+  public InterfaceInfo updateInterfaceLive(
+      String name, UnaryOperator<InterfaceConfig.Builder> change) {
+    requireLevel("a live change of stages", LIVE_LEVEL);
+    return modify(update(name).setLive(true), onWire(change));
   }
 
   /**
    * Refuses ingest and assigns no more work. Released messages are still delivered. Ends a drain.
    */
   public InterfaceInfo pauseInterface(String name) {
-    return modify(name, config -> config.toBuilder().setPaused(true).setDraining(false).build());
+    return modify(
+        update(name), config -> config.toBuilder().setPaused(true).setDraining(false).build());
   }
 
   /** Refuses ingest and lets existing messages finish. It does not wait for them. */
   public InterfaceInfo drainInterface(String name) {
-    return modify(name, config -> config.toBuilder().setPaused(false).setDraining(true).build());
+    return modify(
+        update(name), config -> config.toBuilder().setPaused(false).setDraining(true).build());
   }
 
   /** Ends a pause or a drain. */
   public InterfaceInfo resumeInterface(String name) {
-    return modify(name, config -> config.toBuilder().setPaused(false).setDraining(false).build());
+    return modify(
+        update(name), config -> config.toBuilder().setPaused(false).setDraining(false).build());
   }
 
   /**
@@ -427,23 +441,35 @@ public final class Admin {
     return caller.read(AdminServiceGrpc.getGetInterfaceMethod(), request).getInterface();
   }
 
-  private InterfaceInfo write(String name, long version, ordo.v1.Admin.InterfaceConfig config) {
-    var request = UpdateInterfaceRequest.newBuilder();
-    request.setName(name).setConfigVersion(version).setConfig(config);
+  private static UpdateInterfaceRequest.Builder update(String name) {
+    return UpdateInterfaceRequest.newBuilder().setName(name);
+  }
+
+  private UnaryOperator<ordo.v1.Admin.InterfaceConfig> onWire(
+      UnaryOperator<InterfaceConfig.Builder> change) {
+    return config -> checked(change.apply(ConfigMapping.fromWire(config).toBuilder()).build());
+  }
+
+  private InterfaceInfo write(UpdateInterfaceRequest.Builder request) {
     var response = caller.change(AdminServiceGrpc.getUpdateInterfaceMethod(), request.build());
     return AdminMapping.interfaceInfo(response.getInterface());
   }
 
-  private InterfaceInfo modify(String name, UnaryOperator<ordo.v1.Admin.InterfaceConfig> change) {
+  private InterfaceInfo modify(
+      UpdateInterfaceRequest.Builder request, UnaryOperator<ordo.v1.Admin.InterfaceConfig> change) {
     for (int tries = 1; ; tries++) {
-      Interface current = read(name);
+      Interface current = read(request.getName());
       var config = change.apply(current.getConfig());
       // A node may leave out a setting that has its default.
       if (ConfigMapping.fromWire(config).equals(ConfigMapping.fromWire(current.getConfig()))) {
         return AdminMapping.interfaceInfo(current);
       }
+      // A leader that ignores the mask takes the whole configuration.
+      request
+          .setConfig(ConfigMapping.completed(config, current.getConfig()))
+          .setUpdateMask(ConfigMapping.KNOWN);
       try {
-        return write(name, current.getConfigVersion(), config);
+        return write(request.setConfigVersion(current.getConfigVersion()));
       } catch (RefusedException e) {
         if (e.reason() != Reason.CONFIG_VERSION || tries == UPDATE_TRIES) {
           throw e;

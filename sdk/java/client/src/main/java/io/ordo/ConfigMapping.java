@@ -1,11 +1,13 @@
 package io.ordo;
 
+import com.google.protobuf.FieldMask;
 import io.ordo.admin.DestinationConfig;
 import io.ordo.admin.FailurePolicy;
 import io.ordo.admin.InterfaceConfig;
 import io.ordo.admin.OptionalSetting;
 import io.ordo.admin.StageConfig;
 import java.time.Duration;
+import java.util.List;
 import java.util.Optional;
 import ordo.v1.Admin.FailureAction;
 
@@ -17,7 +19,42 @@ final class ConfigMapping {
   private static final Duration TIME_MAX = Duration.ofDays(366);
   private static final Duration SHORT_TIME_MAX = Duration.ofMillis(0xffff_ffffL);
 
+  private static final String KNOWN_PATHS =
+      """
+      window backlog dedup_messages paused payload_bytes_max dead_letters_max
+      dead_letter_bytes_max draining on_failure halt_after_failures hold_key keep_payload_hours
+      keep_record_hours indexed_headers index_message_ids silence_ms kept_headers keep_original
+      managed_by stages.name stages.max_attempts stages.max_losses stages.lease_ms
+      stages.backoff_ms stages.backoff_ms_max stages.work_ms_max stages.deadline_ms
+      stages.pause_ms_max stages.chained destinations.name destinations.max_attempts
+      destinations.max_in_flight destinations.on_failure destinations.max_losses
+      destinations.halt_after_failures
+      """;
+
+  /** The settings that this client knows. An update with this mask leaves all others alone. */
+  static final FieldMask KNOWN =
+      FieldMask.newBuilder().addAllPaths(List.of(KNOWN_PATHS.strip().split("\\s+"))).build();
+
   private ConfigMapping() {}
+
+  /** Takes each {@link OptionalSetting} that {@code config} lacks from {@code current}. */
+  static ordo.v1.Admin.InterfaceConfig completed(
+      ordo.v1.Admin.InterfaceConfig config, ordo.v1.Admin.InterfaceConfig current) {
+    var wire = config.toBuilder();
+    wire.setKeptHeaders((config.hasKeptHeaders() ? config : current).getKeptHeaders());
+    wire.setKeepOriginal((config.hasKeepOriginal() ? config : current).getKeepOriginal());
+    wire.setManagedBy((config.hasManagedBy() ? config : current).getManagedBy());
+    // The first stage is never chained.
+    for (int index = 1; index < wire.getStagesCount(); index++) {
+      var stage = wire.getStages(index);
+      for (var before : current.getStagesList()) {
+        if (!stage.hasChained() && before.getName().equals(stage.getName())) {
+          wire.setStages(index, stage.toBuilder().setChained(before.getChained()));
+        }
+      }
+    }
+    return wire.build();
+  }
 
   static ordo.v1.Admin.InterfaceConfig toWire(InterfaceConfig config) {
     var wire =

@@ -76,6 +76,15 @@ class AdminTest extends SharedServerTest {
             .build();
     assertThat(admin.createInterface(name, config).config()).isEqualTo(config);
     assertThat(admin.getInterface(name).config().toBuilder().build()).isEqualTo(config);
+    // The update's mask has every setting.
+    String other = name + "-updated";
+    var plain = InterfaceConfig.builder();
+    config.stages().forEach(it -> plain.stage(StageConfig.named(it.name()).build()));
+    config
+        .destinations()
+        .forEach(it -> plain.destination(DestinationConfig.named(it.name()).build()));
+    admin.createInterface(other, plain.build());
+    assertThat(admin.updateInterface(other, it -> config.toBuilder()).config()).isEqualTo(config);
   }
 
   @Test
@@ -86,6 +95,10 @@ class AdminTest extends SharedServerTest {
         admin.createInterface(name, full.keepOriginal(true).managedBy("x").build());
     var plain = InterfaceConfig.builder().stages("a", "b").window(5000);
     InterfaceInfo kept = admin.updateInterface(name, created.configVersion(), plain.build());
+    assertThat(kept.config()).isEqualTo(created.config().toBuilder().window(5000).build());
+    send(Message.of("waits"));
+    admin.updateInterfaceLive(name, it -> InterfaceConfig.builder().stages("c", "b"));
+    kept = admin.updateInterfaceLive(name, it -> plain);
     assertThat(kept.config()).isEqualTo(created.config().toBuilder().window(5000).build());
 
     plain.stage(chained.toBuilder().chained(false).build()).keptHeaders().keepOriginal(false);
