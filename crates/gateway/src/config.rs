@@ -24,8 +24,7 @@
 //! on_ae = "retry"                  # what AE and CE mean: "retry", "reject" or "unavailable"
 //! # on_ar = "reject"               # the same for AR and CR; by default "unavailable" with error 206 or 207, else "reject"
 //! connection = "keep"              # between messages; or "per_message"
-//! connections = "each"             # of several interfaces; or "shared": one for all, one message out at a time;
-//!                                  # while the receiver does not answer it, the other interfaces wait, too
+//! connections = "each"             # of several interfaces; or the size of a pool for all, or "shared" for a single one
 //! # charset = "ISO IR87"           # of messages whose MSH-18 does not say it, as in the listener's `charset`
 //!
 //! [inbound]                        # these and the following are the defaults
@@ -406,6 +405,19 @@ pub enum Connections {
     /// All share one; one message is out at a time, and a receiver that does not answer is left alone for the pause,
     /// whichever interface comes next.
     Shared,
+    /// All share this many. Each connection and each interface has one message in flight.
+    #[serde(untagged)]
+    Pool(usize),
+}
+
+impl Connections {
+    pub(crate) fn pool_size(self) -> Option<usize> {
+        match self {
+            Self::Each => None,
+            Self::Shared => Some(1),
+            Self::Pool(size) => Some(size),
+        }
+    }
 }
 
 /// Limits for senders.
@@ -438,6 +450,8 @@ pub struct OutboundConfig {
     pub ack_max: Duration,
     /// Time to listen for a reply from a receiver that may stay silent when all is well (MSH-15 `NE` or `ER`).
     pub silence: Duration,
+    /// Longest time for which an interface keeps its connection of a pool while the application has not replied.
+    pub affinity: Duration,
     /// Pause after the first failed try; it doubles with each further one.
     pub pause_min: Duration,
     /// The longest pause.
@@ -511,6 +525,7 @@ impl Default for OutboundConfig {
             ack: Duration::from_secs(30),
             ack_max: Duration::from_secs(5 * 60),
             silence: Duration::from_secs(1),
+            affinity: Duration::from_secs(30),
             pause_min: Duration::from_secs(1),
             pause_max: Duration::from_secs(5 * 60),
             repeats_max: 5,

@@ -19,7 +19,7 @@ use crate::inbound::{
     LogThrottle, Numbers, ReplyIds, Route, SHARE_BYTES, Target,
 };
 use crate::metrics::Metrics;
-use crate::outbound::{LateReplies, Outbound, PrefixSender};
+use crate::outbound::{LateReplies, Outbound, PrefixSender, budget};
 use crate::refusals::Refusals;
 use crate::refused_frames::RefusedFrames;
 use crate::template::Template;
@@ -63,6 +63,16 @@ pub enum StartError {
         address: SocketAddr,
         /// Cause.
         error: std::io::Error,
+    },
+    /// The pools would take the file descriptors that senders and the cluster need.
+    #[error(
+        "send.connections is {pooled} in all; allowed: {available} with this limit of file descriptors (ulimit -n)"
+    )]
+    Descriptors {
+        /// Connections of all pools.
+        pooled: usize,
+        /// Descriptors that are left for them.
+        available: usize,
     },
     /// The client library rejects a setting.
     #[error(transparent)]
@@ -313,6 +323,7 @@ impl Gateway {
                     webhook,
                     denials: self.health.denials.clone(),
                     limits: config.outbound.clone(),
+                    connections_max: budget::connections_per_prefix(config)?,
                     late: late.clone(),
                     admin: cluster.admin(),
                     stop: self.stop.clone(),

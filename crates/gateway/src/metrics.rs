@@ -78,6 +78,7 @@ struct Registered {
     late_replies: Family<OfTwo, Counter>,
     unmatched_rejections: Family<OfInterface, Counter>,
     dropped_replies: Family<[(&'static str, &'static str); 1], Counter>,
+    evicted_connections: Family<[(&'static str, &'static str); 1], Counter>,
     refused_frames: Family<[(&'static str, &'static str); 1], Counter>,
     unanswered: Family<OfInterface, Counter>,
     repeat_alarms: Family<OfInterface, Counter>,
@@ -133,6 +134,7 @@ impl Metrics {
             late_replies: Family::default(),
             unmatched_rejections: Family::default(),
             dropped_replies: Family::default(),
+            evicted_connections: Family::default(),
             refused_frames: Family::default(),
             unanswered: Family::default(),
             repeat_alarms: Family::default(),
@@ -302,6 +304,15 @@ impl Metrics {
                 .get_or_create(&[("kind", kind)])
                 .inc_by(count);
         }
+    }
+
+    /// Counts connections that were closed for lack of file descriptors.
+    pub(crate) fn evicted_connections(&self, is_owed: bool, count: u64) {
+        let labels = [("reply", if is_owed { "owed" } else { "none" })];
+        self.0
+            .evicted_connections
+            .get_or_create(&labels)
+            .inc_by(count);
     }
 
     /// Number of late rejections that were dropped so far.
@@ -514,6 +525,11 @@ impl Registered {
             "dropped_replies",
             "Number of late replies that were dropped because too many waited to be stored",
             self.dropped_replies.clone(),
+        );
+        r.register(
+            "evicted_connections",
+            "Number of connections to receivers that were closed for lack of file descriptors",
+            self.evicted_connections.clone(),
         );
         r.register(
             "refused_frames",

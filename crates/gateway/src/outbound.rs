@@ -31,6 +31,7 @@
 //! within) is rejected without asking the receiver. A skip marker is acknowledged at once: the receiver never learns of
 //! it. A message is given up, and the connection closed, before the grant can be another's ([`Delivery::revoked`]).
 
+pub(crate) mod budget;
 pub(crate) mod dial;
 mod expect;
 mod inbox;
@@ -46,17 +47,20 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use ordo_client::{
     Admin, Answer, ConsumeError, Consumer, Content, Delivery, Held, Position, ReceiverReply,
     SubscribeTo, Subscription, Uuid,
 };
 use ordo_hl7::ack::AckCode;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::late_replies::LateReplies;
 pub(crate) use self::prefix_sender::PrefixSender;
 
+use self::budget::{Budget, Waiter};
 use self::late_replies::LateQueue;
 use self::receiver_client::{ReceiverClient, SendOutcome};
 use self::resubscribe::Resubscribe;
@@ -75,6 +79,9 @@ pub(crate) const COMES_AGAIN_WITHIN: Duration = Duration::from_secs(10);
 /// interface of a prefix has a connection: there may be thousands.
 const IDLE_ASKED_EVERY: Duration = Duration::from_secs(5);
 const MANY_IDLE_ASKED_EVERY: Duration = Duration::from_secs(60);
+
+/// Messages after which a connection with a backlog gives way to an interface that has no connection.
+const TURN_MESSAGES: u32 = 64;
 
 /// Reason given when the cluster has been silent for so long that another consumer may hold the grant.
 pub(crate) const REVOKED: &str = "given up: the grant may have been assigned to another consumer";
@@ -124,6 +131,9 @@ pub(crate) struct Outbound {
     /// Result of the last try, until a shared connection takes it.
     contact: Option<Contact>,
     idle_asked_every: Duration,
+    /// The bound on its prefix's connections, and its permit while it has one of them.
+    budget: Option<Arc<Budget>>,
+    permit: Option<OwnedSemaphorePermit>,
     /// The reply to the last try, until it goes with the answer.
     reply: Option<ReceiverReply>,
     stop: CancellationToken,
@@ -159,6 +169,8 @@ impl Outbound {
             to,
             contact: None,
             idle_asked_every: IDLE_ASKED_EVERY,
+            budget: None,
+            permit: None,
             reply: None,
             stop,
             abort,
@@ -168,10 +180,7 @@ impl Outbound {
     /// Delivers until it is stopped; then finishes the message in flight and returns the grant.
     pub(crate) async fn run(mut self, consumer: &Consumer, admin: &Admin) {
         let (late, abort) = (Arc::clone(&self.late), self.abort.clone());
-        let deliver = async {
-            self.run_deliveries(consumer, admin).await;
-            self.client.close().await;
-        };
+        let deliver = self.run_deliveries(consumer, admin);
         late.report_during(deliver, consumer, admin, &abort).await;
     }
 
@@ -187,13 +196,13 @@ impl Outbound {
                 .deliver_all(&mut subscription, admin, &mut delivered)
                 .await
             else {
-                return;
+                return self.finish().await;
             };
             drop(subscription);
             let pause =
                 resubscribe.pause(&self.to.interface, &self.to.destination, &error, delivered);
             tokio::select! {
-                () = self.stop.cancelled() => return,
+                () = self.stop.cancelled() => return self.finish().await,
                 () = sleep(pause) => {}
             }
         }
@@ -206,30 +215,102 @@ impl Outbound {
         admin: &Admin,
         delivered: &mut bool,
     ) -> Result<(), ConsumeError> {
+        let stop = self.stop.clone();
+        let mut in_turn = 0;
         loop {
-            let delivery = tokio::select! {
+            let next = stop.run_until_cancelled(subscription.next());
+            let Some(Some(delivery)) = self.idle_until(admin, next).await else {
+                return Ok(());
+            };
+            let delivery = delivery?;
+            *delivered = true;
+            if let (Some(budget), None, Some(_)) = (&self.budget, &self.permit, delivery.message())
+            {
+                self.permit = stop.run_until_cancelled(budget.acquire()).await;
+                in_turn = 0;
+            }
+            if stop.is_cancelled() {
+                return Ok(());
+            }
+            let answer = self.deliver(&delivery).await;
+            send_answer(&delivery, answer, self.reply.take());
+            in_turn = (in_turn + 1) % TURN_MESSAGES;
+            if in_turn == 0
+                && let Some(waiter) = self.eviction().now_or_never()
+            {
+                self.evict(waiter, Instant::now()).await;
+            }
+        }
+    }
+
+    /// Looks after the connection until `next` is ready.
+    async fn idle_until<T>(&mut self, admin: &Admin, next: impl Future<Output = T>) -> T {
+        let mut next = std::pin::pin!(next);
+        loop {
+            let since = Instant::now();
+            let eviction = self.eviction();
+            tokio::select! {
                 biased;
-                () = self.stop.cancelled() => return Ok(()),
-                delivery = subscription.next() => delivery,
-                () = switched_back(admin, &self.to.interface, self.idle_asked_every), if self.client.is_open() => {
-                    self.close().await;
-                    continue;
-                }
+                next = &mut next => return next,
+                // In a pool, this is the interface that has used the connection last.
+                () = switched_back(admin, &self.to.interface, self.idle_asked_every), if self.client.is_open() => self.close().await,
                 // Notices when a receiver closes an idle connection, and reads its late replies.
                 () = self.client.watch() => {
                     self.tell_late();
                     self.count_surplus();
                     self.count_connection();
-                    continue;
                 }
-            };
-            let Some(delivery) = delivery else {
-                return Ok(());
-            };
-            let delivery = delivery?;
-            *delivered = true;
-            let answer = self.deliver(&delivery).await;
-            self.answer(&delivery, answer);
+                waiter = eviction => self.evict(waiter, since).await,
+            }
+        }
+    }
+
+    /// Waits until another interface needs this connection's permit.
+    fn eviction(&self) -> impl Future<Output = Waiter> + use<> {
+        let budget = self.budget.clone().filter(|_| self.permit.is_some());
+        let is_owed = budget.is_some() && self.client.is_owed_a_reply();
+        async move {
+            match budget {
+                Some(budget) => budget.eviction(is_owed).await,
+                None => std::future::pending().await,
+            }
+        }
+    }
+
+    async fn evict(&mut self, waiter: Waiter, idle_since: Instant) {
+        let is_owed = self.client.evict(idle_since).await;
+        if let (Some(budget), Some(permit)) = (&self.budget, self.permit.take()) {
+            // If nobody waits any more, it returns to the budget.
+            let _ = waiter.send(permit);
+            self.metrics.evicted_connections(is_owed, 1);
+            let count = budget.count_eviction(is_owed);
+            if count.is_power_of_two() {
+                tracing::warn!(
+                    interface = self.to.interface,
+                    address = self.to.address,
+                    connections_max = budget.size,
+                    count,
+                    reply_owed = is_owed,
+                    "closed an idle connection for lack of file descriptors; set `connections` to a number, or raise `ulimit -n`"
+                );
+            }
+        }
+        self.tell_late();
+        self.count_connection();
+    }
+
+    /// Closes the connection at a stop. The grants must last until then, so that no other gateway overtakes.
+    async fn finish(&mut self) {
+        let closed = self
+            .abort
+            .run_until_cancelled(self.client.close_idle(Instant::now()))
+            .await;
+        if closed.unwrap_or_else(|| self.client.is_owed_a_reply()) {
+            tracing::warn!(
+                interface = self.name,
+                address = self.to.address,
+                "closed a connection on which the receiver may still have replied"
+            );
         }
     }
 
@@ -243,23 +324,6 @@ impl Outbound {
         self.client.close().await;
         self.tell_late();
         self.count_connection();
-    }
-
-    fn answer(&mut self, delivery: &Delivery, answer: Answer) {
-        let sequence = delivery.sequence();
-        let answered = match self.reply.take() {
-            Some(reply) => delivery.answer_with(answer, reply),
-            None => delivery.answer(answer),
-        };
-        if let Err(error) = answered {
-            // The grant has ended, so the sequence comes again to its next holder.
-            let SendConfig {
-                interface,
-                destination,
-                ..
-            } = &self.to;
-            tracing::info!(interface, destination, sequence, %error, "the receiver's response arrived after the grant ended; the message will be delivered again");
-        }
     }
 
     async fn deliver(&mut self, delivery: &Delivery) -> Answer {
@@ -285,6 +349,11 @@ impl Outbound {
                 return Answer::Ack;
             }
         };
+        // It has waited for a connection, which is no failure of the receiver.
+        if !delivery.may_begin() && delivery.revoked().now_or_never().is_some() {
+            self.count_connection();
+            return Answer::unavailable(self.pause_min, REVOKED);
+        }
         let position = delivery.position();
         self.begin(position);
         let begin = Instant::now();
@@ -419,7 +488,10 @@ impl Outbound {
 
     fn count_connection(&mut self) {
         match self.client.is_open() {
-            false => self.open = None,
+            false => {
+                self.open = None;
+                self.permit = None;
+            }
             true if self.open.is_none() => {
                 let is_tls = self.to.tls.is_some();
                 self.open = Some([
@@ -631,6 +703,17 @@ impl Outbound {
                 self.late.add_settled(held);
             }
         }
+    }
+}
+
+fn send_answer(delivery: &Delivery, answer: Answer, reply: Option<ReceiverReply>) {
+    let answered = match reply {
+        Some(reply) => delivery.answer_with(answer, reply),
+        None => delivery.answer(answer),
+    };
+    if let Err(error) = answered {
+        // The grant has ended, so the sequence comes again to its next holder.
+        tracing::info!(interface = delivery.interface(), destination = delivery.destination(), sequence = delivery.sequence(), %error, "the receiver's response arrived after the grant ended; the message will be delivered again");
     }
 }
 

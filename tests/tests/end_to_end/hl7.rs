@@ -1,5 +1,6 @@
 //! HL7 over MLLP, through gateways and a real cluster.
 
+mod connections;
 mod corrected_orders;
 mod cross_product;
 mod gateways;

@@ -195,6 +195,13 @@ impl GatewayConfig {
         };
         let (inbound, outbound) = (&self.inbound, &self.outbound);
         number("inbound.connections", inbound.connections, &CONNECTIONS);
+        for (i, send) in self.send.iter().enumerate() {
+            number(
+                &format!("send[{i}].connections"),
+                send.connections.pool_size().unwrap_or(1),
+                &(1..=1_000),
+            );
+        }
         number(
             "inbound.payload_bytes",
             inbound.payload_bytes,
@@ -218,6 +225,7 @@ impl GatewayConfig {
         time("outbound.ack_ms", outbound.ack, 10, 600_000);
         time("outbound.ack_ms_max", outbound.ack_max, 10, 86_400_000);
         time("outbound.silence_ms", outbound.silence, 10, 60_000);
+        time("outbound.affinity_ms", outbound.affinity, 0, 3_600_000);
         time("outbound.frame_end_ms", outbound.frame_end, 10, 10_000);
         time("outbound.pause_ms_min", outbound.pause_min, 1, 600_000);
         time("outbound.pause_ms_max", outbound.pause_max, 1, 3_600_000);

@@ -110,7 +110,7 @@ fn read_send(i: usize, mut table: Table<'_>) -> SendConfig {
     table.set("on_ae", &mut send.on_ae, ON_REPLY_ALLOWED);
     table.set("on_ar", &mut send.on_ar, ON_REPLY_ALLOWED);
     table.set("connection", &mut send.connection, CONNECTION_ALLOWED);
-    let connections_allowed = "\"each\" or \"shared\"";
+    let connections_allowed = "\"each\", \"shared\" or a number";
     table.set("connections", &mut send.connections, connections_allowed);
     let tls = optional_table(&mut table, "tls");
     send.webhook = webhook::read_send(&mut table);
@@ -147,6 +147,7 @@ fn read_outbound(mut table: Table<'_>, outbound: &mut OutboundConfig) {
     set_time(&mut table, "ack_ms", &mut outbound.ack);
     set_time(&mut table, "ack_ms_max", &mut outbound.ack_max);
     set_time(&mut table, "silence_ms", &mut outbound.silence);
+    set_time(&mut table, "affinity_ms", &mut outbound.affinity);
     set_time(&mut table, "pause_ms_min", &mut outbound.pause_min);
     set_time(&mut table, "pause_ms_max", &mut outbound.pause_max);
     table.set("repeats_max", &mut outbound.repeats_max, "a number");

@@ -152,6 +152,7 @@ fn every_key_is_read() {
         repeats_max: 3,
         hold_after_repeats: true,
         frame_end: Duration::from_millis(40),
+        affinity: Duration::from_secs(30),
     };
     assert_eq!(config.outbound, outbound);
 }
@@ -491,7 +492,7 @@ fn names_and_creation_are_for_templates_and_templates_have_a_form() {
     let expected = [
         "http is \"here\"; allowed: an IP address and port, such as \"127.0.0.1:2575\"".to_owned(),
         "listen[1].unknown is \"create\"; allowed: \"refuse\" or { template = \"the name of an interface\", cap = a number }".to_owned(),
-        "send[0].connections is \"some\"; allowed: \"each\" or \"shared\"".to_owned(),
+        "send[0].connections is \"some\"; allowed: \"each\", \"shared\" or a number".to_owned(),
         format!("listen[0].names is set; allowed: {template}"),
         format!("listen[0].unknown is set; allowed: {template}"),
         "listen[1].interface is \"{MSH-4}{MSH-6}\"; allowed: fields of MSH from {MSH-3} to {MSH-25} or their components, such as {MSH-4.1}, and text of A-Z a-z 0-9 . _ / -, with at least one character between any two fields".to_owned(),

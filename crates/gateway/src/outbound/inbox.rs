@@ -1,6 +1,6 @@
 //! An open connection, and the replies received on it that were not yet passed on.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::expect::{Commit, Expect};
 use super::late_replies::LateQueue;
+use super::sent_history::Affinity;
 use super::sent_messages::{Acknowledgement, Message, Reply, SentMessages};
 use crate::config::{Match, SendConfig};
 use crate::connection::{Connection, ReadError};
@@ -27,6 +28,8 @@ const SHORTLY: Duration = Duration::from_secs(1);
 pub(super) struct MllpSession<S> {
     pub(super) connection: Connection<S>,
     pub(super) sent_messages: SentMessages,
+    /// In a pool: those of its messages, oldest first.
+    pub(super) affinities: VecDeque<Affinity>,
     /// No further message goes out on it.
     pub(super) spent: bool,
     /// It can't be read any more.
@@ -35,6 +38,8 @@ pub(super) struct MllpSession<S> {
     pub(super) close_at: Option<Instant>,
     /// Time of the last reply.
     pub(super) replied: Option<Instant>,
+    /// An application reply has followed a message that was settled already.
+    pub(super) has_late_replies: bool,
     /// Replies that settled nothing.
     pub(super) surplus: u64,
     /// The receiver's refusal of the gateway's certificate, which TLS 1.3 reports only at the first read.
@@ -105,13 +110,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpSession<S> {
         Self {
             connection: Connection::new(stream, PAYLOAD_BYTES_MAX).with_frame_end(frame_end),
             sent_messages,
+            affinities: VecDeque::new(),
             spent: false,
             ended: false,
             close_at: None,
             replied: None,
+            has_late_replies: false,
             surplus: 0,
             refusal: None,
         }
+    }
+
+    /// Drops the affinities before the first that holds, and returns the end of that one.
+    pub(super) fn next_affinity_end(&mut self) -> Option<Instant> {
+        while !self.affinities.front()?.holds() {
+            self.affinities.pop_front();
+        }
+        self.affinities.front().map(|it| it.until)
     }
 
     /// Reads the next frame. Cancel-safe; callers limit its time.
@@ -193,6 +208,7 @@ impl Inbox {
             Reply::Commits(position) => self.set(*position, HeadState::Committed, frame, true),
             Reply::Follows(note) => {
                 self.has_waited_in_vain = false;
+                session.has_late_replies = true;
                 self.late.add(note.clone(), &frame, &self.interface);
             }
             Reply::Unmatched(why, note) => {

@@ -91,6 +91,7 @@ struct Queued {
 impl LateReplies {
     pub(crate) fn new(metrics: Metrics, refusals: Refusals, frames: Option<RefusedFrames>) -> Self {
         metrics.dropped_replies(0, 0);
+        metrics.evicted_connections(true, 0);
         Self {
             history: SentHistory::default(),
             metrics,

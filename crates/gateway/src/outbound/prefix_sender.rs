@@ -1,36 +1,31 @@
 //! One receiver for all interfaces whose names share a prefix.
 //!
-//! The cluster is asked every 10 s which interfaces exist. Either each has a connection and a sender of its own, or all
-//! share one: then one message is out at a time, whatever its interface, so the receiver sees each interface's messages
-//! in order and never two at once. A receiver that does not answer is left alone for the pause, whichever interface
-//! comes next (see [`shared_pause`](super::shared_pause)).
+//! The cluster is asked every 10 s which interfaces exist. Either each has a connection and a sender of its own, within
+//! a [budget](super::budget), or all share a [pool].
+
+mod pool;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt};
 use ordo_client::proto::{DeliveryTryKind, DestinationState, Interface};
-use ordo_client::{
-    Admin, Answer, CallError, ConsumeError, Consumer, Delivery, SubscribeTo, Subscription,
-};
+use ordo_client::{Admin, CallError, Consumer};
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::shared_pause::SharedPause;
-use super::{Contact, LateReplies, Outbound};
-use crate::config::{Connections, OutboundConfig, SendConfig};
+use super::budget::Budget;
+use super::{LateReplies, Outbound};
+use crate::config::{OutboundConfig, SendConfig};
 use crate::denials::Denials;
 use crate::tls::TlsClient;
 use crate::webhook::Receiver;
 
 /// Pause between looking for new interfaces.
 const ASKED_EVERY: Duration = Duration::from_secs(10);
-/// Deliveries requested at once if all interfaces share a connection: the next, while one is out.
-const CREDITS_SHARED: u32 = 2;
 /// Interfaces that are resumed at once when the receiver is back before the end of a pause.
 const RESUMED_AT_ONCE: usize = 16;
 
@@ -44,6 +39,8 @@ pub(crate) struct PrefixSender {
     pub(crate) webhook: Option<Arc<Receiver>>,
     pub(crate) denials: Denials,
     pub(crate) limits: OutboundConfig,
+    /// Most connections at once if each interface has its own.
+    pub(crate) connections_max: usize,
     pub(crate) late: LateReplies,
     pub(crate) admin: Admin,
     pub(crate) stop: CancellationToken,
@@ -57,9 +54,9 @@ impl PrefixSender {
         let (names, found) = watch::channel(Names::new());
         let follow = self.follow(&names);
         let deliver = async {
-            match self.to.connections {
-                Connections::Shared if self.webhook.is_none() => {
-                    self.deliver_together(found, &consumer).await
+            match self.to.connections.pool_size() {
+                Some(size) if self.webhook.is_none() => {
+                    pool::deliver(&self, size, found, &consumer).await
                 }
                 _ => self.deliver_apart(found, &consumer).await,
             }
@@ -134,6 +131,7 @@ impl PrefixSender {
 
     /// Delivers each interface's messages on a connection of its own, or on one of a webhook's.
     async fn deliver_apart(&self, mut found: watch::Receiver<Names>, consumer: &Arc<Consumer>) {
+        let budget = Arc::new(Budget::new(self.connections_max));
         let mut running: BTreeMap<String, CancellationToken> = BTreeMap::new();
         loop {
             let names = found.borrow_and_update().clone();
@@ -157,6 +155,7 @@ impl PrefixSender {
                     let (mut outbound, admin) =
                         (self.outbound(&name, stop.clone()), self.admin.clone());
                     outbound.idle_asked_every = super::MANY_IDLE_ASKED_EVERY;
+                    outbound.budget = Some(Arc::clone(&budget));
                     self.tasks
                         .spawn(async move { outbound.run(&consumer, &admin).await });
                 }
@@ -167,120 +166,6 @@ impl PrefixSender {
                 changed = found.changed() => if changed.is_err() { return },
             }
         }
-    }
-
-    /// Delivers the messages of all interfaces on one connection.
-    async fn deliver_together(&self, found: watch::Receiver<Names>, consumer: &Consumer) {
-        let mut outbound = self.outbound(&self.to.interface, self.stop.clone());
-        let late = Arc::clone(&outbound.late);
-        let deliver = async {
-            self.deliver_shared(&mut outbound, found, consumer).await;
-            outbound.client.close().await;
-        };
-        late.report_during(deliver, consumer, &self.admin, &self.abort)
-            .await;
-    }
-
-    async fn deliver_shared(
-        &self,
-        outbound: &mut Outbound,
-        mut found: watch::Receiver<Names>,
-        consumer: &Consumer,
-    ) {
-        let mut subscribed: HashSet<String> = HashSet::new();
-        let mut ended: HashSet<String> = HashSet::new();
-        let mut again = interval(ASKED_EVERY);
-        again.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut pause = SharedPause::default();
-        let mut subscriptions = FuturesUnordered::new();
-        loop {
-            let delivered = tokio::select! {
-                biased;
-                () = self.stop.cancelled() => return,
-                changed = found.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                    for name in found.borrow_and_update().iter() {
-                        if subscribed.insert(name.clone()) {
-                            let to = SubscribeTo::interface(name)
-                                .destination(&self.to.destination)
-                                .credits(CREDITS_SHARED);
-                            subscriptions.push(next(name.clone(), consumer.subscribe(to)));
-                        }
-                    }
-                    continue;
-                }
-                _ = again.tick(), if !ended.is_empty() => {
-                    for name in ended.drain() {
-                        subscribed.remove(&name);
-                    }
-                    found.mark_changed();
-                    continue;
-                }
-                // Its interface is the one that used the connection last.
-                () = super::switched_back(&self.admin, &outbound.to.interface, outbound.idle_asked_every), if outbound.client.is_open() => {
-                    outbound.close().await;
-                    continue;
-                }
-                () = outbound.client.watch() => {
-                    outbound.tell_late();
-                    outbound.count_surplus();
-                    outbound.count_connection();
-                    continue;
-                }
-                Some(delivered) = subscriptions.next(), if !subscriptions.is_empty() => delivered,
-                () = std::future::ready(()), if pause.is_draining() => {
-                    pause.drained();
-                    continue;
-                }
-            };
-            let (name, subscription, delivery) = delivered;
-            match delivery {
-                // The consumer is closed.
-                None => return,
-                Some(Err(error)) => {
-                    if let ConsumeError::Ended(refusal) = &error {
-                        self.denials.record(refusal, ASKED_EVERY);
-                    }
-                    // Deleted, most of the time. If not, it is found again.
-                    tracing::info!(interface = name, destination = self.to.destination, %error, "delivery stopped for this interface; it restarts if the interface still exists");
-                    ended.insert(name);
-                }
-                Some(Ok(delivery)) => {
-                    outbound.to.interface.clone_from(&name);
-                    let answer = self.deliver_or_postpone(outbound, &mut pause, &delivery);
-                    let answer = answer.await;
-                    outbound.answer(&delivery, answer);
-                    subscriptions.push(next(name, subscription));
-                }
-            }
-        }
-    }
-
-    /// Sends a delivery on the shared connection, unless that is paused.
-    async fn deliver_or_postpone(
-        &self,
-        outbound: &mut Outbound,
-        pause: &mut SharedPause,
-        delivery: &Delivery,
-    ) -> Answer {
-        let interface = delivery.interface();
-        // A skip marker needs no receiver.
-        if delivery.message().is_some()
-            && let Some((wait, reason)) = pause.wait_of(interface)
-        {
-            return outbound.postpone(delivery, wait, reason);
-        }
-        let mut answer = outbound.deliver(delivery).await;
-        match (outbound.contact.take(), &mut answer) {
-            (Some(Contact::Failed(reason)), Answer::Unavailable { after, .. }) => {
-                *after = pause.failed(interface, *after, &reason);
-            }
-            (Some(Contact::Answered), _) => self.resume(pause.answered()),
-            _ => {}
-        }
-        answer
     }
 
     /// Ends, in the background, the suspensions of interfaces that wait for a pause that is over.
@@ -337,13 +222,4 @@ async fn resume_suspended(
     suspended
         .try_for_each_concurrent(RESUMED_AT_ONCE, resume)
         .await
-}
-
-/// Waits for the next delivery of a subscription, and returns it with everything needed to wait for the one after.
-async fn next(
-    name: String,
-    mut subscription: Subscription,
-) -> (String, Subscription, Option<Result<Delivery, ConsumeError>>) {
-    let delivery = subscription.next().await;
-    (name, subscription, delivery)
 }

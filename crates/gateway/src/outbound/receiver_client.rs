@@ -33,7 +33,7 @@ use super::dial::{Dial, Tcp};
 use super::expect::{Commit, Expect};
 use super::inbox::{HeadState, Inbox, MllpSession, Read, UNBOUNDED};
 use super::late_replies::LateQueue;
-use super::sent_history::PENDING_MAX;
+use super::sent_history::{Affinity, PENDING_MAX};
 use super::sent_messages::{Acknowledgement, Message, Reply, SentMessages};
 use crate::config::{ConnectionUse, Match, OutboundConfig, SendConfig};
 use crate::connection::WriteError;
@@ -68,6 +68,8 @@ pub(super) struct ReceiverClient<D: Dial = Tcp> {
     hasher: RandomState,
     /// Bytes of a message may have been written since the last delivery began.
     written: bool,
+    /// Its interfaces could send their next messages on other connections.
+    pub(super) is_pooled: bool,
     stop: CancellationToken,
 }
 
@@ -112,6 +114,7 @@ impl<D: Dial> ReceiverClient<D> {
             inbox: Inbox::new(to.clone(), late),
             hasher: RandomState::new(),
             written: false,
+            is_pooled: false,
             stop: CancellationToken::new(),
         }
     }
@@ -206,6 +209,50 @@ impl<D: Dial> ReceiverClient<D> {
         self.session.is_some()
     }
 
+    /// Returns true if a reply may still arrive on the connection.
+    pub(super) fn is_owed_a_reply(&self) -> bool {
+        let is_unsettled = !self.inbox.heads.is_empty();
+        self.session
+            .as_ref()
+            .is_some_and(|it| is_unsettled || it.sent_messages.is_followed())
+    }
+
+    /// Returns true if the unsettled message of this interface has got a reply here, or still can. Otherwise forgets it.
+    pub(super) fn keeps_unsettled(&mut self, position: Position) -> bool {
+        if !self.is_open() && self.inbox.is_out(position) {
+            self.inbox.heads.remove(&position.interface_id);
+        }
+        self.inbox.heads.contains_key(&position.interface_id)
+    }
+
+    /// Returns true if another connection of the pool should take a message: this one has never answered its last try
+    /// or anything else, or would have to be replaced while other interfaces are bound to it.
+    pub(super) async fn passes_on(&mut self, position: Position, payload: &[u8]) -> bool {
+        if self.inbox.heads.contains_key(&position.interface_id) {
+            self.catch_up().await;
+            let is_out = self.inbox.is_out(position);
+            self.session
+                .take_if(|it| is_out && it.replied.is_none() && it.sent_messages.count() == 1);
+            return is_out && self.session.is_none();
+        }
+        self.session.as_mut().is_some_and(|session| {
+            (!self.inbox.heads.is_empty() || session.next_affinity_end().is_some())
+                && readable(payload, &self.to)
+                    .is_ok_and(|msh| !session.sent_messages.can_tell(msh.field(10)))
+        })
+    }
+
+    /// Keeps a pool's connection for the interface of a message that was settled without the application's reply.
+    pub(super) fn begin_affinity(&mut self, position: Position) -> Option<Affinity> {
+        let session = self.session.as_mut().filter(|_| self.is_pooled)?;
+        let affinity = session
+            .sent_messages
+            .affinity(position, Instant::now() + self.limits.affinity)?;
+        session.next_affinity_end();
+        session.affinities.push_back(affinity.clone());
+        Some(affinity)
+    }
+
     /// What is known of a message whose delivery was dropped, for `reason`.
     pub(super) fn given_up(&self, position: Position, reason: &str) -> SendOutcome {
         match self.inbox.is_owed(position) {
@@ -261,8 +308,18 @@ impl<D: Dial> ReceiverClient<D> {
     /// is first listened to for as long as pending application replies keep coming. Keeping it beside the next one would
     /// block the receivers that serve only one.
     pub(super) async fn close(&mut self) {
+        self.close_idle(Instant::now()).await;
+    }
+
+    /// Like [`Self::close_idle`], but pending replies have `affinity` more: the next message could overtake them.
+    pub(super) async fn evict(&mut self, since: Instant) -> bool {
+        self.close_idle(since + self.limits.affinity).await
+    }
+
+    /// Like [`Self::close`], for a connection that has been silent since a time. Returns true if it is still owed a reply.
+    pub(super) async fn close_idle(&mut self, since: Instant) -> bool {
         let Some(session) = &mut self.session else {
-            return;
+            return false;
         };
         let silence = self.limits.silence;
         let patience = if self.inbox.has_waited_in_vain {
@@ -270,12 +327,12 @@ impl<D: Dial> ReceiverClient<D> {
         } else {
             silence * PARTING_SILENCES
         };
-        let mut until = Instant::now() + patience;
+        let mut until = since + patience;
         let mut stops = false;
         while session.sent_messages.is_followed() {
             let read = tokio::select! {
                 biased;
-                () = self.stop.cancelled(), if !stops => {
+                () = self.stop.cancelled(), if !stops && !session.has_late_replies => {
                     stops = true;
                     until = until.min(Instant::now() + silence);
                     continue;
@@ -284,14 +341,16 @@ impl<D: Dial> ReceiverClient<D> {
             };
             self.inbox.has_waited_in_vain |= read.is_none();
             match read.and_then(|read| self.inbox.take(session, read)) {
-                Some(Reply::Follows(_)) if !stops => until = Instant::now() + patience,
+                Some(Reply::Follows(_)) => until = until.max(Instant::now() + patience),
                 Some(_) => {}
                 None => break,
             }
         }
+        let is_owed = self.is_owed_a_reply();
         if let Some(session) = self.session.take() {
             session.connection.close().await;
         }
+        is_owed
     }
 
     /// Takes the number of replies that settled nothing.
@@ -357,13 +416,29 @@ impl<D: Dial> ReceiverClient<D> {
     /// Keeps the present connection if replies to a message with this MSH-10 could be distinguished from all others
     /// on it, else opens a new one.
     async fn connect_for(&mut self, id: &[u8]) -> Result<(), String> {
-        if let Some(session) = &self.session {
+        if let Some(session) = &mut self.session {
             let alone = self.inbox.nameless || self.to.connection == ConnectionUse::PerMessage;
             let is_used = session.sent_messages.count() > 0;
             if !session.spent && session.sent_messages.can_tell(id) && !(alone && is_used) {
                 return Ok(());
             }
-            self.close().await;
+            // The interfaces that are bound to it would continue on the new one.
+            let since = Instant::now();
+            while let Some(until) = session.next_affinity_end().filter(|_| !alone) {
+                let read = self
+                    .stop
+                    .run_until_cancelled(read_until(session, until))
+                    .await;
+                if let Some(read) = read.ok_or("the gateway is stopping")?
+                    && self.inbox.take(session, read).is_none()
+                {
+                    break;
+                }
+            }
+            if since.elapsed() > self.limits.silence {
+                tracing::warn!(interface = &*self.inbox.interface, address = self.to.address, waited = ?since.elapsed(), "a repeated MSH-10 needed a new connection, and waited for the interfaces that were bound to the old one; if that is frequent, lower outbound.affinity_ms or use connections = \"each\"");
+            }
+            self.close_idle(since).await;
         }
         let stream = self.dial.dial().await?;
         let history = self.inbox.late.shared.history.connect(&self.to.address);

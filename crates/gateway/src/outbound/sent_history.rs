@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ordo_client::Uuid;
 use ordo_hl7::ack::{AckCode, ReceivedAck};
+use tokio::time::Instant;
 
 use super::sent_messages::Message;
 
@@ -33,8 +34,22 @@ pub(super) struct ConnectionHistory {
     history: SentHistory,
     receiver: u64,
     connection: u64,
-    /// A message of each interface, which later ones share if they differ only in their sequence.
-    templates: HashMap<Uuid, Arc<Message>>,
+}
+
+/// Keeps an interface on its connection until the application replies to a message, or until a time.
+#[derive(Clone)]
+pub(super) struct Affinity {
+    table: Arc<Mutex<Table>>,
+    place: Place,
+    pub(super) until: Instant,
+}
+
+impl Affinity {
+    pub(super) fn holds(&self) -> bool {
+        let table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let said = table.entries.get(&self.place).map(|it| it.said);
+        Instant::now() < self.until && matches!(said, None | Some(Said::Pending | Said::Taken))
+    }
 }
 
 /// A message in the history: its connection, and a hash of its id that is unique there.
@@ -71,6 +86,8 @@ pub(super) enum Late {
 #[derive(Default)]
 struct Table {
     entries: BTreeMap<Place, Entry>,
+    /// A message of each interface and destination, which later ones share if they differ only in their sequence.
+    templates: HashMap<(Uuid, Arc<str>), Arc<Message>>,
     /// By the hash of a receiver and an exact control id.
     ids: BTreeMap<u64, Uses>,
     /// Each entry is in one of these two, oldest first.
@@ -133,7 +150,6 @@ impl SentHistory {
             history: self.clone(),
             receiver: self.hasher.hash_one(address),
             connection,
-            templates: HashMap::new(),
         }
     }
 
@@ -146,6 +162,14 @@ impl ConnectionHistory {
     /// The place on this connection for the part of an id that replies are compared with.
     pub(super) fn place(&self, compared: &[u8]) -> Place {
         Place(self.connection, self.hash(compared))
+    }
+
+    pub(super) fn affinity(&self, place: Place, until: Instant) -> Affinity {
+        Affinity {
+            table: Arc::clone(&self.history.table),
+            place,
+            until,
+        }
     }
 
     pub(super) fn contains(&self, place: Place) -> bool {
@@ -188,9 +212,12 @@ impl ConnectionHistory {
     /// Records a message that was sent. Its place must be free.
     pub(super) fn sent(&mut self, place: Place, message: &Message, id: &[u8]) {
         let id = self.hash(id);
-        let template = self.templates.entry(message.position.interface_id);
+        let table = &mut *self.history.lock();
+        let template = table.templates.entry(template_key(message));
         let template = template.or_insert_with(|| Arc::new(message.clone()));
-        if template.epoch != message.epoch {
+        if template.epoch != message.epoch
+            || template.position.incarnation != message.position.incarnation
+        {
             *template = Arc::new(message.clone());
         }
         let entry = Entry {
@@ -200,7 +227,7 @@ impl ConnectionHistory {
             said: Said::Nothing,
             is_ambiguous: false,
         };
-        self.history.lock().insert(place, entry);
+        table.insert(place, entry);
     }
 
     /// Records how a message was settled.
@@ -359,7 +386,12 @@ impl Table {
             self.forgotten += 1;
             self.set(place, Said::Taken);
         }
-        self.entries.remove(&place);
+        // The other reference is that of the map.
+        if let Some(entry) = self.entries.remove(&place)
+            && Arc::strong_count(&entry.template) == 2
+        {
+            self.templates.remove(&template_key(&entry.template));
+        }
         match self.ids.get_mut(&id) {
             Some(uses) if uses.count > 1 => uses.count -= 1,
             _ => {
@@ -367,4 +399,11 @@ impl Table {
             }
         }
     }
+}
+
+fn template_key(message: &Message) -> (Uuid, Arc<str>) {
+    (
+        message.position.interface_id,
+        Arc::clone(&message.destination),
+    )
 }

@@ -15,9 +15,10 @@ use bytes::Bytes;
 use ordo_client::Position;
 use ordo_hl7::ack::{AckCode, AckError, ReceivedAck, Verdict};
 use ordo_hl7::msh::is_blank;
+use tokio::time::Instant;
 
 use super::expect::{Commit, Expect};
-use super::sent_history::{ConnectionHistory, Late, Place, Said};
+use super::sent_history::{Affinity, ConnectionHistory, Late, Place, Said};
 use crate::config::Match;
 
 /// Number of recent messages that a reply can settle.
@@ -179,6 +180,12 @@ impl SentMessages {
     /// Returns true if an application reply may still arrive for a message that was settled without one.
     pub(super) fn is_followed(&self) -> bool {
         self.history.has_pending()
+    }
+
+    /// The affinity that a recent message causes, if a commit or silence has settled it.
+    pub(super) fn affinity(&self, position: Position, until: Instant) -> Option<Affinity> {
+        let sent = self.recent.iter().rfind(|sent| sent.position == position)?;
+        Some(self.history.affinity(sent.place, until)).filter(Affinity::holds)
     }
 
     /// Returns true if a reply to a message with this MSH-10 could be distinguished from those to all others sent here.

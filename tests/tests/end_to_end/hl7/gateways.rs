@@ -227,6 +227,7 @@ async fn one_address_takes_messages_for_many_interfaces_and_one_receiver_gets_th
     let modes = [
         ("each/", Connections::Each, 3),
         ("shared/", Connections::Shared, 1),
+        ("pool/", Connections::Pool(2), 2),
     ];
     let mut gateways = Vec::new();
     for (prefix, connections, expected) in modes {

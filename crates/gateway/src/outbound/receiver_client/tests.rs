@@ -1228,3 +1228,64 @@ async fn a_connection_with_pending_replies_outlasts_a_backlog_a_lost_grant_and_a
         .map(|it| it.message.unwrap());
     assert!(rejected.eq((1..=1_100).map(outgoing)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_that_stops_listens_while_late_replies_keep_coming() {
+    let (mut receiver, client) = receiver(SendConfig::default());
+    let stop = CancellationToken::new();
+    let mut client = client.until(stop.clone());
+    let ids = ["1", "2", "3"];
+    for (sequence, id) in (1..).zip(ids) {
+        exchange(
+            &mut client,
+            sequence,
+            &message_in_mode(id, "AL|AL"),
+            receiver.answers(&[CA]),
+        )
+        .await;
+    }
+    stop.cancel();
+    let files = async {
+        for id in ids {
+            receiver.say(AckCode::ApplicationReject, id).await;
+            tokio::time::sleep(Duration::from_secs(3)).await;
+        }
+    };
+    let (is_owed, ()) = tokio::join!(client.close_idle(Instant::now()), files);
+    assert!(!is_owed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pooled_connection_is_not_replaced_before_its_affinities_end() {
+    let (mut receiver, mut client) = receiver(SendConfig::default());
+    client.is_pooled = true;
+    let sent = message_in_mode("1", "AL|NE");
+    exchange(&mut client, 1, &sent, receiver.answers(&[CA])).await;
+    let affinity = client.begin_affinity(at(1)).unwrap();
+    assert!(
+        !client
+            .passes_on(at(2), &message_in_mode("2", "AL|NE"))
+            .await
+    );
+    assert!(client.passes_on(at(2), &sent).await);
+    let (_, elapsed) = exchange(&mut client, 2, &sent, receiver.answers(&[CA])).await;
+    assert_eq!(
+        (elapsed, receiver.connections, affinity.holds()),
+        (30, 2, false)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_eviction_waits_for_a_pending_reply_and_says_if_none_came() {
+    let (mut receiver, mut client) = receiver(SendConfig::default());
+    exchange(
+        &mut client,
+        1,
+        &message_in_mode("1", "AL|AL"),
+        receiver.answers(&[CA]),
+    )
+    .await;
+    let since = Instant::now();
+    assert!(client.evict(since).await);
+    assert_eq!(since.elapsed().as_secs(), 40);
+}
