@@ -1,6 +1,7 @@
 //! What is measured, as the command line says it.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::ValueEnum;
 use ordo_cli_support::args;
@@ -29,6 +30,12 @@ pub struct Scenario {
     /// Number of workers for each stage.
     #[arg(long, value_name = "COUNT", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub workers: u32,
+    /// Messages that each worker handles at once.
+    #[arg(long, value_name = "COUNT", default_value_t = 1_024, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub concurrency: u32,
+    /// Average time for which a stage's handler waits, such as 50ms. It varies evenly from 20% to 180% of this.
+    #[arg(long, value_name = "TIME", value_parser = handler_time)]
+    pub handler_time: Option<Duration>,
     /// Number of producers, and of consumers. The interfaces are divided among them.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub clients: u32,
@@ -146,6 +153,9 @@ impl Scenario {
             let text = "--chained needs --mode e2e and at least 2 --stages";
             return Err(UsageError(text.to_owned()));
         }
+        if self.handler_time.is_some() && self.mode == Mode::Ingest {
+            return Err(UsageError("--handler-time needs --mode e2e".to_owned()));
+        }
         match self.mode == Mode::E2e && self.interfaces > SUBSCRIBED_MAX {
             true => Err(UsageError(format!(
                 "--interfaces is {}; more than {SUBSCRIBED_MAX} need --mode ingest",
@@ -184,6 +194,14 @@ fn whole_seconds(text: &str) -> Result<u64, String> {
         (seconds @ 1..=3_600, 0) => Ok(seconds),
         _ => Err("allowed: whole seconds from 1s to 1h".to_owned()),
     }
+}
+
+fn handler_time(text: &str) -> Result<Duration, String> {
+    let time = args::seconds(text)?;
+    (1..=1_000)
+        .contains(&time.as_millis())
+        .then_some(time)
+        .ok_or_else(|| "allowed: 1ms to 1s, with the unit".to_owned())
 }
 
 fn payload_bytes(text: &str) -> Result<usize, String> {
@@ -259,6 +277,7 @@ mod tests {
             &["--payload", "7"][..],
             &["--payload", "2M"],
             &["--fail-permille", "1001"],
+            &["--handler-time", "50"],
             &["--pids", "1"],
             &["--plot", "x.svg"],
             &["--sweep", "--rate", "5"],

@@ -2,20 +2,20 @@
 
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Result, ensure};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use ordo_cli_support::nodes::create_interface;
 use ordo_client::proto::{InterfaceConfig, StageConfig};
 use ordo_client::{Admin, Assignment, Cluster, Outcome, Worker};
+use tokio::time::sleep;
 
 use super::scenario::{Mode, Scenario};
 use super::workload::Workload;
 
 /// Calls that are made at once: half of what a node takes on one connection.
 const CALLS_MAX: usize = 512;
-/// Messages that a worker has at once. Its work takes no time, so they are what is on the way from and to the leader.
-const CONCURRENCY: u32 = 1_024;
 /// The first back-off after a failure, in milliseconds: the shorter, the less is measured of waiting.
 const BACKOFF_MS: u32 = 10;
 /// Unreleased messages of an interface on whose stages nobody works.
@@ -91,7 +91,7 @@ pub fn start_workers(
             .worker()
             .name(format!("bench-{stage}-{number}"))
             .interface_prefix(workload.prefix())
-            .concurrency(CONCURRENCY);
+            .concurrency(scenario.concurrency);
         for served in (1..=scenario.stages).filter(|other| scenario.chained || *other == stage) {
             let fails_here = served == scenario.failing_stage();
             let chosen = Arc::clone(workload);
@@ -103,7 +103,17 @@ pub fn start_workers(
                     Outcome::complete()
                 }
             };
-            worker = worker.stage_sync(workload.stage(served), work);
+            let calls = AtomicU64::new(0);
+            worker = match scenario.handler_time {
+                None => worker.stage_sync(workload.stage(served), work),
+                Some(mean) => worker.stage(workload.stage(served), move |assignment| {
+                    // Multiples of the golden ratio are spread evenly, so that a short run has the mean too.
+                    let fraction =
+                        (calls.fetch_add(1, Ordering::Relaxed) as f64 * 0.618_033_988_75).fract();
+                    let outcome = work(assignment);
+                    sleep(mean.mul_f64(0.2 + 1.6 * fraction)).map(|()| outcome)
+                }),
+            };
         }
         Ok(worker.start()?)
     });

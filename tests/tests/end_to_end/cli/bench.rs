@@ -18,6 +18,7 @@ async fn every_delivery_is_checked_and_everything_is_measured() {
         "500",
         "--settle",
         "1",
+        "--handler-time=20ms",
     ];
     let options = ["--chained", "--secure", "--backup"];
     let report = bench(directory.path(), &[&args[..], &options].concat()).await;
@@ -49,6 +50,7 @@ async fn every_delivery_is_checked_and_everything_is_measured() {
     // Each message is delivered before it is acknowledged.
     let p50 = |latency: &str| report[latency]["p50_ms"].as_f64().unwrap();
     assert!(p50("delivery_latency") <= p50("e2e_latency"), "{report}");
+    assert!(p50("delivery_latency") >= 12.0, "three handlers: {report}");
     for (field, processes) in [
         ("core_percent", 4),
         ("cpu_us_per_msg", 4),
