@@ -347,7 +347,7 @@ test("counts by day tell messages from copies, and their bars lead to the messag
 test("the stages of an interface with dead letters change only live, after a warning", async () => {
   const preview = async (live) => {
     await analyst.open("/interface?name=lab/icu");
-    await analyst.main.getByLabel("Stages, in order").fill("audit");
+    await analyst.main.getByLabel("Stages, in order").fill(live ? "audit" : "");
     await analyst.main.getByLabel("Live: existing").setChecked(live);
     await analyst.press("Preview the change");
     return analyst.text();

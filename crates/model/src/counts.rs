@@ -16,6 +16,7 @@ use crate::query::require_interfaces;
 use crate::refused;
 use crate::spreadsheet::Format;
 
+const ZONE_ALLOWED: &str = "a name such as Europe/Berlin or UTC";
 const MINUTE_FORMAT: &str = "%Y-%m-%d %H:%M%:z";
 
 /// The length of a period.
@@ -89,10 +90,12 @@ impl CountQuery {
     /// Counts the messages. With `is_local`, the default zone is that of this machine.
     pub async fn run(&self, admin: &Admin, is_local: bool) -> Result<MessageCounts, CallError> {
         let zone = match self.zone.trim() {
-            "" if is_local => TimeZone::system(),
+            "" if is_local => match (TimeZone::try_system(), std::env::var("TZ")) {
+                (Err(_), Ok(name)) => return Err(invalid("TZ", &name, ZONE_ALLOWED)),
+                (zone, _) => zone.unwrap_or(TimeZone::UTC),
+            },
             "" => TimeZone::UTC,
-            name => TimeZone::get(name)
-                .map_err(|_| invalid("zone", name, "a name such as Europe/Berlin or UTC"))?,
+            name => TimeZone::get(name).map_err(|_| invalid("zone", name, ZONE_ALLOWED))?,
         };
         let starts = self.boundaries(&Timestamp::now().to_zoned_datetime(zone.clone()))?;
         let unix_ms = |at: &ZonedDateTime| at.timestamp().as_millisecond().max(0) as u64;

@@ -27,7 +27,7 @@ async fn a_stage_is_added_and_removed_under_traffic_although_the_leader_is_kille
         Vec::from_iter((1..size("ORDO_LARGE_INTERFACES", 100)).map(|it| format!("lab/{it}")));
     names.push("lab/trial/1".to_owned());
     create_all(&admin, &names, &InterfaceConfig::default()).await;
-    shell.ok("ordo interface update --all --stage validate --stage route,chained=true --keep-original").await;
+    shell.ok("ordo interface update --all --stage validate --stage route,chained=true --keep-original --keep-payload 1d").await;
     let start = |stages: &[&'static str]| {
         let worker = stages.iter().fold(cluster.worker(), |worker, &stage| {
             worker.stage_sync(stage, move |it| match (stage, &it.payload()[..]) {
@@ -177,6 +177,28 @@ async fn a_stage_is_added_and_removed_under_traffic_although_the_leader_is_kille
             earlier.contains(r#""2020-01-01","0","0","0","complete","UTC""#),
             "{earlier}"
         );
+        assert_ne!(
+            shell
+                .run("TZ=Europe/Berln ordo message count --all")
+                .await
+                .0,
+            0
+        );
+
+        let reprocess = "ordo resend lab/1 1 --reprocess --destination default";
+        let plan = eventually("the acknowledgments", async || {
+            let there = admin.get_interface("lab/1").await.ok()?;
+            (there.destinations[0].checkpoint == there.last_sequence).then_some(())?;
+            Some(shell.json(&format!("{reprocess} --dry-run")).await)
+        })
+        .await;
+        shell
+            .ok("ordo interface update lab/1 --live --remove-stage validate")
+            .await;
+        let outdated = shell
+            .run(&format!("{reprocess} --plan-id {}", plan["plan_id"]))
+            .await;
+        assert_eq!(outdated.0, 4, "{outdated:?}");
     };
     let consumer = cluster.consumer().start().unwrap();
     tokio::select! {

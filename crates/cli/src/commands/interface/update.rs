@@ -218,6 +218,13 @@ impl Update {
     }
 
     fn changed(&self, mut config: InterfaceConfig) -> Result<InterfaceConfig> {
+        let chained = Vec::from_iter(
+            config
+                .stages
+                .iter()
+                .filter(|it| it.chained())
+                .map(|it| it.name.clone()),
+        );
         if self.no_stages {
             config.stages.clear();
         }
@@ -236,6 +243,14 @@ impl Update {
         }
         self.settings.apply(&mut config)?;
         parts::add_and_remove(&mut config.stages, &self.add_stage, &self.remove_stage)?;
+        // One that becomes the first has no stage to be chained to.
+        if let Some(first) = config
+            .stages
+            .first_mut()
+            .filter(|it| self.live && chained.contains(&it.name))
+        {
+            first.chained = Some(false);
+        }
         parts::add_and_remove(
             &mut config.destinations,
             &self.add_destination,

@@ -14,6 +14,7 @@ use crate::session::Visitor;
 
 #[derive(Deserialize)]
 struct Form {
+    #[serde(default)]
     stages: String,
     #[serde(default)]
     live: bool,

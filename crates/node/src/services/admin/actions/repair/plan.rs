@@ -71,6 +71,11 @@ impl Plan {
             .response
             .destinations
             .resize(snapshot.targets.len(), Default::default());
+        if request.kind() == RepairKind::Reprocess {
+            for stage in &snapshot.config.stages {
+                planner.digest.update(format!("{} ", stage.name));
+            }
+        }
         for sequence in &families.missing {
             let reason = if *sequence > snapshot.basis.last_sequence {
                 RepairReason::NotDelivered
