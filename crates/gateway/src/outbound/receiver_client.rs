@@ -332,7 +332,7 @@ impl<D: Dial> ReceiverClient<D> {
         while session.sent_messages.is_followed() {
             let read = tokio::select! {
                 biased;
-                () = self.stop.cancelled(), if !stops && !session.has_late_replies => {
+                () = self.stop.cancelled(), if !stops && !session.has_late_replies && !self.is_pooled => {
                     stops = true;
                     until = until.min(Instant::now() + silence);
                     continue;
@@ -435,10 +435,16 @@ impl<D: Dial> ReceiverClient<D> {
                     break;
                 }
             }
+            let last_reply = session.replied.map_or(since, |it| it.max(since));
             if since.elapsed() > self.limits.silence {
-                tracing::warn!(interface = &*self.inbox.interface, address = self.to.address, waited = ?since.elapsed(), "a repeated MSH-10 needed a new connection, and waited for the interfaces that were bound to the old one; if that is frequent, lower outbound.affinity_ms or use connections = \"each\"");
+                tracing::warn!(interface = &*self.inbox.interface, address = self.to.address, waited = ?since.elapsed(), "a retry or a repeated MSH-10 needed a new connection, and waited for the interfaces that were bound to the old one; if that is frequent, use connections = \"each\"");
             }
-            self.close_idle(since).await;
+            if self.close_idle(last_reply).await && self.is_pooled && !alone {
+                tracing::warn!(
+                    address = self.to.address,
+                    "replaced a connection on which the receiver may still have replied"
+                );
+            }
         }
         let stream = self.dial.dial().await?;
         let history = self.inbox.late.shared.history.connect(&self.to.address);
@@ -561,11 +567,11 @@ impl<D: Dial> ReceiverClient<D> {
 
     fn log_waiting(&self, position: Position, timer: &AckTimer) {
         let SendConfig {
-            interface,
             destination,
             address,
             ..
         } = &self.to;
+        let interface = &*self.inbox.interface;
         let (sequence, until) = (position.sequence, timer.deadline - timer.begin);
         tracing::warn!(
             interface,

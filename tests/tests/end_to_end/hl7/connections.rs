@@ -69,12 +69,13 @@ async fn a_commit_binds_an_interface_to_its_connection_and_a_silent_one_delays_n
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let settings = format!(
         "send = [{{ interface = '*', address = '{}', connections = 4 }}]\n\
-         outbound = {{ affinity_ms = 3600000, ack_ms = 600000, ack_ms_max = 600000 }}",
+         outbound = {{ pause_ms_min = 10, affinity_ms = 3600000, ack_ms = 600000, ack_ms_max = 600000 }}",
         listener.local_addr().unwrap()
     );
     let (arrivals, mut arrived) = mpsc::unbounded_channel();
     tokio::spawn(async move {
-        while let Ok((mut stream, connection)) = listener.accept().await {
+        for connection in 0_u32.. {
+            let (mut stream, _) = listener.accept().await.unwrap();
             let arrivals = arrivals.clone();
             tokio::spawn(async move {
                 let mut unread = BytesMut::new();
@@ -83,7 +84,10 @@ async fn a_commit_binds_an_interface_to_its_connection_and_a_silent_one_delays_n
                     for code in ["CA", "AA"].iter().filter(|it| id.contains(**it)) {
                         stream.write_all(&reply(code, &id)).await.unwrap();
                     }
-                    arrivals.send((id, connection)).unwrap();
+                    arrivals.send((id.clone(), connection)).unwrap();
+                    if id.starts_with("closes") {
+                        return;
+                    }
                 }
             });
         }
@@ -119,6 +123,13 @@ async fn a_commit_binds_an_interface_to_its_connection_and_a_silent_one_delays_n
         (deliver("commits", "AA").await != bound).then_some(())
     })
     .await;
+
+    // A message that makes the receiver close its connection costs at most one that has worked.
+    let mut broken = vec![deliver("answers", "closes").await];
+    for _ in 0..3 {
+        broken.push(timeout(PATIENCE, arrived.recv()).await.unwrap().unwrap().1);
+    }
+    assert!(broken.iter().filter(|it| used.contains(it)).count() <= 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -48,6 +48,8 @@ struct Source {
     unsettled: Option<Unsettled>,
     /// Failed tries since the receiver last answered one.
     failures: u32,
+    /// Its message has broken a connection that worked, and is not retried on those that other interfaces use.
+    is_suspect: bool,
 }
 
 struct Job {
@@ -265,9 +267,10 @@ impl<'a> Pool<'a> {
             ..
         } = done.job;
         match (done.contact, &mut answer) {
-            (Some(Contact::Failed(reason)), Answer::Unavailable { after, .. }) => {
-                // A silent connection is left to its interface, whose next try replaces it.
-                let reserved = if source.awaits_reply {
+            (Some(Contact::Failed(reason)), Answer::Unavailable { after, sent, .. }) => {
+                source.is_suspect = *sent && (source.is_suspect || connection.works);
+                // The connection is left to its interface, whose next try replaces it.
+                let reserved = if source.awaits_reply || source.is_suspect {
                     COMES_AGAIN_WITHIN
                 } else {
                     Duration::ZERO
@@ -293,6 +296,7 @@ impl<'a> Pool<'a> {
                 }
                 self.connections[source.connection].works = true;
                 source.failures = 0;
+                source.is_suspect = false;
                 self.sender.resume(self.pause.answered());
             }
             _ => {}
@@ -335,11 +339,12 @@ impl Source {
             affinity: None,
             unsettled: None,
             failures: 0,
+            is_suspect: false,
         })
     }
 
     fn is_bound(&self) -> bool {
-        self.awaits_reply || self.affinity.as_ref().is_some_and(Affinity::holds)
+        self.awaits_reply || self.is_suspect || self.affinity.as_ref().is_some_and(Affinity::holds)
     }
 }
 
@@ -365,8 +370,9 @@ async fn serve(
                 .take()
                 .map(|it| (position.interface_id, it)),
         );
-        let may_pass =
-            job.passes_left > 0 && !source.affinity.as_ref().is_some_and(Affinity::holds);
+        let may_pass = job.passes_left > 0
+            && !source.is_suspect
+            && !source.affinity.as_ref().is_some_and(Affinity::holds);
         let answer = match (job.postponed.take(), job.delivery.message()) {
             (Some((wait, reason)), _) => Some(outbound.postpone(&job.delivery, wait, reason)),
             (None, Some(message))

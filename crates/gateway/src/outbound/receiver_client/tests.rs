@@ -1289,3 +1289,25 @@ async fn an_eviction_waits_for_a_pending_reply_and_says_if_none_came() {
     assert!(client.evict(since).await);
     assert_eq!(since.elapsed().as_secs(), 40);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pooled_connection_is_not_replaced_while_replies_keep_coming() {
+    let (mut receiver, mut client) = receiver(SendConfig::default());
+    client.is_pooled = true;
+    let sent = |id: u64| message_in_mode(&id.to_string(), "AL|AL");
+    for id in 1..=6 {
+        exchange(&mut client, id, &sent(id), receiver.answers(&[CA])).await;
+        client.begin_affinity(at(id));
+    }
+    let files = async {
+        for id in 1..=6 {
+            tokio::time::sleep(Duration::from_secs(8)).await;
+            assert!(receiver.dialed.is_empty());
+            receiver
+                .say(AckCode::ApplicationReject, &id.to_string())
+                .await;
+        }
+        receiver.answers(&[CA]).await;
+    };
+    assert_eq!(exchange(&mut client, 7, &sent(1), files).await.1, 48);
+}
