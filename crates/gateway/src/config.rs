@@ -450,7 +450,7 @@ pub struct OutboundConfig {
     pub ack_max: Duration,
     /// Time to listen for a reply from a receiver that may stay silent when all is well (MSH-15 `NE` or `ER`).
     pub silence: Duration,
-    /// Longest time for which an interface keeps its connection of a pool while the application has not replied.
+    /// Time without a late reply for which an interface keeps its connection after a commit or silence.
     pub affinity: Duration,
     /// Pause after the first failed try; it doubles with each further one.
     pub pause_min: Duration,

@@ -123,10 +123,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpSession<S> {
 
     /// Drops the affinities before the first that holds, and returns the end of that one.
     pub(super) fn next_affinity_end(&mut self) -> Option<Instant> {
-        while !self.affinities.front()?.holds() {
+        loop {
+            if let Some(end) = self.affinities.front()?.end() {
+                return Some(end);
+            }
             self.affinities.pop_front();
         }
-        self.affinities.front().map(|it| it.until)
     }
 
     /// Reads the next frame. Cancel-safe; callers limit its time.
@@ -190,6 +192,12 @@ impl Inbox {
             }
             Read::Broken(why) => (Reply::Unrecognized(why), Bytes::new()),
             Read::End(_) => {
+                if session.has_late_replies && session.sent_messages.is_followed() {
+                    tracing::warn!(
+                        address = self.to.address,
+                        "a connection ended with application replies pending"
+                    );
+                }
                 self.closes |= session.replied.is_some_and(|at| at.elapsed() < SHORTLY);
                 return None;
             }

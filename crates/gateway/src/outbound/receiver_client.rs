@@ -247,7 +247,7 @@ impl<D: Dial> ReceiverClient<D> {
         let session = self.session.as_mut().filter(|_| self.is_pooled)?;
         let affinity = session
             .sent_messages
-            .affinity(position, Instant::now() + self.limits.affinity)?;
+            .affinity(position, self.limits.affinity)?;
         session.next_affinity_end();
         session.affinities.push_back(affinity.clone());
         Some(affinity)
@@ -330,6 +330,9 @@ impl<D: Dial> ReceiverClient<D> {
         let mut until = since + patience;
         let mut stops = false;
         while session.sent_messages.is_followed() {
+            if self.stop.is_cancelled() {
+                until = until.max(session.next_affinity_end().unwrap_or(until));
+            }
             let read = tokio::select! {
                 biased;
                 () = self.stop.cancelled(), if !stops && !session.has_late_replies && !self.is_pooled => {

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use ordo_client::Uuid;
 use ordo_hl7::ack::{AckCode, ReceivedAck};
@@ -36,19 +37,28 @@ pub(super) struct ConnectionHistory {
     connection: u64,
 }
 
-/// Keeps an interface on its connection until the application replies to a message, or until a time.
+/// Keeps an interface on its connection until the application replies to a message, the connection ends, or no
+/// late reply has come on it for `time`.
 #[derive(Clone)]
 pub(super) struct Affinity {
     table: Arc<Mutex<Table>>,
     place: Place,
-    pub(super) until: Instant,
+    since: Instant,
+    time: Duration,
 }
 
 impl Affinity {
     pub(super) fn holds(&self) -> bool {
+        self.end().is_some()
+    }
+
+    /// When it ends unless a reply comes; `None` if it has ended.
+    pub(super) fn end(&self) -> Option<Instant> {
         let table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let since = self.since.max(*table.replied_late.get(&self.place.0)?);
         let said = table.entries.get(&self.place).map(|it| it.said);
-        Instant::now() < self.until && matches!(said, None | Some(Said::Pending | Said::Taken))
+        let is_open = matches!(said, None | Some(Said::Pending | Said::Taken));
+        Some(since + self.time).filter(|end| is_open && Instant::now() < *end)
     }
 }
 
@@ -97,6 +107,8 @@ struct Table {
     earlier_max: usize,
     /// The number of pending messages of each open connection.
     open: HashMap<u64, usize>,
+    /// When each of them was opened, or a message of it last got a late reply.
+    replied_late: HashMap<u64, Instant>,
     connections: u64,
     /// The number of pending messages that were forgotten.
     forgotten: usize,
@@ -146,6 +158,7 @@ impl SentHistory {
         table.connections += 1;
         let connection = table.connections;
         table.open.insert(connection, 0);
+        table.replied_late.insert(connection, Instant::now());
         ConnectionHistory {
             history: self.clone(),
             receiver: self.hasher.hash_one(address),
@@ -164,11 +177,12 @@ impl ConnectionHistory {
         Place(self.connection, self.hash(compared))
     }
 
-    pub(super) fn affinity(&self, place: Place, until: Instant) -> Affinity {
+    pub(super) fn affinity(&self, place: Place, time: Duration) -> Affinity {
         Affinity {
             table: Arc::clone(&self.history.table),
             place,
-            until,
+            since: Instant::now(),
+            time,
         }
     }
 
@@ -275,6 +289,10 @@ impl ConnectionHistory {
         if let Some(uses) = table.ids.get_mut(&id).filter(|it| it.is_unique) {
             uses.is_owed_elsewhere = false;
         }
+        table
+            .replied_late
+            .entry(place.0)
+            .and_modify(|at| *at = Instant::now());
         Some(Late::Follows(message))
     }
 
@@ -286,6 +304,7 @@ impl ConnectionHistory {
 impl Drop for ConnectionHistory {
     fn drop(&mut self) {
         let table = &mut *self.history.lock();
+        table.replied_late.remove(&self.connection);
         let pending = table.open.remove(&self.connection).unwrap_or(0);
         let own = table
             .entries

@@ -10,12 +10,12 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ordo_client::Position;
 use ordo_hl7::ack::{AckCode, AckError, ReceivedAck, Verdict};
 use ordo_hl7::msh::is_blank;
-use tokio::time::Instant;
 
 use super::expect::{Commit, Expect};
 use super::sent_history::{Affinity, ConnectionHistory, Late, Place, Said};
@@ -183,9 +183,9 @@ impl SentMessages {
     }
 
     /// The affinity that a recent message causes, if a commit or silence has settled it.
-    pub(super) fn affinity(&self, position: Position, until: Instant) -> Option<Affinity> {
+    pub(super) fn affinity(&self, position: Position, time: Duration) -> Option<Affinity> {
         let sent = self.recent.iter().rfind(|sent| sent.position == position)?;
-        Some(self.history.affinity(sent.place, until)).filter(Affinity::holds)
+        Some(self.history.affinity(sent.place, time)).filter(Affinity::holds)
     }
 
     /// Returns true if a reply to a message with this MSH-10 could be distinguished from those to all others sent here.

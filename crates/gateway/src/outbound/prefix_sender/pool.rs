@@ -284,6 +284,7 @@ impl<'a> Pool<'a> {
                     Backoff::new(limits.pause_min, limits.pause_max).after(source.failures)
                 };
                 source.failures += 1;
+                self.end_bindings();
             }
             (Some(Contact::Answered), _) => {
                 // After an outage, the failures of the others say nothing about them.

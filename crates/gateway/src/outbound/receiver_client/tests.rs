@@ -1311,3 +1311,27 @@ async fn a_pooled_connection_is_not_replaced_while_replies_keep_coming() {
     };
     assert_eq!(exchange(&mut client, 7, &sent(1), files).await.1, 48);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_affinity_lasts_while_the_receiver_works_through_its_queue_and_the_connection_is_open() {
+    let (mut receiver, client) = receiver(SendConfig::default());
+    let stop = CancellationToken::new();
+    let mut client = client.until(stop.clone());
+    client.is_pooled = true;
+    for (sequence, id) in (1..).zip(["1", "2", "3"]) {
+        let sent = message_in_mode(id, "AL|AL");
+        exchange(&mut client, sequence, &sent, receiver.answers(&[CA])).await;
+    }
+    let affinity = client.begin_affinity(at(3)).unwrap();
+    stop.cancel();
+    let files = async {
+        for id in ["1", "2"] {
+            tokio::time::sleep(Duration::from_secs(20)).await;
+            assert!(affinity.holds());
+            receiver.say(AckCode::ApplicationReject, id).await;
+        }
+        receiver.connection = None;
+    };
+    tokio::join!(client.close(), files);
+    assert!(!affinity.holds());
+}
