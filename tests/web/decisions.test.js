@@ -132,7 +132,7 @@ test("a delivery is held, and neither a retry nor a stale page ends a hold", asy
   await user.follow("Retry now");
   assert.match(await user.confirm("Resume", "fixed"), /when its operator hold ends/);
   await user.open("/interface?name=rad");
-  assert.match(await user.text(), /\b1 accepted.*On hold since.*downtime.*First sequence\s+5001/s);
+  assert.match(await user.text(), /\b1 numbered.*On hold since.*downtime.*First sequence\s+5001/s);
 
   const link = await destinations().getByRole("link", { name: "End hold" }).getAttribute("href");
   await user.open(link);
