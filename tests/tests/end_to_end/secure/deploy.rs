@@ -163,8 +163,8 @@ impl Site {
 
     async fn follow(&mut self, machine: u8, language: &str, block: &str) {
         match language {
-            // The build, and what only root can do.
-            "console" => {}
+            // The build, what only root can do, and the diagram.
+            "console" | "text" => {}
             "toml" => self.write_config(machine, block).await,
             "sh" => match block.split_once("\nsystemctl enable --now ") {
                 Some((before, unit)) => {
