@@ -1,6 +1,6 @@
 //! An open connection, and the replies received on it that were not yet passed on.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,8 +28,8 @@ const SHORTLY: Duration = Duration::from_secs(1);
 pub(super) struct MllpSession<S> {
     pub(super) connection: Connection<S>,
     pub(super) sent_messages: SentMessages,
-    /// In a pool: those of its messages, oldest first.
-    pub(super) affinities: VecDeque<Affinity>,
+    /// In a pool: the newest of each interface.
+    pub(super) affinities: BTreeMap<Uuid, Affinity>,
     /// No further message goes out on it.
     pub(super) spent: bool,
     /// It can't be read any more.
@@ -110,7 +110,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpSession<S> {
         Self {
             connection: Connection::new(stream, PAYLOAD_BYTES_MAX).with_frame_end(frame_end),
             sent_messages,
-            affinities: VecDeque::new(),
+            affinities: BTreeMap::new(),
             spent: false,
             ended: false,
             close_at: None,
@@ -124,10 +124,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpSession<S> {
     /// Drops the affinities before the first that holds, and returns the end of that one.
     pub(super) fn next_affinity_end(&mut self) -> Option<Instant> {
         loop {
-            if let Some(end) = self.affinities.front()?.end() {
+            if let Some(end) = self.affinities.values().next()?.end() {
                 return Some(end);
             }
-            self.affinities.pop_front();
+            self.affinities.pop_first();
         }
     }
 

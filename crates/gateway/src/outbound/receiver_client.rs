@@ -249,7 +249,9 @@ impl<D: Dial> ReceiverClient<D> {
             .sent_messages
             .affinity(position, self.limits.affinity)?;
         session.next_affinity_end();
-        session.affinities.push_back(affinity.clone());
+        session
+            .affinities
+            .insert(position.interface_id, affinity.clone());
         Some(affinity)
     }
 

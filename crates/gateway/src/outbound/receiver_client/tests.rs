@@ -1299,6 +1299,7 @@ async fn a_pooled_connection_is_not_replaced_while_replies_keep_coming() {
         exchange(&mut client, id, &sent(id), receiver.answers(&[CA])).await;
         client.begin_affinity(at(id));
     }
+    assert_eq!(client.session.as_ref().unwrap().affinities.len(), 1);
     let files = async {
         for id in 1..=6 {
             tokio::time::sleep(Duration::from_secs(8)).await;
