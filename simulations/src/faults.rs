@@ -2,7 +2,7 @@
 
 use crate::points::{Down, Point, Trap};
 use crate::sim_host::DiskFault;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// Upper bound for the latency of a slow link, in milliseconds.

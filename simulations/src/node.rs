@@ -12,7 +12,7 @@ use ordo_storage::OrdoRuntime;
 use ordo_storage::log::LogOptions;
 use ordo_wire::lease::BootClock;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,7 +4,7 @@ use ordo_client::proto::{
     DestinationConfig, FailureAction, FailurePolicy, InterfaceConfig, StageConfig,
 };
 use ordo_oracle::actors::{Outages, sub_seed};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use ordo_node::context::Context;
 use ordo_storage::{LogId, StoppedStorage};
 use ordo_test_support::{Flawed, MemDisk, MemoryState};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

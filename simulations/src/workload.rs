@@ -10,7 +10,7 @@ use ordo_client::{Cluster, Message, Secret};
 use ordo_oracle::actors::{self, Bookmark, Raw, ScriptOdds, sub_seed};
 use ordo_oracle::{Completeness, EventBody, InterfaceShape, Name, Recorder, check};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::cell::{Cell, RefCell};
 use std::fs::File;
 use std::future::{Future, pending};

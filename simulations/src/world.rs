@@ -22,7 +22,7 @@ use disaster::Disasters;
 use injection::Action;
 use ordo_node::config::{PeerConfig, RaftTiming};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};

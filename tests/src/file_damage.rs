@@ -1,7 +1,7 @@
 //! Damages the files of a node that is not running.
 
 use anyhow::{Context, Result, ensure};
-use rand::Rng;
+use rand::RngExt;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ pub enum Harm {
 ///
 /// # Errors
 /// When the file can't be changed, or has no bytes to change.
-pub fn harm(file: &Path, harm: Harm, used: Option<u64>, rng: &mut impl Rng) -> Result<String> {
+pub fn harm(file: &Path, harm: Harm, used: Option<u64>, rng: &mut impl RngExt) -> Result<String> {
     let used = used.map_or_else(|| fs::metadata(file).map(|file| file.len()), Ok)?;
     ensure!(used > 0, "{} is empty", file.display());
     let at = rng.random_range(0..used);

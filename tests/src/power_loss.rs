@@ -12,7 +12,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 use ordo_storage::log::{Log, LogOptions};
 use ordo_storage::{FileDisk, Machine, MachineOptions, RaftLog, StateStore, StoreOptions};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -7,7 +7,7 @@ use crate::{Nodes, PATIENCE};
 use anyhow::{Result, ensure};
 use ordo_client::{Cluster, Message};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use std::path::Path;
 use std::time::{Duration, Instant};
 

@@ -39,7 +39,7 @@ use ordo_cli_support::args::Global;
 use ordo_cli_support::nodes::Interrupted;
 use ordo_cli_support::output::Output;
 use ordo_cli_support::shutdown::Signals;
-use rand::Rng;
+use rand::RngExt;
 
 use comparison::{Comparison, Run};
 use latency::Latencies;

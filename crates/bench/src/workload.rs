@@ -6,7 +6,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use ordo_client::Uuid;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Bytes of the number with which a payload begins.

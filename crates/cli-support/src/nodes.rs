@@ -21,7 +21,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use ordo_client::proto::{InterfaceConfig, Reason};
 use ordo_client::{Admin, CallError, Cluster, Credentials};
-use rand::Rng;
+use rand::RngExt;
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};

@@ -15,7 +15,7 @@ use ordo_wire::token::Secret;
 use ordo_wire::unary::Frame;
 use ordo_wire::v1::{GetClusterStatusRequest, GetClusterStatusResponse, Reason};
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -374,9 +374,7 @@ impl ClusterBuilder {
         for address in &self.addresses {
             dialer.endpoint(address)?;
         }
-        let random = self
-            .seed
-            .map_or_else(StdRng::from_os_rng, StdRng::seed_from_u64);
+        let random = self.seed.map_or_else(rand::make_rng, StdRng::seed_from_u64);
         let known = Known {
             addresses: self.addresses,
             leader: None,

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ordo_hl7::time::Hl7Time;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// 2026-01-05 08:00:00 UTC, the default time of the first order.
 const START_UNIX_MS: i64 = 1_767_600_000_000;

@@ -1,7 +1,7 @@
 //! Identifiers that several layers share.
 
 use ordo_core::{DestinationNumber, InterfaceId, Sequence};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};

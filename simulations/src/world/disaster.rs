@@ -22,7 +22,7 @@ use crate::points::Down;
 use crate::run::Notes;
 use ordo_backup::{ClusterDirectory, Inventory};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use script::{GAPS, OLD_NODES, Rescue, SECOND_DISASTERS, Script};
 use std::ops::Range;
 use std::path::Path;

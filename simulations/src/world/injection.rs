@@ -6,7 +6,7 @@ use crate::operator::Job;
 use crate::points::Down;
 use crate::sim_host::SimHost;
 use crate::workload::Clients;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

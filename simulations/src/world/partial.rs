@@ -8,7 +8,7 @@ use crate::faults::Way;
 use crate::points::Down;
 use crate::sim_host::Degraded;
 use crate::workload::Workload;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use std::collections::BTreeSet;
 

@@ -8,7 +8,7 @@ use crate::faults::Way;
 use crate::operator::{Change, Job};
 use crate::points::Down;
 use crate::workload::Workload;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
 /// Time after which the status must report a message that stands still: five minutes, and the time to notice.

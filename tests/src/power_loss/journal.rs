@@ -2,7 +2,7 @@
 
 use super::Disk;
 use anyhow::{Context, Result, ensure};
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -127,7 +127,7 @@ impl Journal {
     ///
     /// # Errors
     /// When a file can't be written.
-    pub fn image(&self, to: &Path, rng: &mut impl Rng) -> Result<(u64, u64)> {
+    pub fn image(&self, to: &Path, rng: &mut impl RngExt) -> Result<(u64, u64)> {
         let (mut sectors, mut bytes) = (0, 0);
         // Share of the unsynced writes that is lost: none, all, or any part.
         let lost = [0.0, 0.1, 0.5, 0.9, 1.0][rng.random_range(0..5)];
@@ -177,7 +177,7 @@ impl Held {
 
 impl Noted {
     /// Restores the old contents of some of the sectors written since the last sync.
-    fn tear(&self, file: &File, lost: f64, rng: &mut impl Rng) -> Result<u64> {
+    fn tear(&self, file: &File, lost: f64, rng: &mut impl RngExt) -> Result<u64> {
         let mut before: BTreeMap<u64, &[u8]> = BTreeMap::new();
         for (offset, old) in &self.unsynced {
             for (number, sector) in old.chunks(SECTOR_BYTES).enumerate() {

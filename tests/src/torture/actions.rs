@@ -7,7 +7,7 @@ use super::until;
 use crate::clients::{consume, staged, worker};
 use anyhow::{Context, Result, ensure};
 use ordo_client::{Message, proto};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

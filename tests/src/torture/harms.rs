@@ -10,7 +10,7 @@ use crate::Node;
 use crate::file_damage::copy_directory;
 use crate::traffic::Traffic;
 use anyhow::{Result, ensure};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::json;
@@ -284,7 +284,7 @@ const DIFFERING_EDITS: [(&str, &str); 4] = [
     ("[access]", "[access]\nstreams_per_identity = 500"),
 ];
 
-fn pick<'a, T>(choices: &'a [T], rng: &mut impl Rng) -> &'a T {
+fn pick<'a, T>(choices: &'a [T], rng: &mut impl RngExt) -> &'a T {
     choices.choose(rng).expect("there are choices")
 }
 

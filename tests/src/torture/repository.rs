@@ -2,7 +2,7 @@
 
 use super::until;
 use anyhow::{Context, Result, ensure};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use serde_json::Value;
 use std::fs;
@@ -125,7 +125,7 @@ impl Repository {
     }
 
     /// Deletes a segment after the newest backup, and those that overlap it. Returns its name.
-    pub async fn lose_segment(&self, rng: &mut impl Rng) -> Result<String> {
+    pub async fn lose_segment(&self, rng: &mut impl RngExt) -> Result<String> {
         let share: f64 = rng.random();
         let range = |path: &PathBuf| {
             let mut numbers = path
@@ -154,7 +154,7 @@ impl Repository {
     }
 
     /// Deletes or truncates a file of the newest backup, and says which.
-    pub fn lose_file(&self, rng: &mut impl Rng) -> Result<String> {
+    pub fn lose_file(&self, rng: &mut impl RngExt) -> Result<String> {
         let is_truncated = rng.random();
         let manifest = self.newest()?;
         let listed = manifest["files"].as_array().into_iter().flatten();

@@ -17,7 +17,7 @@ use ordo_oracle::disaster::{Drill, Findings, Loss, Plan, check};
 use ordo_tests::file_damage::files;
 use ordo_tests::{Nodes, PATIENCE, eventually, eventually_within};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

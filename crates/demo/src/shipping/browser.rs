@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use axum::http::Method;
 use ordo_client::Uuid;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use tokio::time::interval;
 

@@ -66,8 +66,7 @@ impl Default for Seams {
 impl Seams {
     /// The source of all the node's own randomness.
     pub(crate) fn rng(&self) -> StdRng {
-        self.seed
-            .map_or_else(StdRng::from_os_rng, StdRng::seed_from_u64)
+        self.seed.map_or_else(rand::make_rng, StdRng::seed_from_u64)
     }
 }
 

@@ -16,7 +16,7 @@ use ordo_wire::access::{grant_of, grant_to_proto, identity_of, token_identity, t
 use ordo_wire::status::Failure;
 use ordo_wire::token::Secret;
 use ordo_wire::v1::{self, Reason};
-use rand::Rng as _;
+use rand::RngExt as _;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, PoisonError};
 use tonic::{Request, Response};

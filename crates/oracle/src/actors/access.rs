@@ -14,7 +14,7 @@ use ordo_client::proto::watch_service_client::WatchServiceClient;
 use ordo_client::proto::{self, ingest_result};
 use ordo_client::{Reason, Refusal, Secret};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;

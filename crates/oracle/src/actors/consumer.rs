@@ -9,7 +9,7 @@ use ordo_client::{
     SubscribeTo, Subscription, proto,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 

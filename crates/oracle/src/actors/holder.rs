@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ordo_client::proto::DestinationState;
 use ordo_client::{Admin, Cluster};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
 

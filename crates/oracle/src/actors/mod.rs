@@ -32,7 +32,7 @@ mod worker;
 use std::time::Duration;
 
 use ordo_client::{CallError, Reason};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

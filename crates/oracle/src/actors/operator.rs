@@ -9,7 +9,7 @@ use ordo_client::proto::{
 use ordo_client::{Cluster, MessageSelector};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
 use super::consumer::REJECTED_LATE_EVERY;

@@ -10,7 +10,7 @@ use ordo_client::proto::{
 use ordo_client::{CallError, Cluster, Orders};
 use prost::Message as _;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ordo_client::{Cluster, ConfigError, Message, OnRefusal, Producer, SendError, Uuid};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 

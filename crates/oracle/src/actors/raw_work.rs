@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ordo_client::proto::work_service_client::WorkServiceClient;
 use ordo_client::proto::{WorkAssignment, WorkHello, WorkRequest, WorkResponse};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::finish::uuid_of;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ordo_client::Cluster;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
 use super::{about, paused};

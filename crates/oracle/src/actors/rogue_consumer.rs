@@ -11,7 +11,7 @@ use ordo_client::proto::{
     Subscribe, answer, delivery, subscription_state,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 

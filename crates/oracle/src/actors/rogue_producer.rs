@@ -10,7 +10,7 @@ use ordo_client::proto::{
     IngestBatch, IngestMessage, IngestRequest, IngestResponse, IngestResult, Reason, ingest_result,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;

@@ -9,7 +9,7 @@ use ordo_client::proto::{
     WorkResponse, WorkRetry, WorkUnavailable, work_report,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ordo_client::proto::{WorkRequest, WorkResponse};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 

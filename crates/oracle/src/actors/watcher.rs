@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ordo_client::{CallError, Cluster};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ordo_client::{Assignment, Cluster, ConfigError, Outcome, WorkError};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
 use super::script::{Script, Work};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use ordo_client::{Cluster, ConfigError, Message, OnRefusal, Producer};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;

@@ -10,7 +10,7 @@ use crate::points::Down;
 use ordo_backup::ClusterDirectory;
 use ordo_node::restore::LossReport;
 use ordo_oracle::disaster::Loss;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use uuid::Uuid;
 

@@ -4,7 +4,7 @@ use crate::{bucket, drill};
 use ordo_backup::Retention;
 use ordo_node::config::BackupConfig;
 use ordo_oracle::disaster::Plan;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ use ordo_tests::clients::{consume, create, send_singly, staged};
 use ordo_tests::file_damage::{Harm, files, flip, fullest_segment, harm};
 use ordo_tests::{Nodes, STABLE_LEADER, eventually, until};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

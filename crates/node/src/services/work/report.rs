@@ -17,7 +17,7 @@ use ordo_wire::push_with;
 use ordo_wire::request::{report_of, uuid_of};
 use ordo_wire::status::{Failure, reason_of};
 use ordo_wire::v1::{self, Reason};
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 use uuid::Uuid;

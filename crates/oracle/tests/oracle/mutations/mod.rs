@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 use ordo_oracle::*;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::sequential;
 use delivering::*;

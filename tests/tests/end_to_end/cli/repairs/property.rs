@@ -9,7 +9,7 @@ use ordo_client::MessageSelector;
 use ordo_client::proto::{DeadLetter, Message, MessageStatus, NoteDeliveryRequest};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
 use super::ledger::{DESTINATIONS, Due, Order, Receipt};
