@@ -71,29 +71,46 @@ impl Admin {
 
 ordo_wire::unary_methods!(AdminService, methods, Admin);
 
+/// Implements RPCs by a method of [`Operator`]. `Request.field` names an interface that must be in the caller's scope.
+macro_rules! operator_calls {
+    ($($rpc:ident($request:ident $(.$interface:ident)?) -> $response:ident = $method:ident;)*) => {$(
+        async fn $rpc(&self, request: Request<v1::$request>) -> Answer<v1::$response> {
+            $(Caller::of(&request).check(&request.get_ref().$interface)?;)?
+            let operator = Operator::of(&self.reader, &request)?;
+            respond(operator.$method(request.into_inner()).await)
+        }
+    )*};
+}
+
 impl Admin {
-    async fn create_interface(
-        &self,
-        request: Request<v1::CreateInterfaceRequest>,
-    ) -> Answer<v1::CreateInterfaceResponse> {
-        let operator = self.operator(&request, &request.get_ref().name)?;
-        respond(operator.create(request.into_inner()).await)
-    }
-
-    async fn update_interface(
-        &self,
-        request: Request<v1::UpdateInterfaceRequest>,
-    ) -> Answer<v1::UpdateInterfaceResponse> {
-        let operator = self.operator(&request, &request.get_ref().name)?;
-        respond(operator.update(request.into_inner()).await)
-    }
-
-    async fn change_interfaces(
-        &self,
-        request: Request<v1::ChangeInterfacesRequest>,
-    ) -> Answer<v1::ChangeInterfacesResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
-        respond(operator.change_interfaces(request.into_inner()).await)
+    operator_calls! {
+        create_interface(CreateInterfaceRequest.name) -> CreateInterfaceResponse = create;
+        update_interface(UpdateInterfaceRequest.name) -> UpdateInterfaceResponse = update;
+        change_interfaces(ChangeInterfacesRequest) -> ChangeInterfacesResponse = change_interfaces;
+        set_first_sequence(SetFirstSequenceRequest.interface) -> SetFirstSequenceResponse = set_first_sequence;
+        set_forwarding(SetForwardingRequest.interface) -> SetForwardingResponse = set_forwarding;
+        set_producer_sequence(SetProducerSequenceRequest.interface) -> SetProducerSequenceResponse = renumber;
+        discard_dead_letter(DiscardDeadLetterRequest.interface) -> DiscardDeadLetterResponse = discard;
+        redrive_dead_letter(RedriveDeadLetterRequest.interface) -> RedriveDeadLetterResponse = redrive;
+        delete_interface(DeleteInterfaceRequest.name) -> DeleteInterfaceResponse = delete;
+        resolve_message(ResolveMessageRequest.interface) -> ResolveMessageResponse = resolve;
+        resolve_key(ResolveKeyRequest.interface) -> ResolveKeyResponse = resolve_held_key;
+        cancel_message(CancelMessageRequest.interface) -> CancelMessageResponse = cancel;
+        resend_messages(ResendMessagesRequest.interface) -> ResendMessagesResponse = resend;
+        reprocess_messages(ReprocessMessagesRequest.interface) -> ReprocessMessagesResponse = reprocess;
+        repair_messages(RepairMessagesRequest.interface) -> RepairMessagesResponse = repair_messages;
+        dismiss_rejections(DismissRejectionsRequest.interface) -> DismissRejectionsResponse = dismiss;
+        skip_delivery(SkipDeliveryRequest.interface) -> SkipDeliveryResponse = skip;
+        resume_delivery(ResumeDeliveryRequest.interface) -> ResumeDeliveryResponse = resume;
+        hold_delivery(HoldDeliveryRequest.interface) -> HoldDeliveryResponse = hold;
+        end_delivery_hold(EndDeliveryHoldRequest.interface) -> EndDeliveryHoldResponse = end_hold;
+        mark_received(MarkReceivedRequest.interface) -> MarkReceivedResponse = mark_received;
+        add_node(AddNodeRequest) -> AddNodeResponse = add_node;
+        move_node(MoveNodeRequest) -> MoveNodeResponse = move_node;
+        rebuild_node(RebuildNodeRequest) -> RebuildNodeResponse = rebuild_node;
+        promote_node(PromoteNodeRequest) -> PromoteNodeResponse = promote_node;
+        remove_node(RemoveNodeRequest) -> RemoveNodeResponse = remove_node;
+        transfer_leadership(TransferLeadershipRequest) -> TransferLeadershipResponse = transfer_leadership;
     }
 
     async fn get_interface(
@@ -132,22 +149,6 @@ impl Admin {
         respond(operator.release(request.into_inner()).await)
     }
 
-    async fn set_first_sequence(
-        &self,
-        request: Request<v1::SetFirstSequenceRequest>,
-    ) -> Answer<v1::SetFirstSequenceResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.set_first_sequence(request.into_inner()).await)
-    }
-
-    async fn set_forwarding(
-        &self,
-        request: Request<v1::SetForwardingRequest>,
-    ) -> Answer<v1::SetForwardingResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.set_forwarding(request.into_inner()).await)
-    }
-
     async fn get_ownership(
         &self,
         request: Request<v1::GetOwnershipRequest>,
@@ -162,14 +163,6 @@ impl Admin {
     ) -> Answer<v1::GetProducerSequenceResponse> {
         Caller::of(&request).check(&request.get_ref().interface)?;
         respond(self.reader.producer_sequence(request.into_inner()).await)
-    }
-
-    async fn set_producer_sequence(
-        &self,
-        request: Request<v1::SetProducerSequenceRequest>,
-    ) -> Answer<v1::SetProducerSequenceResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.renumber(request.into_inner()).await)
     }
 
     async fn get_message(
@@ -232,30 +225,6 @@ impl Admin {
         respond(disclosure.dead_letter(request.into_inner()).await)
     }
 
-    async fn discard_dead_letter(
-        &self,
-        request: Request<v1::DiscardDeadLetterRequest>,
-    ) -> Answer<v1::DiscardDeadLetterResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.discard(request.into_inner()).await)
-    }
-
-    async fn redrive_dead_letter(
-        &self,
-        request: Request<v1::RedriveDeadLetterRequest>,
-    ) -> Answer<v1::RedriveDeadLetterResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.redrive(request.into_inner()).await)
-    }
-
-    async fn delete_interface(
-        &self,
-        request: Request<v1::DeleteInterfaceRequest>,
-    ) -> Answer<v1::DeleteInterfaceResponse> {
-        let operator = self.operator(&request, &request.get_ref().name)?;
-        respond(operator.delete(request.into_inner()).await)
-    }
-
     async fn redrive_dead_letters(
         &self,
         request: Request<v1::RedriveDeadLettersRequest>,
@@ -288,102 +257,6 @@ impl Admin {
     ) -> Answer<v1::ListHeldResponse> {
         let disclosure = Disclosure::across_interfaces(&self.reader, &request)?;
         respond(disclosure.held(request.into_inner()).await)
-    }
-
-    async fn resolve_message(
-        &self,
-        request: Request<v1::ResolveMessageRequest>,
-    ) -> Answer<v1::ResolveMessageResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.resolve(request.into_inner()).await)
-    }
-
-    async fn resolve_key(
-        &self,
-        request: Request<v1::ResolveKeyRequest>,
-    ) -> Answer<v1::ResolveKeyResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.resolve_held_key(request.into_inner()).await)
-    }
-
-    async fn cancel_message(
-        &self,
-        request: Request<v1::CancelMessageRequest>,
-    ) -> Answer<v1::CancelMessageResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.cancel(request.into_inner()).await)
-    }
-
-    async fn resend_messages(
-        &self,
-        request: Request<v1::ResendMessagesRequest>,
-    ) -> Answer<v1::ResendMessagesResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.resend(request.into_inner()).await)
-    }
-
-    async fn reprocess_messages(
-        &self,
-        request: Request<v1::ReprocessMessagesRequest>,
-    ) -> Answer<v1::ReprocessMessagesResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.reprocess(request.into_inner()).await)
-    }
-
-    async fn repair_messages(
-        &self,
-        request: Request<v1::RepairMessagesRequest>,
-    ) -> Answer<v1::RepairMessagesResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.repair_messages(request.into_inner()).await)
-    }
-
-    async fn dismiss_rejections(
-        &self,
-        request: Request<v1::DismissRejectionsRequest>,
-    ) -> Answer<v1::DismissRejectionsResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.dismiss(request.into_inner()).await)
-    }
-
-    async fn skip_delivery(
-        &self,
-        request: Request<v1::SkipDeliveryRequest>,
-    ) -> Answer<v1::SkipDeliveryResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.skip(request.into_inner()).await)
-    }
-
-    async fn resume_delivery(
-        &self,
-        request: Request<v1::ResumeDeliveryRequest>,
-    ) -> Answer<v1::ResumeDeliveryResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.resume(request.into_inner()).await)
-    }
-
-    async fn hold_delivery(
-        &self,
-        request: Request<v1::HoldDeliveryRequest>,
-    ) -> Answer<v1::HoldDeliveryResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.hold(request.into_inner()).await)
-    }
-
-    async fn end_delivery_hold(
-        &self,
-        request: Request<v1::EndDeliveryHoldRequest>,
-    ) -> Answer<v1::EndDeliveryHoldResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.end_hold(request.into_inner()).await)
-    }
-
-    async fn mark_received(
-        &self,
-        request: Request<v1::MarkReceivedRequest>,
-    ) -> Answer<v1::MarkReceivedResponse> {
-        let operator = self.operator(&request, &request.get_ref().interface)?;
-        respond(operator.mark_received(request.into_inner()).await)
     }
 
     async fn note_delivery(
@@ -441,50 +314,5 @@ impl Admin {
             actor.record_if_possible(context, "reclaim", detail).await;
         }
         respond(Ok(reclaimed))
-    }
-
-    async fn add_node(&self, request: Request<v1::AddNodeRequest>) -> Answer<v1::AddNodeResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
-        respond(operator.add_node(request.into_inner()).await)
-    }
-
-    async fn move_node(
-        &self,
-        request: Request<v1::MoveNodeRequest>,
-    ) -> Answer<v1::MoveNodeResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
-        respond(operator.move_node(request.into_inner()).await)
-    }
-
-    async fn rebuild_node(
-        &self,
-        request: Request<v1::RebuildNodeRequest>,
-    ) -> Answer<v1::RebuildNodeResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
-        respond(operator.rebuild_node(request.into_inner()).await)
-    }
-
-    async fn promote_node(
-        &self,
-        request: Request<v1::PromoteNodeRequest>,
-    ) -> Answer<v1::PromoteNodeResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
-        respond(operator.promote_node(request.into_inner()).await)
-    }
-
-    async fn remove_node(
-        &self,
-        request: Request<v1::RemoveNodeRequest>,
-    ) -> Answer<v1::RemoveNodeResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
-        respond(operator.remove_node(request.into_inner()).await)
-    }
-
-    async fn transfer_leadership(
-        &self,
-        request: Request<v1::TransferLeadershipRequest>,
-    ) -> Answer<v1::TransferLeadershipResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
-        respond(operator.transfer_leadership(request.into_inner()).await)
     }
 }
