@@ -18,7 +18,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::{Registry, Unit};
+use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
 /// Most interfaces with a label value of their own.
@@ -58,40 +58,91 @@ impl Direction {
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics(Arc<Registered>);
 
-#[derive(Debug)]
-struct Registered {
-    registry: Registry,
-    names: LabelValues,
-    tables: LabelValues,
-    waiting: Mutex<Waits>,
-    connections: Family<OfTwo, Gauge>,
-    frames: Family<OfInterface, Counter>,
-    refusals: Family<OfTwo, Counter>,
-    all_refusals: Counter,
-    duplicates: Family<OfInterface, Counter>,
-    accept_seconds: Histograms,
-    ack_seconds: Histograms,
-    repeats: Family<OfInterface, Counter>,
-    all_repeats: Counter,
-    unavailable: Family<OfInterface, Counter>,
-    surplus_replies: Family<OfInterface, Counter>,
-    late_replies: Family<OfTwo, Counter>,
-    unmatched_rejections: Family<OfInterface, Counter>,
-    dropped_replies: Family<[(&'static str, &'static str); 1], Counter>,
-    evicted_connections: Family<[(&'static str, &'static str); 1], Counter>,
-    refused_frames: Family<[(&'static str, &'static str); 1], Counter>,
-    unanswered: Family<OfInterface, Counter>,
-    repeat_alarms: Family<OfInterface, Counter>,
-    waiting_seconds: Family<OfTwo, Seconds>,
-    cluster_reached: Gauge,
-    credentials_refused: Gauge,
-    transports: Family<OfThree, Gauge>,
-    handshake_failures: Family<OfTwo, Counter>,
-    certificate_expiry_days: Family<OfTable, Days>,
-    ca_expiry_days: Family<OfTable, Days>,
-    reload_failed: Family<OfTable, Gauge>,
-    webhook_requests: Family<OfTwo, Counter>,
-    webhook_seconds: Histograms,
+fn histograms() -> Histograms {
+    Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.001, 2.0, 16)))
+}
+
+ordo_server::metrics! {
+    #[derive(Debug)]
+    struct Registered {
+        names: LabelValues,
+        tables: LabelValues,
+        waiting: Mutex<Waits>,
+        #[metric("connections",
+            "Number of open MLLP connections, by direction. A connection to a receiver is counted from its first response")]
+        connections: Family<OfTwo, Gauge>,
+        #[metric("frames", "Number of MLLP frames received from senders, valid or not")]
+        frames: Family<OfInterface, Counter>,
+        #[metric("refusals", "Number of inbound messages that were refused, by reason")]
+        refusals: Family<OfTwo, Counter>,
+        #[metric("all_refusals",
+            "Sum of ordo_gateway_refusals_total. It is there from the start, so that rate() sees the first refusal")]
+        all_refusals: Counter,
+        #[metric("duplicates", "Number of inbound messages that the cluster recognized as duplicates")]
+        duplicates: Family<OfInterface, Counter>,
+        #[metric("accept",
+            "Time in seconds from the end of an inbound frame until its message is on disk on a quorum", Seconds)]
+        #[default(histograms())]
+        accept_seconds: Histograms,
+        #[metric("ack", "Time in seconds from the start of sending a message until the receiver's acknowledgement", Seconds)]
+        #[default(histograms())]
+        ack_seconds: Histograms,
+        #[metric("repeats", "Number of times a message was resent after an attempt without a response")]
+        repeats: Family<OfInterface, Counter>,
+        #[metric("all_repeats",
+            "Sum of ordo_gateway_repeats_total. It is there from the start, so that rate() sees the first repeat")]
+        all_repeats: Counter,
+        #[metric("unavailable",
+            "Number of delivery attempts in which the receiver was unreachable, did not respond or reported that it is unavailable")]
+        unavailable: Family<OfInterface, Counter>,
+        #[metric("surplus_replies",
+            "Number of replies from receivers that were ignored because they were duplicates or matched no message")]
+        surplus_replies: Family<OfInterface, Counter>,
+        #[metric("late_replies", "Number of replies from receivers to messages that were already settled, by MSA-1 code")]
+        late_replies: Family<OfTwo, Counter>,
+        #[metric("unmatched_rejections", "Number of rejections from receivers that match no message")]
+        unmatched_rejections: Family<OfInterface, Counter>,
+        #[metric("dropped_replies", "Number of late replies that were dropped because too many waited to be stored")]
+        dropped_replies: Family<[(&'static str, &'static str); 1], Counter>,
+        #[metric("evicted_connections", "Number of connections to receivers that were closed for lack of file descriptors")]
+        evicted_connections: Family<[(&'static str, &'static str); 1], Counter>,
+        #[metric("refused_frames", "Number of refused frames that were stored in inbound.refused_interface, or dropped")]
+        refused_frames: Family<[(&'static str, &'static str); 1], Counter>,
+        #[metric("unanswered",
+            "Number of messages that a receiver committed (CA) without sending an application acknowledgement in time")]
+        unanswered: Family<OfInterface, Counter>,
+        #[metric("repeat_alarms", "Number of messages that reached outbound.repeats_max attempts without a response")]
+        repeat_alarms: Family<OfInterface, Counter>,
+        #[metric("waiting",
+            "Longest current wait in seconds: of a sender for its acknowledgement (in), or of a message for its receiver (out)", Seconds)]
+        waiting_seconds: Family<OfTwo, Seconds>,
+        #[metric("cluster_reached", "Whether a leader confirmed by a quorum has responded recently (1) or not (0)")]
+        cluster_reached: Gauge,
+        #[metric("credentials_refused",
+            "1 while the cluster refuses the gateway's credentials or denies it a request, otherwise 0")]
+        credentials_refused: Gauge,
+        #[metric("transport_connections",
+            "Number of established MLLP connections, by direction and transport (tls or plaintext)")]
+        transports: Family<OfThree, Gauge>,
+        #[metric("tls_handshake_failures",
+            "Number of failed TLS handshakes, by configuration table (such as listen[0].tls) and cause")]
+        handshake_failures: Family<OfTwo, Counter>,
+        #[metric("tls_certificate_expiry_days",
+            "Days until the certificate in use expires, by configuration table; negative once it has expired")]
+        certificate_expiry_days: Family<OfTable, Days>,
+        #[metric("tls_ca_expiry_days", "Days until the first of the trusted CA certificates expires, by configuration table")]
+        ca_expiry_days: Family<OfTable, Days>,
+        #[metric("tls_reload_failed",
+            "1 while a table's certificate, key, CA or webhook secret file cannot be used and the previous files stay in use, otherwise 0")]
+        reload_failed: Family<OfTable, Gauge>,
+        #[metric("webhook_requests",
+            "Number of webhook requests, by configuration table (such as send[0] or stage[0]) and HTTP status; the status is none without a response")]
+        webhook_requests: Family<OfTwo, Counter>,
+        #[metric("webhook_request",
+            "Time in seconds that a webhook request took, including connecting, by configuration table", Seconds)]
+        #[default(histograms())]
+        webhook_seconds: Histograms,
+    }
 }
 
 /// The values that a label has had.
@@ -114,43 +165,7 @@ struct Wait {
 
 impl Metrics {
     pub(crate) fn new() -> Self {
-        let seconds: fn() -> Histogram = || Histogram::new(exponential_buckets(0.001, 2.0, 16));
-        let mut shared = Registered {
-            registry: Registry::default(),
-            names: LabelValues::default(),
-            tables: LabelValues::default(),
-            waiting: Mutex::default(),
-            connections: Family::default(),
-            frames: Family::default(),
-            refusals: Family::default(),
-            all_refusals: Counter::default(),
-            duplicates: Family::default(),
-            accept_seconds: Family::new_with_constructor(seconds),
-            ack_seconds: Family::new_with_constructor(seconds),
-            repeats: Family::default(),
-            all_repeats: Counter::default(),
-            unavailable: Family::default(),
-            surplus_replies: Family::default(),
-            late_replies: Family::default(),
-            unmatched_rejections: Family::default(),
-            dropped_replies: Family::default(),
-            evicted_connections: Family::default(),
-            refused_frames: Family::default(),
-            unanswered: Family::default(),
-            repeat_alarms: Family::default(),
-            waiting_seconds: Family::default(),
-            cluster_reached: Gauge::default(),
-            credentials_refused: Gauge::default(),
-            transports: Family::default(),
-            handshake_failures: Family::default(),
-            certificate_expiry_days: Family::default(),
-            ca_expiry_days: Family::default(),
-            reload_failed: Family::default(),
-            webhook_requests: Family::default(),
-            webhook_seconds: Family::new_with_constructor(seconds),
-        };
-        shared.register();
-        Self(Arc::new(shared))
+        Self(Arc::default())
     }
 
     /// Counts a connection as open until the returned value is dropped.
@@ -378,7 +393,9 @@ impl Metrics {
     pub(crate) fn text(&self) -> String {
         self.look();
         let mut text = String::new();
-        encode(&mut text, &self.0.registry).expect("a String takes any text");
+        let mut registry = Registry::with_prefix("ordo_gateway");
+        self.0.register(&mut registry);
+        encode(&mut text, &registry).expect("a String takes any text");
         text
     }
 
@@ -447,166 +464,6 @@ impl LabelValues {
         drop(names);
         added(&value);
         value
-    }
-}
-
-impl Registered {
-    fn register(&mut self) {
-        let mut registry = Registry::with_prefix("ordo_gateway");
-        let r = &mut registry;
-        r.register(
-            "connections",
-            "Number of open MLLP connections, by direction. A connection to a receiver is counted from its first response",
-            self.connections.clone(),
-        );
-        r.register(
-            "frames",
-            "Number of MLLP frames received from senders, valid or not",
-            self.frames.clone(),
-        );
-        r.register(
-            "refusals",
-            "Number of inbound messages that were refused, by reason",
-            self.refusals.clone(),
-        );
-        r.register(
-            "all_refusals",
-            "Sum of ordo_gateway_refusals_total. It is there from the start, so that rate() sees the first refusal",
-            self.all_refusals.clone(),
-        );
-        r.register(
-            "duplicates",
-            "Number of inbound messages that the cluster recognized as duplicates",
-            self.duplicates.clone(),
-        );
-        r.register_with_unit(
-            "accept",
-            "Time in seconds from the end of an inbound frame until its message is on disk on a quorum",
-            Unit::Seconds,
-            self.accept_seconds.clone(),
-        );
-        r.register_with_unit(
-            "ack",
-            "Time in seconds from the start of sending a message until the receiver's acknowledgement",
-            Unit::Seconds,
-            self.ack_seconds.clone(),
-        );
-        r.register(
-            "repeats",
-            "Number of times a message was resent after an attempt without a response",
-            self.repeats.clone(),
-        );
-        r.register(
-            "all_repeats",
-            "Sum of ordo_gateway_repeats_total. It is there from the start, so that rate() sees the first repeat",
-            self.all_repeats.clone(),
-        );
-        r.register(
-            "unavailable",
-            "Number of delivery attempts in which the receiver was unreachable, did not respond or reported that it is unavailable",
-            self.unavailable.clone(),
-        );
-        r.register(
-            "surplus_replies",
-            "Number of replies from receivers that were ignored because they were duplicates or matched no message",
-            self.surplus_replies.clone(),
-        );
-        r.register(
-            "late_replies",
-            "Number of replies from receivers to messages that were already settled, by MSA-1 code",
-            self.late_replies.clone(),
-        );
-        r.register(
-            "unmatched_rejections",
-            "Number of rejections from receivers that match no message",
-            self.unmatched_rejections.clone(),
-        );
-        r.register(
-            "dropped_replies",
-            "Number of late replies that were dropped because too many waited to be stored",
-            self.dropped_replies.clone(),
-        );
-        r.register(
-            "evicted_connections",
-            "Number of connections to receivers that were closed for lack of file descriptors",
-            self.evicted_connections.clone(),
-        );
-        r.register(
-            "refused_frames",
-            "Number of refused frames that were stored in inbound.refused_interface, or dropped",
-            self.refused_frames.clone(),
-        );
-        r.register(
-            "unanswered",
-            "Number of messages that a receiver committed (CA) without sending an application acknowledgement in time",
-            self.unanswered.clone(),
-        );
-        r.register(
-            "repeat_alarms",
-            "Number of messages that reached outbound.repeats_max attempts without a response",
-            self.repeat_alarms.clone(),
-        );
-        r.register_with_unit(
-            "waiting",
-            "Longest current wait in seconds: of a sender for its acknowledgement (in), or of a message for its receiver (out)",
-            Unit::Seconds,
-            self.waiting_seconds.clone(),
-        );
-        r.register(
-            "cluster_reached",
-            "Whether a leader confirmed by a quorum has responded recently (1) or not (0)",
-            self.cluster_reached.clone(),
-        );
-        self.register_security(r);
-        self.register_webhooks(r);
-        self.registry = registry;
-    }
-
-    fn register_webhooks(&self, r: &mut Registry) {
-        r.register(
-            "webhook_requests",
-            "Number of webhook requests, by configuration table (such as send[0] or stage[0]) and HTTP status; the status is none without a response",
-            self.webhook_requests.clone(),
-        );
-        r.register_with_unit(
-            "webhook_request",
-            "Time in seconds that a webhook request took, including connecting, by configuration table",
-            Unit::Seconds,
-            self.webhook_seconds.clone(),
-        );
-    }
-
-    fn register_security(&self, r: &mut Registry) {
-        r.register(
-            "credentials_refused",
-            "1 while the cluster refuses the gateway's credentials or denies it a request, otherwise 0",
-            self.credentials_refused.clone(),
-        );
-        r.register(
-            "transport_connections",
-            "Number of established MLLP connections, by direction and transport (tls or plaintext)",
-            self.transports.clone(),
-        );
-        r.register(
-            "tls_handshake_failures",
-            "Number of failed TLS handshakes, by configuration table (such as listen[0].tls) and cause",
-            self.handshake_failures.clone(),
-        );
-        r.register(
-            "tls_certificate_expiry_days",
-            "Days until the certificate in use expires, by configuration table; negative once it has expired",
-            self.certificate_expiry_days.clone(),
-        );
-        r.register(
-            "tls_ca_expiry_days",
-            "Days until the first of the trusted CA certificates expires, by configuration table",
-            self.ca_expiry_days.clone(),
-        );
-        r.register(
-            "tls_reload_failed",
-            "1 while a table's certificate, key, CA or webhook secret file cannot be used and the previous files stay in use, otherwise 0",
-            self.reload_failed.clone(),
-        );
     }
 }
 

@@ -5,5 +5,6 @@
 pub mod config;
 pub mod http;
 pub mod http_content;
+mod metrics;
 pub mod oidc;
 pub mod tls;

@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use syn::punctuated::Punctuated;
+use syn::token::Comma;
 use syn::visit::{self, Visit};
 use syn::{Expr, ExprMethodCall};
 
 use crate::Items;
-use crate::source::{Crate, File, last_name, string, text};
+use crate::source::{Crate, File, string, text};
 
 /// A metric, as a program exposes it.
 pub struct Metric {
@@ -31,19 +33,16 @@ pub fn list(program: &Crate) -> Items {
 /// The metrics that a program registers, sorted by name.
 pub fn metrics(program: &Crate) -> Vec<Metric> {
     let files: Vec<Found> = program.files.iter().map(Found::of).collect();
-    let prefix = files.iter().find_map(|found| found.prefix.as_deref());
+    let prefix = files.iter().find_map(|found| found.prefix.clone());
     let prefix = prefix.unwrap_or_default();
-    let mut metrics = Vec::new();
-    for found in &files {
-        for registered in &found.metrics {
-            let kind = *found.kinds.get(&registered.field).unwrap_or(&"gauge");
-            let suffix = if kind == "counter" { "_total" } else { "" };
-            metrics.push(Metric {
-                name: format!("{prefix}_{}{suffix}", registered.name),
-                kind,
-                help: registered.help.clone(),
-            });
-        }
+    let mut metrics: Vec<Metric> = files.into_iter().flat_map(|found| found.metrics).collect();
+    for metric in &mut metrics {
+        let suffix = if metric.kind == "counter" {
+            "_total"
+        } else {
+            ""
+        };
+        metric.name = format!("{prefix}_{}{suffix}", metric.name);
     }
     metrics.sort_by(|a, b| a.name.cmp(&b.name));
     metrics
@@ -53,20 +52,11 @@ pub fn metrics(program: &Crate) -> Vec<Metric> {
 #[derive(Default)]
 struct Found {
     prefix: Option<String>,
-    metrics: Vec<Registered>,
-    /// Fields that are counters or histograms.
-    kinds: BTreeMap<String, &'static str>,
+    metrics: Vec<Metric>,
     /// The constants that are strings.
     constants: BTreeMap<String, String>,
     routes: Vec<String>,
     variables: Vec<String>,
-}
-
-struct Registered {
-    /// With its unit.
-    name: String,
-    help: String,
-    field: String,
 }
 
 impl Found {
@@ -83,23 +73,31 @@ impl Found {
         found
     }
 
-    fn register(&mut self, name: String, help: &Expr, metric: &Expr) {
-        self.metrics.push(Registered {
+    fn register(&mut self, name: String, help: &Expr, type_name: &str) {
+        let mut kinds = ["counter", "histogram"].into_iter();
+        let kind = kinds.find(|kind| type_name.to_lowercase().contains(kind));
+        self.metrics.push(Metric {
             name,
+            kind: kind.unwrap_or("gauge"),
             help: string(help).unwrap_or_default(),
-            field: field(metric),
         });
     }
 }
 
 impl Visit<'_> for Found {
-    fn visit_field(&mut self, field: &syn::Field) {
-        for kind in ["counter", "histogram"] {
-            if text(&field.ty).to_lowercase().contains(kind) {
-                self.kinds.insert(text(&field.ident), kind);
+    /// Reads the struct in `ordo_server::metrics!`.
+    fn visit_macro(&mut self, call: &syn::Macro) {
+        let declared = call.parse_body::<syn::ItemStruct>();
+        for field in declared.iter().flat_map(|it| &it.fields) {
+            if let Some(attribute) = field.attrs.iter().find(|it| it.path().is_ident("metric"))
+                && let Ok(arguments) =
+                    attribute.parse_args_with(Punctuated::<Expr, Comma>::parse_terminated)
+                && let Some(mut name) = string(&arguments[0])
+            {
+                name.extend(arguments.get(2).map(|unit| format!("_{}", text(unit))));
+                self.register(name.to_lowercase(), &arguments[1], &text(&field.ty));
             }
         }
-        visit::visit_field(self, field);
     }
 
     fn visit_expr_call(&mut self, call: &syn::ExprCall) {
@@ -116,11 +114,7 @@ impl Visit<'_> for Found {
             .first()
             .and_then(|first| string(first).or_else(|| self.constants.get(&text(first)).cloned()));
         match (call.method.to_string().as_str(), name, &arguments[..]) {
-            ("register", Some(name), [_, help, metric]) => self.register(name, help, metric),
-            ("register_with_unit", Some(name), [_, help, Expr::Path(unit), metric]) => {
-                let unit = last_name(&unit.path).to_lowercase();
-                self.register(format!("{name}_{unit}"), help, metric);
-            }
+            ("register", Some(name), [_, help, metric]) => self.register(name, help, &text(metric)),
             ("route", Some(path), [_, handlers]) => {
                 // `any` is for the errors of unknown paths.
                 let methods = methods(handlers).into_iter().filter(|it| it != "any");
@@ -146,15 +140,6 @@ impl Visit<'_> for Found {
     }
 }
 
-/// The field in `self.field.clone()`.
-fn field(metric: &Expr) -> String {
-    match metric {
-        Expr::MethodCall(call) => field(&call.receiver),
-        Expr::Field(access) => text(&access.member),
-        other => text(other),
-    }
-}
-
 /// The methods in `put(a).get(b)`.
 fn methods(handlers: &Expr) -> Vec<String> {
     match handlers {
@@ -171,13 +156,14 @@ mod tests {
     #[test]
     fn metrics_have_their_exposed_names_and_routes_their_methods() {
         let source = r#"
-            struct Metrics { frames: Family<Labels, Counter>, wait: Histogram }
+            metrics! { struct Metrics {
+                #[metric("frames", "Frames")] frames: Family<Labels, Counter>,
+                #[metric("wait", "Wait", Seconds)] wait: Histogram,
+            } }
             struct Args { #[arg(long, env = "ORDO_CLUSTER")] cluster: String }
             const LOGIN: &str = "/login";
             fn f() {
                 let r = Registry::with_prefix("ordo");
-                r.register("frames", "Frames", self.frames.clone());
-                r.register_with_unit("wait", "Wait", Unit::Seconds, self.wait.clone());
                 Router::new().route("/order", put(begin).get(show));
                 Router::new().route(LOGIN, post(log_in)).route("/{*rest}", any(unknown));
             }"#;

@@ -4,14 +4,20 @@ use super::{Label, label_of};
 use ordo_wire::v1::Reason;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::registry::Registry;
 
-/// Refused callers. No label names one: that is what the audit trail is for.
-#[derive(Debug, Default)]
-pub(crate) struct AccessMetrics {
-    denied: Family<Label, Counter>,
-    would_deny: Family<Label, Counter>,
-    pub(crate) rate_limited: Counter,
+ordo_server::metrics! {
+    /// Refused callers. No label names one: that is what the audit trail is for.
+    #[derive(Debug)]
+    pub(crate) struct AccessMetrics {
+        #[metric("access_denied",
+            "Number of requests refused for their credentials, their role or their identity's limits, by reason code")]
+        denied: Family<Label, Counter>,
+        #[metric("access_would_deny",
+            "Number of requests that were served only because access.mode is log, by reason code; at most 8 for each stream")]
+        would_deny: Family<Label, Counter>,
+        #[metric("access_rate_limited", "Number of failed authentications beyond the limit for their address")]
+        pub(crate) rate_limited: Counter,
+    }
 }
 
 impl AccessMetrics {
@@ -36,24 +42,5 @@ impl AccessMetrics {
             self.denied.get_or_create_owned(&label_of(reason));
             self.would_deny.get_or_create_owned(&label_of(reason));
         }
-    }
-
-    pub(super) fn register(&self, r: &mut Registry) {
-        r.register(
-            "access_denied",
-            "Number of requests refused for their credentials, their role or their identity's limits, by reason code",
-            self.denied.clone(),
-        );
-        r.register(
-            "access_would_deny",
-            "Number of requests that were served only because access.mode is log, by reason code; at most 8 \
-             for each stream",
-            self.would_deny.clone(),
-        );
-        r.register(
-            "access_rate_limited",
-            "Number of failed authentications beyond the limit for their address",
-            self.rate_limited.clone(),
-        );
     }
 }

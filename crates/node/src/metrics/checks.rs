@@ -5,21 +5,37 @@ use crate::checks::Checks;
 use crate::checks::cut_off_clients::LiveLeader;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 use std::sync::atomic::AtomicU64;
 
-/// Results of the checks; updated when the metrics are read.
-#[derive(Debug, Default)]
-pub(crate) struct CheckMetrics {
-    settings_differing: Gauge,
-    configuration_unusable: Gauge,
-    clock_difference_seconds: Gauge<f64, AtomicU64>,
-    erasure_overdue: Gauge,
-    identity_provider_unavailable: Gauge,
-    clients_cut_off: Gauge,
-    /// Like the next, it is updated by the task that erases.
-    pub(crate) erased_index: Gauge,
-    pub(crate) erasures: Counter,
+ordo_server::metrics! {
+    /// Results of the checks; updated when the metrics are read.
+    #[derive(Debug)]
+    pub(crate) struct CheckMetrics {
+        #[metric("settings_differing",
+            "Number of settings that must agree and differ between the nodes that answer this one")]
+        settings_differing: Gauge,
+        #[metric("configuration_unusable",
+            "1 if this node would not come back after a restart with the configuration on its disk, otherwise 0")]
+        configuration_unusable: Gauge,
+        #[metric("clock_difference_seconds",
+            "Greatest difference between this node's wall clock and another node's that the round trip does not explain, in seconds. On a leader below feature level 4, at least the time by which the log is ahead")]
+        clock_difference_seconds: Gauge<f64, AtomicU64>,
+        #[metric("erasure_overdue",
+            "1 if this node's files have kept dropped contents for longer than storage.erase_within_ms, otherwise 0")]
+        erasure_overdue: Gauge,
+        #[metric("identity_provider_unavailable",
+            "1 if this node's last attempt to get the OpenID Connect provider's keys has failed, otherwise 0")]
+        identity_provider_unavailable: Gauge,
+        #[metric("clients_cut_off",
+            "Number of clients, by address and identity, that reach this node but not the leader; at most 1,000")]
+        clients_cut_off: Gauge,
+        /// Like the next, it is updated by the task that erases.
+        #[metric("erased_index",
+            "Log index through which all dropped contents are erased from this node's files; 0 without storage.erase_within_ms")]
+        pub(crate) erased_index: Gauge,
+        #[metric("erasures", "Number of completed erasures of dropped contents")]
+        pub(crate) erasures: Counter,
+    }
 }
 
 impl CheckMetrics {
@@ -36,49 +52,5 @@ impl CheckMetrics {
             .set(i64::from(checks.overdue_erasure().is_some()));
         self.identity_provider_unavailable
             .set(i64::from(checks.provider_problem().is_some()));
-    }
-
-    pub(super) fn register(&self, r: &mut Registry) {
-        r.register(
-            "clients_cut_off",
-            "Number of clients, by address and identity, that reach this node but not the leader; at most 1,000",
-            self.clients_cut_off.clone(),
-        );
-        r.register(
-            "settings_differing",
-            "Number of settings that must agree and differ between the nodes that answer this one",
-            self.settings_differing.clone(),
-        );
-        r.register(
-            "configuration_unusable",
-            "1 if this node would not come back after a restart with the configuration on its disk, otherwise 0",
-            self.configuration_unusable.clone(),
-        );
-        r.register(
-            "clock_difference_seconds",
-            "Greatest difference between this node's wall clock and another node's that the round trip does not \
-             explain, in seconds. On a leader below feature level 4, at least the time by which the log is ahead",
-            self.clock_difference_seconds.clone(),
-        );
-        r.register(
-            "erasure_overdue",
-            "1 if this node's files have kept dropped contents for longer than storage.erase_within_ms, otherwise 0",
-            self.erasure_overdue.clone(),
-        );
-        r.register(
-            "identity_provider_unavailable",
-            "1 if this node's last attempt to get the OpenID Connect provider's keys has failed, otherwise 0",
-            self.identity_provider_unavailable.clone(),
-        );
-        r.register(
-            "erased_index",
-            "Log index through which all dropped contents are erased from this node's files; 0 without storage.erase_within_ms",
-            self.erased_index.clone(),
-        );
-        r.register(
-            "erasures",
-            "Number of completed erasures of dropped contents",
-            self.erasures.clone(),
-        );
     }
 }

@@ -5,19 +5,29 @@ use ordo_tls::Cause;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 use std::sync::atomic::AtomicU64;
 
 type Labels = [(&'static str, &'static str); 2];
 
-/// Connections and TLS, by `port`. The gauges about files are updated when the metrics are read.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ConnectionMetrics {
-    open: Family<Labels, Gauge>,
-    handshake_failures: Family<Labels, Counter>,
-    pub(crate) certificate_expiry_days: Family<Label, Gauge<f64, AtomicU64>>,
-    pub(crate) ca_expiry_days: Family<Label, Gauge<f64, AtomicU64>>,
-    pub(crate) reload_failed: Family<Label, Gauge>,
+ordo_server::metrics! {
+    /// Connections and TLS, by `port`. The gauges about files are updated when the metrics are read.
+    #[derive(Clone, Debug)]
+    pub(crate) struct ConnectionMetrics {
+        #[metric("connections",
+            "Number of open incoming connections, by port (public, peer or http) and transport (tls or plaintext)")]
+        open: Family<Labels, Gauge>,
+        #[metric("tls_handshake_failures",
+            "Number of failed TLS handshakes, by port (public, peer, http, or peer_outgoing for connections to other nodes) and cause")]
+        handshake_failures: Family<Labels, Counter>,
+        #[metric("tls_certificate_expiry_days",
+            "Days until the certificate in use expires, by port; negative once it has expired")]
+        pub(crate) certificate_expiry_days: Family<Label, Gauge<f64, AtomicU64>>,
+        #[metric("tls_ca_expiry_days", "Days until the first of the trusted CA certificates expires, by port")]
+        pub(crate) ca_expiry_days: Family<Label, Gauge<f64, AtomicU64>>,
+        #[metric("tls_reload_failed",
+            "1 while a port's certificate, key or CA file cannot be used and the previous files stay in use, otherwise 0")]
+        pub(crate) reload_failed: Family<Label, Gauge>,
+    }
 }
 
 impl ConnectionMetrics {
@@ -40,34 +50,5 @@ impl ConnectionMetrics {
                 self.handshake_failures.get_or_create_owned(&labels);
             }
         }
-    }
-
-    pub(super) fn register(&self, r: &mut Registry) {
-        r.register(
-            "connections",
-            "Number of open incoming connections, by port (public, peer or http) and transport (tls or plaintext)",
-            self.open.clone(),
-        );
-        r.register(
-            "tls_handshake_failures",
-            "Number of failed TLS handshakes, by port (public, peer, http, or peer_outgoing for connections to other \
-             nodes) and cause",
-            self.handshake_failures.clone(),
-        );
-        r.register(
-            "tls_certificate_expiry_days",
-            "Days until the certificate in use expires, by port; negative once it has expired",
-            self.certificate_expiry_days.clone(),
-        );
-        r.register(
-            "tls_ca_expiry_days",
-            "Days until the first of the trusted CA certificates expires, by port",
-            self.ca_expiry_days.clone(),
-        );
-        r.register(
-            "tls_reload_failed",
-            "1 while a port's certificate, key or CA file cannot be used and the previous files stay in use, otherwise 0",
-            self.reload_failed.clone(),
-        );
     }
 }

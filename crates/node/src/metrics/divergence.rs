@@ -3,15 +3,24 @@
 use super::gauge_of;
 use crate::divergence::Divergence;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
-/// Results of the comparisons; updated when the metrics are read.
-#[derive(Debug, Default)]
-pub(crate) struct DivergenceMetrics {
-    differences: Gauge,
-    diverged: Gauge,
-    agreed_index: Gauge,
-    agreed_age_seconds: Gauge,
+ordo_server::metrics! {
+    /// Results of the comparisons; updated when the metrics are read.
+    #[derive(Debug)]
+    pub(crate) struct DivergenceMetrics {
+        #[metric("state_differences",
+            "Number of members that this node knows to have diverged, or whose state hash differs from its own; above 0 a replica is damaged")]
+        differences: Gauge,
+        #[metric("state_diverged",
+            "1 if this node's state differed from that of an agreeing majority and the node has to be rebuilt, otherwise 0")]
+        diverged: Gauge,
+        #[metric("state_agreed_index",
+            "Log index of the last comparison in which this node's state hash was that of a majority; 0 if there was none since the node started")]
+        agreed_index: Gauge,
+        #[metric("state_agreed_age_seconds",
+            "Time since the last comparison in which this node's state hash was that of a majority, in seconds; 0 if there was none since the node started")]
+        agreed_age_seconds: Gauge,
+    }
 }
 
 impl DivergenceMetrics {
@@ -23,31 +32,5 @@ impl DivergenceMetrics {
         self.agreed_index.set(gauge_of(agreement.index));
         self.agreed_age_seconds
             .set(gauge_of(agreement.age_ms / 1_000));
-    }
-
-    pub(super) fn register(&self, r: &mut Registry) {
-        r.register(
-            "state_differences",
-            "Number of members that this node knows to have diverged, or whose state hash differs from its own; above 0 \
-             a replica is damaged",
-            self.differences.clone(),
-        );
-        r.register(
-            "state_diverged",
-            "1 if this node's state differed from that of an agreeing majority and the node has to be rebuilt, otherwise 0",
-            self.diverged.clone(),
-        );
-        r.register(
-            "state_agreed_index",
-            "Log index of the last comparison in which this node's state hash was that of a majority; 0 if there was \
-             none since the node started",
-            self.agreed_index.clone(),
-        );
-        r.register(
-            "state_agreed_age_seconds",
-            "Time since the last comparison in which this node's state hash was that of a majority, in seconds; 0 if \
-             there was none since the node started",
-            self.agreed_age_seconds.clone(),
-        );
     }
 }

@@ -7,7 +7,6 @@ use super::gauge_of;
 use ordo_core::{ClusterTime, Interface, InterfaceId, State, Wait};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -23,31 +22,41 @@ type Name = [(&'static str, String); 1];
 /// An interface's name, and what blocks it.
 type NameAndCause = [(&'static str, String); 2];
 
-/// Gauges of interfaces. Only the leader has them.
-#[derive(Debug, Default)]
-pub struct InterfaceMetrics {
-    /// Age of the oldest message that some destination is not done with, in seconds.
-    pub oldest_seconds: Family<Name, Gauge>,
-    /// Messages that are not released.
-    pub waiting: Family<Name, Gauge>,
-    /// Of those, the ones that workers have.
-    pub in_work: Family<Name, Gauge>,
-    /// Released messages that some destination has not acknowledged.
-    pub undelivered: Family<Name, Gauge>,
-    /// 1 for each thing that blocks an interface, by `cause`.
-    pub blocked: Family<NameAndCause, Gauge>,
-    /// Number of blocked interfaces, also those that are not shown one by one, by `cause`.
-    pub blocked_interfaces: Family<super::Label, Gauge>,
-    /// Keys that are held.
-    pub held_keys: Gauge,
-    /// Messages that are parked because their keys are held.
-    pub parked: Gauge,
-    /// Dead letters, the parked messages among them.
-    pub dead_letters: Gauge,
-    /// Age of the oldest operator hold, in seconds.
-    pub operator_hold_oldest_seconds: Gauge,
-    /// Interfaces that are switched back.
-    pub forwarding: Gauge,
+ordo_server::metrics! {
+    /// Gauges of interfaces. Only the leader has them.
+    #[derive(Debug)]
+    pub struct InterfaceMetrics {
+        #[metric("interface_oldest_seconds",
+            "Age of the interface's oldest undelivered message, in seconds. The leader reports the 100 interfaces with the oldest messages and up to 1,000 blocked ones")]
+        pub oldest_seconds: Family<Name, Gauge>,
+        #[metric("interface_waiting",
+            "Number of messages that are not yet released, for the interfaces in ordo_interface_oldest_seconds")]
+        pub waiting: Family<Name, Gauge>,
+        #[metric("interface_in_work",
+            "Number of messages assigned to workers, for the interfaces in ordo_interface_oldest_seconds")]
+        pub in_work: Family<Name, Gauge>,
+        #[metric("interface_undelivered",
+            "Number of messages that are released and not yet delivered, for the interfaces in ordo_interface_oldest_seconds")]
+        pub undelivered: Family<Name, Gauge>,
+        #[metric("interface_blocked",
+            "1 for each cause that blocks an interface: held (any kind of hold, or an expired multipart order), suspended or full. Only the leader reports it")]
+        pub blocked: Family<NameAndCause, Gauge>,
+        #[metric("blocked_interfaces",
+            "Number of blocked interfaces, by cause (held, suspended or full). Only the leader reports it")]
+        pub blocked_interfaces: Family<super::Label, Gauge>,
+        #[metric("held_keys", "Number of key holds, which an operator must resolve. It is 0 on followers")]
+        pub held_keys: Gauge,
+        #[metric("parked", "Number of messages that are parked by a key hold. It is 0 on followers")]
+        pub parked: Gauge,
+        #[metric("dead_letters", "Number of dead letters, including parked messages. It is 0 on followers")]
+        pub dead_letters: Gauge,
+        #[metric("operator_hold_oldest_seconds",
+            "Age of the oldest operator hold on a destination, in seconds. It is 0 if there is none, and on followers")]
+        pub operator_hold_oldest_seconds: Gauge,
+        #[metric("forwarding_interfaces",
+            "Number of interfaces that are switched back to another system. It is 0 on followers")]
+        pub forwarding: Gauge,
+    }
 }
 
 /// What blocks an interface.
@@ -214,67 +223,6 @@ fn keep(
 }
 
 impl InterfaceMetrics {
-    pub(super) fn register(&self, r: &mut Registry) {
-        r.register(
-            "interface_oldest_seconds",
-            "Age of the interface's oldest undelivered message, in seconds. The leader reports the 100 interfaces \
-             with the oldest messages and up to 1,000 blocked ones",
-            self.oldest_seconds.clone(),
-        );
-        r.register(
-            "interface_waiting",
-            "Number of messages that are not yet released, for the interfaces in ordo_interface_oldest_seconds",
-            self.waiting.clone(),
-        );
-        r.register(
-            "interface_in_work",
-            "Number of messages assigned to workers, for the interfaces in ordo_interface_oldest_seconds",
-            self.in_work.clone(),
-        );
-        r.register(
-            "interface_undelivered",
-            "Number of messages that are released and not yet delivered, for the interfaces in \
-             ordo_interface_oldest_seconds",
-            self.undelivered.clone(),
-        );
-        r.register(
-            "interface_blocked",
-            "1 for each cause that blocks an interface: held (any kind of hold, or an expired multipart order), \
-             suspended or full. Only the leader reports it",
-            self.blocked.clone(),
-        );
-        r.register(
-            "blocked_interfaces",
-            "Number of blocked interfaces, by cause (held, suspended or full). Only the leader reports it",
-            self.blocked_interfaces.clone(),
-        );
-        r.register(
-            "held_keys",
-            "Number of key holds, which an operator must resolve. It is 0 on followers",
-            self.held_keys.clone(),
-        );
-        r.register(
-            "parked",
-            "Number of messages that are parked by a key hold. It is 0 on followers",
-            self.parked.clone(),
-        );
-        r.register(
-            "dead_letters",
-            "Number of dead letters, including parked messages. It is 0 on followers",
-            self.dead_letters.clone(),
-        );
-        r.register(
-            "operator_hold_oldest_seconds",
-            "Age of the oldest operator hold on a destination, in seconds. It is 0 if there is none, and on followers",
-            self.operator_hold_oldest_seconds.clone(),
-        );
-        r.register(
-            "forwarding_interfaces",
-            "Number of interfaces that are switched back to another system. It is 0 on followers",
-            self.forwarding.clone(),
-        );
-    }
-
     /// Shows what a survey found; nothing, where this node does not lead. `age_ms` gives the age of a recorded time.
     pub(crate) fn show(&self, survey: Option<&Survey>, age_ms: impl Fn(u64) -> u64) {
         for family in [

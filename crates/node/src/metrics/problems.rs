@@ -4,15 +4,20 @@ use super::gauge_of;
 use ordo_wire::v1::{ProblemKind, Severity};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
 type KindAndSeverity = [(&'static str, String); 2];
 
-/// Only the leader has them; updated when the metrics are read.
-#[derive(Debug, Default)]
-pub(crate) struct ProblemMetrics {
-    problems: Family<KindAndSeverity, Gauge>,
-    interfaces: Family<KindAndSeverity, Gauge>,
+ordo_server::metrics! {
+    /// Only the leader has them; updated when the metrics are read.
+    #[derive(Debug)]
+    pub(crate) struct ProblemMetrics {
+        #[metric("problems",
+            "Number of problems that `ordo status` lists for interfaces, by kind and severity (critical, warning or notice). Only the leader reports it, with a series for every kind")]
+        problems: Family<KindAndSeverity, Gauge>,
+        #[metric("problem_interfaces",
+            "Number of interfaces that have a problem of a kind, with the labels of ordo_problems. Only the leader reports it")]
+        interfaces: Family<KindAndSeverity, Gauge>,
+    }
 }
 
 /// The problems of one kind.
@@ -25,21 +30,6 @@ pub(crate) struct ProblemCount {
 }
 
 impl ProblemMetrics {
-    pub(super) fn register(&self, r: &mut Registry) {
-        r.register(
-            "problems",
-            "Number of problems that `ordo status` lists for interfaces, by kind and severity (critical, warning or \
-             notice). Only the leader reports it, with a series for every kind",
-            self.problems.clone(),
-        );
-        r.register(
-            "problem_interfaces",
-            "Number of interfaces that have a problem of a kind, with the labels of ordo_problems. Only the leader \
-             reports it",
-            self.interfaces.clone(),
-        );
-    }
-
     /// Replaces all series.
     pub(crate) fn show(&self, counts: &[ProblemCount]) {
         self.problems.clear();

@@ -4,15 +4,20 @@
 use ordo_core::{BUCKET_BOUNDS_MS, Durations, Timings};
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use prometheus_client::registry::Registry;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What this node has applied while it was the leader.
-#[derive(Debug, Default)]
-pub(crate) struct TimingMetrics {
-    delivery: DeliveryHistogram,
-    stages: StageHistograms,
+ordo_server::metrics! {
+    /// What this node has applied while it was the leader.
+    #[derive(Debug)]
+    pub(crate) struct TimingMetrics {
+        #[metric("delivery_latency_seconds",
+            "Time from the ingest of a message to its acknowledgment, in seconds, once for each destination. Only the leader counts, and not redrives at the tail or resends")]
+        delivery: DeliveryHistogram,
+        #[metric("stage_seconds",
+            "Time from a message entering a stage to completing it, including waits and retries, in seconds, by stage. Only the leader counts. After 64 stage names the rest have the name (other)")]
+        stages: StageHistograms,
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -23,21 +28,6 @@ struct DeliveryHistogram(Arc<Mutex<Durations>>);
 struct StageHistograms(Arc<Mutex<Timings>>);
 
 impl TimingMetrics {
-    pub(super) fn register(&self, r: &mut Registry) {
-        r.register(
-            "delivery_latency_seconds",
-            "Time from the ingest of a message to its acknowledgment, in seconds, once for each destination. Only the \
-             leader counts, and not redrives at the tail or resends",
-            self.delivery.clone(),
-        );
-        r.register(
-            "stage_seconds",
-            "Time from a message entering a stage to completing it, including waits and retries, in seconds, by stage. \
-             Only the leader counts. After 64 stage names the rest have the name (other)",
-            self.stages.clone(),
-        );
-    }
-
     /// Adds what the state has counted beyond `counted`, and brings that up to date.
     pub(crate) fn follow(&self, counted: &mut Timings, state: &Timings) {
         if counted.delivery != state.delivery {
