@@ -31,17 +31,6 @@ use std::time::Duration;
 /// are shared; nothing is ever measured against it.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 
-/// Reports that a test cannot run because a tool or a privilege is missing.
-///
-/// # Panics
-/// In continuous integration (`CI` is set and not empty), where every test must run.
-#[track_caller]
-pub fn skip(reason: impl std::fmt::Display) {
-    let in_ci = std::env::var_os("CI").is_some_and(|value| !value.is_empty());
-    assert!(!in_ci, "a test may not be skipped in CI: {reason}");
-    println!("skipped: {reason}");
-}
-
 /// Like [`eventually`], for conditions that take long.
 ///
 /// # Panics

@@ -19,10 +19,10 @@ use tempfile::TempDir;
 use tonic::transport::Channel;
 
 /// Path of the `ordo` program: that in `ORDO_TEST_PROGRAM`, such as a release build, or else the one next to the test's
-/// own.
+/// own. Cargo builds it for the end-to-end tests, but not for `torture` and `conformance`.
 ///
 /// # Panics
-/// When it has not been built: `tests/run build`.
+/// When it has not been built.
 #[must_use]
 pub fn ordo() -> PathBuf {
     if let Some(program) = std::env::var_os("ORDO_TEST_PROGRAM") {

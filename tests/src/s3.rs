@@ -39,18 +39,13 @@ pub struct S3Server {
 }
 
 impl S3Server {
-    /// Starts the program that `ORDO_TEST_WEED` names, and waits until it serves requests. Without that variable the
-    /// test is [skipped](crate::skip), and the result is `None`.
+    /// Starts the program that `ORDO_TEST_WEED` names, and waits until it serves requests.
     ///
     /// # Errors
     /// When it does not start.
-    pub async fn new() -> Result<Option<Self>> {
-        let Some(program) = std::env::var_os("ORDO_TEST_WEED") else {
-            crate::skip(
-                "ORDO_TEST_WEED must name the `weed` of SeaweedFS; `tests/run` installs it",
-            );
-            return Ok(None);
-        };
+    pub async fn new() -> Result<Self> {
+        let program = std::env::var_os("ORDO_TEST_WEED")
+            .context("ORDO_TEST_WEED must name the `weed` of SeaweedFS; `tests/run` installs it")?;
         let mut server = Self {
             program: std::fs::canonicalize(program).context("ORDO_TEST_WEED")?,
             addresses: free_addresses(2 * PARTS.len()),
@@ -75,7 +70,7 @@ impl S3Server {
         server
             .request("filer", "POST /buckets/backups/", "")
             .await?;
-        Ok(Some(server))
+        Ok(server)
     }
 
     /// Starts the server on its data, and waits until it serves requests.

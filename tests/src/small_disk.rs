@@ -10,23 +10,20 @@ use std::process::Command;
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts `mebibytes` at `directory`, which is created. Without the privilege the test is
-    /// [skipped](crate::skip), and the result is `None`.
+    /// Mounts `mebibytes` at `directory`, which is created.
     ///
     /// # Panics
-    /// If the directory cannot be created.
+    /// Without the privilege to mount.
     #[must_use]
-    pub fn mount(directory: &Path, mebibytes: u64) -> Option<Self> {
+    pub fn mount(directory: &Path, mebibytes: u64) -> Self {
         std::fs::create_dir_all(directory).expect("a directory to mount on");
         let mount = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={mebibytes}m"), "tmpfs"])
             .arg(directory)
             .status();
-        if !mount.is_ok_and(|status| status.success()) {
-            crate::skip("mounting a small tmpfs needs root");
-            return None;
-        }
-        Some(Self(directory.to_owned()))
+        let is_mounted = mount.is_ok_and(|status| status.success());
+        assert!(is_mounted, "mounting a small tmpfs needs root");
+        Self(directory.to_owned())
     }
 
     /// Fills the disk as another program would, until at most `free_bytes` are left.

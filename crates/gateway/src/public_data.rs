@@ -6,12 +6,10 @@ mod orders;
 
 use std::path::{Path, PathBuf};
 
-/// The directory of a data set, in `ORDO_TEST_DATA` or else in `shared/data` beside the repository. Panics if it is
-/// missing.
+/// The directory of a data set, in `ORDO_TEST_DATA`. Panics if it is missing.
 pub(crate) fn directory(set: &str) -> PathBuf {
-    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/data");
-    let root = std::env::var_os("ORDO_TEST_DATA").map_or_else(default, PathBuf::from);
-    let directory = root.join(set);
+    let root = std::env::var_os("ORDO_TEST_DATA").expect("ORDO_TEST_DATA must be set");
+    let directory = Path::new(&root).join(set);
     let advice = format!("set ORDO_TEST_DATA to the directory that contains {set}");
     assert!(directory.is_dir(), "{directory:?} is missing; {advice}");
     directory

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const JAVA_EXAMPLES: &str = "sdk/java/examples/src/main/java/io/ordo/examples";
 const JAVA_SNIPPETS: &str = "sdk/java/spring-boot-starter/src/test/java/io/ordo/guide";
 

@@ -39,8 +39,9 @@ struct Gateway {
 }
 
 #[tokio::test]
+#[ignore = "needs ORDO_TEST_PYTHON"]
 async fn http_endpoints_are_receivers_and_stages() {
-    let Some(python) = python() else { return };
+    let python = python();
     let world = World::start(&python).await;
     // The cases have their own interfaces and gateways.
     tokio::join!(
@@ -89,7 +90,10 @@ impl World {
         std::fs::write(directory.join("record"), "").unwrap();
         let path = |name| directory.join(name).to_str().unwrap().to_owned();
         let endpoint = |address: SocketAddr, tls: &[&str]| {
-            let script = concat!(env!("CARGO_MANIFEST_DIR"), "/peers/webhook_endpoint.py");
+            let script = concat!(
+                env!("CARGO_MANIFEST_DIR"),
+                "/../../tests/peers/webhook_endpoint.py"
+            );
             let (port, record) = (address.port().to_string(), path("record"));
             start(python, &[&[script, &port, &record, OLD, NEW], tls].concat())
         };

@@ -30,7 +30,7 @@ fn messages() -> BTreeMap<String, Vec<u8>> {
 }
 
 #[test]
-#[ignore = "needs the public HL7 data"]
+#[ignore = "needs the public HL7 samples in ORDO_TEST_DATA"]
 fn every_header_is_read_and_21_messages_are_new() {
     let messages = messages();
     let (mut ids, mut conflicts, mut refused) = (BTreeSet::new(), 0, Vec::new());
@@ -60,7 +60,7 @@ fn every_header_is_read_and_21_messages_are_new() {
 }
 
 #[test]
-#[ignore = "needs the public HL7 data"]
+#[ignore = "needs the public HL7 samples in ORDO_TEST_DATA"]
 fn every_message_goes_through_a_frame_unchanged() {
     let messages = messages();
     let (mut codec, mut wire) = (MllpCodec::default(), BytesMut::new());
@@ -78,7 +78,7 @@ fn every_message_goes_through_a_frame_unchanged() {
 }
 
 #[test]
-#[ignore = "needs the public HL7 data"]
+#[ignore = "needs the public HL7 samples in ORDO_TEST_DATA"]
 fn every_message_can_be_answered_in_the_mode_it_asks_for() {
     let messages = messages();
     let mut enhanced = 0;
@@ -104,7 +104,7 @@ fn every_message_can_be_answered_in_the_mode_it_asks_for() {
 }
 
 #[test]
-#[ignore = "needs the public HL7 data"]
+#[ignore = "needs the public HL7 samples in ORDO_TEST_DATA"]
 fn validate_rejects_the_broken_ones_naming_what_is_missing() {
     let messages = messages();
     let mut rejected = Vec::new();
@@ -146,7 +146,7 @@ fn validate_rejects_the_broken_ones_naming_what_is_missing() {
 }
 
 #[test]
-#[ignore = "needs the public HL7 data"]
+#[ignore = "needs the public HL7 samples in ORDO_TEST_DATA"]
 fn enrich_leaves_every_byte_as_it_was_and_keeps_the_segment_ends() {
     let messages = messages();
     for (name, bytes) in &messages {
@@ -189,7 +189,7 @@ fn enrich_leaves_every_byte_as_it_was_and_keeps_the_segment_ends() {
 }
 
 #[test]
-#[ignore = "needs the public HL7 data"]
+#[ignore = "needs the public HL7 samples in ORDO_TEST_DATA"]
 fn route_finds_a_laboratory_and_a_priority_for_every_message() {
     let messages = messages();
     let mut labs = BTreeSet::new();

@@ -16,8 +16,9 @@ fn shipping(directory: &Path, args: &[&str]) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ORDO_TEST_PYTHON"]
 async fn every_order_is_shipped_once_and_every_customer_gets_one_mail() {
-    let Some(python) = python() else { return };
+    let python = python();
     let _alone = DEMONSTRATION.lock().await;
     let (directory, temporary) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (address, record) = (free_addresses(1)[0], directory.path().join("mails"));
@@ -58,15 +59,9 @@ async fn every_order_is_shipped_once_and_every_customer_gets_one_mail() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ORDO_TEST_PYTHON and Chromium"]
 async fn an_admin_whose_browser_is_reloaded_goes_on_and_sees_what_becomes_of_the_order() {
-    let Some(python) = python() else { return };
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let is_there = |program: &&str| {
-        std::env::split_paths(&path).any(|directory| directory.join(program).exists())
-    };
-    if !["chromium", "chromedriver"].iter().all(is_there) {
-        return ordo_tests::skip("chromium or chromedriver is missing; tests/run installs them");
-    }
+    let python = python();
     let _alone = DEMONSTRATION.lock().await;
     let (temporary, address) = (tempfile::tempdir().unwrap(), free_addresses(1)[0]);
     let page = address.to_string();

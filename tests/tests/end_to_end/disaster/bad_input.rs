@@ -143,11 +143,10 @@ async fn a_damaged_backup_a_wrong_key_and_a_used_directory_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_full_disk_is_left_as_it_was() {
     let shell = Shell::new().await;
-    let Some(disk) = SmallDisk::mount(&shell.path("small"), 1) else {
-        return;
-    };
+    let disk = SmallDisk::mount(&shell.path("small"), 1);
     shell.ok("ordo interface create lab").await;
     shell.fill(&["lab"], 8, MIB / 4).await;
     shell
@@ -169,9 +168,10 @@ async fn a_full_disk_is_left_as_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ORDO_TEST_WEED"]
 async fn a_bucket_that_refuses_is_named_without_the_secret() {
     let (s3, shell) = tokio::join!(S3Server::new(), Shell::new());
-    let Some(s3) = s3.unwrap() else { return };
+    let s3 = s3.unwrap();
     let restore = format!("{RESTORE} --data-dir restored --from");
     for (command, user) in [
         ("ordo backup create --to", User::Reader),

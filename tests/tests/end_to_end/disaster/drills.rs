@@ -15,15 +15,15 @@ struct Site {
 
 impl Site {
     /// `settings` are further keys of `[backup]`, and then other sections.
-    async fn start(settings: &str) -> Option<Self> {
-        let s3 = S3Server::new().await.unwrap()?;
+    async fn start(settings: &str) -> Self {
+        let s3 = S3Server::new().await.unwrap();
         let mut shell = Shell::configured(4, 3);
         shell.back_up_to(LOCATION);
         shell.encrypt_backups().await;
         shell.configure(&format!("{settings}{}", s3.section()));
         shell.start_cluster(3).await;
         s3.wait_writable().await.unwrap();
-        Some(Self { shell, s3 })
+        Self { shell, s3 }
     }
 
     fn source(&self, user: User) -> String {
@@ -124,10 +124,9 @@ fn reached_every_case(findings: &Findings, receivers_ahead: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ORDO_TEST_WEED"]
 async fn a_cluster_that_is_destroyed_under_load_is_restored_from_s3() {
-    let Some(mut site) = Site::start("").await else {
-        return;
-    };
+    let mut site = Site::start("").await;
     let mut drill = site.shell.start_drill(light_load()).await;
     let report = site.survive(&mut drill).await;
     reached_every_case(&passes(drill).await, 4);
@@ -143,13 +142,11 @@ async fn a_cluster_that_is_destroyed_under_load_is_restored_from_s3() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes"]
+#[ignore = "takes minutes; needs ORDO_TEST_WEED"]
 async fn a_busy_cluster_with_frequent_backups_survives_two_disasters() {
     let settings =
         "interval_ms = 5000\nkeep = 2\n[raft]\nsnapshot_entries = 1000\nkeep_entries = 100\n";
-    let Some(mut site) = Site::start(settings).await else {
-        return;
-    };
+    let mut site = Site::start(settings).await;
     let plan = Plan {
         interfaces: 100,
         workers: 4,
@@ -179,11 +176,9 @@ async fn a_busy_cluster_with_frequent_backups_survives_two_disasters() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute"]
+#[ignore = "takes a minute; needs ORDO_TEST_WEED"]
 async fn a_deleted_interface_is_restored_to_the_moment_before() {
-    let Some(mut site) = Site::start("").await else {
-        return;
-    };
+    let mut site = Site::start("").await;
     let mut drill = site.shell.start_drill(light_load()).await;
     site.shell.wait_archived().await;
     drill.goes_on(50).await.unwrap();
@@ -220,15 +215,13 @@ async fn a_deleted_interface_is_restored_to_the_moment_before() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes"]
+#[ignore = "takes minutes; needs ORDO_TEST_WEED"]
 async fn a_dead_s3_server_leaves_a_gap_and_a_full_backup_follows() {
     let settings = format!(
         "unarchived_bytes = {}\n[raft]\nsnapshot_entries = 100\nkeep_entries = 0\n",
         4 * MIB
     );
-    let Some(mut site) = Site::start(&settings).await else {
-        return;
-    };
+    let mut site = Site::start(&settings).await;
     let (source, flags) = (site.source(User::Writer), site.s3.flags(User::Writer));
     let Site { shell, s3 } = &mut site;
     shell.ok("ordo interface create bulk").await;

@@ -107,12 +107,11 @@ async fn a_leader_whose_sync_fails_ends_and_nothing_acknowledged_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_follower_whose_disk_another_program_fills_falls_behind_and_loses_nothing() {
     let mut nodes = Nodes::configure(3, "[limits]\ndisk_free_bytes = 1048576\n").unwrap();
     let place = 2;
-    let Some(disk) = SmallDisk::mount(&nodes.nodes[place].data, 200) else {
-        return;
-    };
+    let disk = SmallDisk::mount(&nodes.nodes[place].data, 200);
     nodes.form().await.unwrap();
     let cluster = nodes.cluster().unwrap();
     create(&cluster, "lab", &[]).await;

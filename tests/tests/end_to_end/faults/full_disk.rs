@@ -14,15 +14,15 @@ const MIB: u64 = 1 << 20;
 /// Required free space on a file system of 400 MiB, of which a node uses less than half.
 const LIMIT: u64 = 100 * MIB;
 
-/// Starts three nodes, the third with a small disk of its own; `None` if none can be mounted.
-async fn that_can_fill() -> Option<(Nodes, SmallDisk)> {
+/// Starts three nodes, the third with a small disk of its own.
+async fn that_can_fill() -> (Nodes, SmallDisk) {
     let limits = format!("[limits]\ndisk_free_bytes = {LIMIT}\n");
     let mut nodes = Nodes::configure(3, &limits).unwrap();
-    let mounted = SmallDisk::mount(&nodes.nodes[FULL].data, 400)?;
+    let mounted = SmallDisk::mount(&nodes.nodes[FULL].data, 400);
     nodes.form().await.unwrap();
     create(&nodes.cluster().unwrap(), "lab", &[]).await;
     send(&nodes.cluster().unwrap(), 1, 50).await.unwrap();
-    Some((nodes, mounted))
+    (nodes, mounted)
 }
 
 /// Index of the node with the small disk.
@@ -64,10 +64,9 @@ async fn refusal(nodes: &Nodes, n: u64) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_follower_alone_with_a_full_disk_stops_nobody_until_the_quorum_needs_it() {
-    let Some((mut nodes, disk)) = that_can_fill().await else {
-        return;
-    };
+    let (mut nodes, disk) = that_can_fill().await;
     if nodes.leader().await == FULL {
         said(&nodes, "cluster transfer").await;
     }
@@ -131,10 +130,9 @@ async fn a_follower_alone_with_a_full_disk_stops_nobody_until_the_quorum_needs_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_leader_alone_with_a_full_disk_hands_over_and_ingest_goes_on() {
-    let Some((mut nodes, disk)) = that_can_fill().await else {
-        return;
-    };
+    let (mut nodes, disk) = that_can_fill().await;
     if nodes.leader().await != FULL {
         let handed = said(&nodes, "cluster transfer --to 3").await;
         assert!(handed.contains("node 3 is the leader"), "{handed}");

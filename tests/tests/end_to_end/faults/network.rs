@@ -160,12 +160,10 @@ async fn clients_that_are_half_open_hold_up_nobody_for_good() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_leader_whose_network_interface_goes_down_is_replaced() {
     let mut nodes = Nodes::configure(3, "").unwrap();
-    let namespaces = match Namespaces::around(&mut nodes) {
-        Ok(namespaces) => namespaces,
-        Err(error) => return ordo_tests::skip(format!("namespaces need root and ip: {error:#}")),
-    };
+    let namespaces = Namespaces::around(&mut nodes).expect("namespaces need root and ip");
     nodes.form().await.unwrap();
     let cluster = nodes.cluster().unwrap();
     let traffic = Traffic::start(&cluster, &INTERFACES, Duration::from_millis(2))

@@ -9,12 +9,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-/// Where the data is, unless `ORDO_TEST_DATA` names another directory.
-const DEFAULT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data");
-
 /// Reads the files of a data set that have this extension, by name.
 fn files(set: &str, extension: &str) -> BTreeMap<String, Bytes> {
-    let root = std::env::var_os("ORDO_TEST_DATA").unwrap_or_else(|| DEFAULT.into());
+    let root = std::env::var_os("ORDO_TEST_DATA").expect("ORDO_TEST_DATA must be set");
     let directory = PathBuf::from(root).join(set);
     let entries = fs::read_dir(&directory)
         .unwrap_or_else(|error| panic!("{directory:?}: {error}; set ORDO_TEST_DATA"));

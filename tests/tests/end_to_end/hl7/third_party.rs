@@ -170,7 +170,7 @@ async fn post(at: SocketAddr, order: &Order) -> Option<Vec<u8>> {
 
 /// Sends half of the orders, during which the laboratory is killed, and the other half once it is back.
 async fn orders_reach(script: &str, by: impl FnOnce(&Path, SocketAddr) -> Client) {
-    let Some(python) = python() else { return };
+    let python = python();
     let nodes = Nodes::stable().await.unwrap();
     let admin = nodes.cluster().unwrap().admin();
     admin.create_interface("PEER", staged(&[])).await.unwrap();
@@ -241,16 +241,19 @@ async fn orders_reach(script: &str, by: impl FnOnce(&Path, SocketAddr) -> Client
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ORDO_TEST_PYTHON"]
 async fn orders_of_mllp_send_reach_a_laboratory_on_pythons_hl7() {
     orders_reach("hl7_lab.py", |python, _| Client::mllp_send(python)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ORDO_TEST_PYTHON"]
 async fn orders_of_mllp_send_reach_a_laboratory_on_hl7apy_which_closes_after_each() {
     orders_reach("hl7apy_lab.py", |python, _| Client::mllp_send(python)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ORDO_TEST_PYTHON"]
 async fn orders_of_http2mllp_reach_a_laboratory_behind_mllp2http() {
     orders_reach("mllp2http_lab.py", Client::http2mllp).await;
 }

@@ -21,16 +21,16 @@ const LONG: Duration = Duration::from_secs(300);
 const PAYLOAD_BYTES: usize = 250_000;
 
 /// Starts a node on a disk of each size, in MiB, and creates "lab" with these stages.
-async fn on_disks(sizes: &[u64], stages: &[&str]) -> Option<(Nodes, Vec<SmallDisk>)> {
+async fn on_disks(sizes: &[u64], stages: &[&str]) -> (Nodes, Vec<SmallDisk>) {
     let mut nodes = Nodes::configure(sizes.len(), "[limits]\ndisk_free_bytes = 1048576\n").unwrap();
     let mut disks = Vec::new();
     for (node, size) in nodes.nodes.iter_mut().zip(sizes) {
-        disks.push(SmallDisk::mount(&node.data, *size)?);
+        disks.push(SmallDisk::mount(&node.data, *size));
         node.start().unwrap();
     }
     nodes.init().await.unwrap();
     create(&nodes.cluster().unwrap(), "lab", stages).await;
-    Some((nodes, disks))
+    (nodes, disks)
 }
 
 /// A payload that does not compress.
@@ -90,10 +90,9 @@ async fn deliver(nodes: &Nodes, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn space_comes_back_after_a_delivery_and_after_a_deletion_with_a_restart() {
-    let Some((mut nodes, disks)) = on_disks(&[DISK; 3], &[]).await else {
-        return;
-    };
+    let (mut nodes, disks) = on_disks(&[DISK; 3], &[]).await;
     let sent = fill(&mut nodes, DISK).await;
     let node = &nodes.nodes[0];
     eventually("the backlog to be shown as live", async || {
@@ -117,10 +116,9 @@ async fn space_comes_back_after_a_delivery_and_after_a_deletion_with_a_restart()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_stage_replaces_every_payload_of_a_backlog_that_fills_the_disk() {
-    let Some((mut nodes, disks)) = on_disks(&[DISK], &["map"]).await else {
-        return;
-    };
+    let (mut nodes, disks) = on_disks(&[DISK], &["map"]).await;
     let sent = fill(&mut nodes, DISK).await;
     let cluster = nodes.cluster().unwrap();
     let worker = cluster.worker().concurrency(8).stage("map", async |work| {
@@ -138,10 +136,9 @@ async fn a_stage_replaces_every_payload_of_a_backlog_that_fills_the_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_follower_with_a_smaller_disk_falls_behind_and_catches_up_after_the_delivery() {
-    let Some((mut nodes, disks)) = on_disks(&[DISK, DISK, DISK / 3], &[]).await else {
-        return;
-    };
+    let (mut nodes, disks) = on_disks(&[DISK, DISK, DISK / 3], &[]).await;
     let sent = fill(&mut nodes, DISK).await;
     assert!(
         (sent * PAYLOAD_BYTES) as u64 >= DISK / 3 * MIB,
@@ -154,11 +151,9 @@ async fn a_follower_with_a_smaller_disk_falls_behind_and_catches_up_after_the_de
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute"]
+#[ignore = "takes a minute; needs root"]
 async fn space_comes_back_while_a_follower_is_down() {
-    let Some((mut nodes, mut disks)) = on_disks(&[DISK; 3], &[]).await else {
-        return;
-    };
+    let (mut nodes, mut disks) = on_disks(&[DISK; 3], &[]).await;
     let sent = fill(&mut nodes, DISK).await;
     let down = nodes.follower().await;
     nodes.nodes[down].kill().unwrap();

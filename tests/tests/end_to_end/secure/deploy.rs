@@ -12,8 +12,11 @@ use std::process::Stdio;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/deploy.md");
-const UNITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster/debian");
+const PAGE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../docs/operating/deploy.md"
+);
+const UNITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster/debian");
 const PORTS: [u16; 6] = [7400, 7401, 7402, 2575, 2576, 9120];
 const WORKSTATION: u8 = 0;
 const GATEWAY: u8 = 4;
@@ -179,8 +182,9 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ORDO_TEST_PYTHON"]
 async fn the_deploy_page_leads_to_a_message_delivered_over_tls() {
-    let Some(python) = python() else { return };
+    let python = python();
     let (page, mut site) = (fs::read_to_string(PAGE).unwrap(), Site::new());
     for (language, block) in blocks(page.split_once("\n## Sizing").unwrap().0) {
         for machine in machines(&block) {

@@ -85,8 +85,9 @@ async fn pin(shell: &Shell, stem: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ORDO_TEST_PYTHON"]
 async fn a_cluster_on_a_pki_from_openssl_carries_orders_between_pinned_python_partners() {
-    let Some(python) = python() else { return };
+    let python = python();
     let nodes = Nodes::configure(3, ordo_tests::STABLE_LEADER).unwrap();
     let mut shell = Shell { nodes };
     shell.ok(HOSPITAL_PKI).await;
@@ -134,8 +135,9 @@ async fn a_cluster_on_a_pki_from_openssl_carries_orders_between_pinned_python_pa
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ORDO_TEST_PYTHON"]
 async fn grpcio_produces_with_a_token_and_with_a_certificate_within_its_scope() {
-    let Some(python) = python() else { return };
+    let python = python();
     let shell = Shell::secure(1).await;
     shell.ok("ordo interface create LAB && ordo interface create RAD && ordo cert client app --dir .").await;
     shell.token("app", &[]).await;

@@ -4,15 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use tokio::process::{Child, Command};
 
-pub const PEERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/peers");
+pub const PEERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/peers");
 
-/// Path of the Python that has the packages, if one is configured.
-pub fn python() -> Option<PathBuf> {
+/// Path of the Python that has the packages.
+pub fn python() -> PathBuf {
     let python = std::env::var_os("ORDO_TEST_PYTHON").map(PathBuf::from);
-    if python.is_none() {
-        ordo_tests::skip("ORDO_TEST_PYTHON names no Python with the packages; tests/run sets it");
-    }
-    python
+    python.expect("ORDO_TEST_PYTHON must name a Python with the packages; `tests/run` installs it")
 }
 
 /// Starts a program of the packages, or a script that uses them. Killed when dropped.

@@ -7,7 +7,10 @@ use tokio::process::{Child, Command};
 
 /// Prepares `program` to run with `ordo` in its path, pointed at `nodes`.
 pub fn with_ordo(program: &str, nodes: &Nodes) -> Command {
-    let programs = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/end_to_end/support/bin");
+    let programs = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../tests/tests/end_to_end/support/bin"
+    );
     let path = format!("{programs}:{}", std::env::var("PATH").unwrap());
     let mut command = Command::new(program);
     command

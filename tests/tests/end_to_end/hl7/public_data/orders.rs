@@ -48,7 +48,7 @@ async fn gateway(nodes: &Nodes, interfaces: &[(String, Option<String>)]) -> Gate
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the public HL7 data"]
+#[ignore = "needs the public HL7 samples in ORDO_TEST_DATA"]
 async fn the_62_orders_on_22_interfaces_come_out_byte_for_byte_and_in_order() {
     let orders = files("hl7-orders", "hl7");
     assert_eq!(orders.len(), 62);
@@ -104,7 +104,7 @@ async fn the_62_orders_on_22_interfaces_come_out_byte_for_byte_and_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the public HL7 data"]
+#[ignore = "needs the public HL7 samples in ORDO_TEST_DATA"]
 async fn the_62_orders_on_one_interface_are_21_accepted_40_conflicts_and_1_without_msh_10() {
     let orders = files("hl7-orders", "hl7");
     let nodes = Nodes::stable().await.unwrap();

@@ -1,0 +1,154 @@
+# shellcheck shell=bash
+# The sections that take too long for a default run.
+
+section_upgrade() {
+    earlier_releases
+    ignored_tests end_to_end operations::upgrade::
+}
+
+section_operate() {
+    earlier_releases
+    ignored_tests end_to_end operations::operate::
+}
+
+section_deb() {
+    local package
+    if ((EUID != 0)); then
+        skip "installing the package needs root"
+        return
+    fi
+    if ! { command -v ip && command -v man && command -v systemd-analyze; } >/dev/null; then
+        ordo_install iproute2 man-db systemd
+    fi
+    package=${ORDO_TEST_DEB:-$(cluster/package)}
+    tests/packages/deb "$package"
+}
+
+section_release() {
+    local artifacts
+    if ((EUID != 0)); then
+        skip "installing the artifacts needs root"
+        return
+    fi
+    if ! { command -v debootstrap && command -v bwrap && command -v umoci && command -v skopeo && command -v ip; } >/dev/null; then
+        ordo_install debootstrap bubblewrap umoci skopeo iproute2
+    fi
+    manifest_tools
+    java_tools
+    if ! { command -v rpm && command -v qemu-x86_64; } >/dev/null; then ordo_install rpm qemu-user; fi
+    artifacts=${ORDO_TEST_ARTIFACTS:-$(cluster/release)}
+    ORDO_TEST_COMPILERS=$(ordo_portable_compilers "$(uname -m)") tests/packages/release "$artifacts"
+    ORDO_TEST_DEB=$(echo "$artifacts"/*.deb) section_deb
+    tests/packages/deb "$artifacts"/*.rpm
+}
+
+platform_test() { # NAME
+    if ((EUID != 0)) || [[ ! -d /sys/fs/cgroup/memory ]]; then
+        skip "the $1 test needs root and cgroup v1"
+        return
+    fi
+    if [[ -z ${ORDO_TEST_ARTIFACTS:-} ]]; then build --quiet; fi
+    if [[ $1 =~ kubernetes|systemd ]]; then earlier_releases 0d3382e3; fi
+    tests/platforms/run.sh "$1" "$target/debug/ordo"
+}
+
+section_kubernetes() { platform_test kubernetes; }
+section_systemd() { platform_test systemd; }
+section_compose() { platform_test compose; }
+section_keycloak() { java_tools; platform_test keycloak; }
+
+section_arm64() {
+    build --quiet
+    tests/platforms/arm64.sh "$target/debug/ordo"
+}
+
+section_install() {
+    tests/packages/install
+}
+
+section_first-build() {
+    local ordo
+    ordo=$(cluster/build quick)
+    "$ordo" --version | grep 'not optimized'
+    "$ordo" demo
+}
+
+section_drill() {
+    s3_server
+    earlier_releases
+    ignored_tests end_to_end disaster:: --skip disaster::measurements::
+    release_program
+    ignored_tests end_to_end disaster::measurements::
+}
+
+section_console() {
+    node_tools
+    release_program
+    node tests/web/benchmark.js
+}
+
+section_clients() {
+    drivers
+    cargo build --locked --release --package ordo-cli --package ordo-tests --bin ordo --bin conformance
+    "$target/release/conformance" bench --driver "java=${java_driver[*]}" --driver "python=${python_driver[*]}"
+    ORDO_TEST_PROGRAM=$target/release/ordo maven -Dquick -Dbench --projects jms-bridge-tests --also-make verify
+}
+
+section_day() {
+    release_program
+    "$ORDO_TEST_PROGRAM" bench --secure --backup --preload "${ORDO_DAY_RECORDS:-3000000}" \
+        --rate 12 --messages "$((12 * ${ORDO_DAY_SECONDS:-600}))"
+}
+
+section_python-long() {
+    ordo_python_venv
+    build --quiet
+    ORDO_TEST_PROGRAM=${ORDO_TEST_PROGRAM:-$target/debug/ordo} sdk/python/check test -m long ${only:+-v -v "${only[@]}"}
+    ORDO_TEST_PROGRAM=${ORDO_TEST_PROGRAM:-$target/debug/ordo} sdk/python/check oldest
+}
+
+section_java-long() {
+    section_java -Dlong
+}
+
+section_sweep() {
+    build --quiet
+    "$target/debug/simulations" --replay 4 --seeds 100 --jobs "$(nproc)"
+    "$target/debug/simulations" --scenario disaster --from 5 --replay 2 --seeds 20 --jobs "$(nproc)"
+    "$target/debug/simulations" --scenario partial --replay 2 --seeds 40 --jobs "$(nproc)"
+    "$target/debug/simulations" --scenario progress --replay 3 --seeds 42 --jobs "$(nproc)"
+    # A watch is on a node that is removed, which leaves a single member.
+    "$target/debug/simulations" --scenario progress --seed 1406
+}
+
+section_full() {
+    end_to_end_tools
+    build --quiet
+    PROPTEST_CASES=400 ORDO_LOG_SEEDS=400 section_unit
+    ORDO_TEST_FULL=1 ORDO_KILL_CYCLES=30 ORDO_POWER_IMAGES=200 ORDO_OPERATE_ROUNDS=3 \
+        process_tests --test end_to_end -- faults:: operations::operate::
+    ORDO_REPAIR_SEEDS=0..200 rust_tests --test end_to_end -- cli::repairs::property::
+    ignored_tests end_to_end operations::reclaim::
+    ORDO_TEST_FULL=1 section_web tests/web/api.test.js
+}
+
+section_large() {
+    ignored_tests end_to_end operations::large_state::
+    ORDO_LARGE_INTERFACES=25000 rust_tests --test end_to_end -- cli::repairs::procedure:: cli::live_stages::
+    ORDO_TEST_BACKLOG=10000000 rust_tests --test bounded_work --
+}
+
+section_hl7() {
+    ignored_tests end_to_end hl7::cross_product::
+}
+
+# New inputs stay in the temporary directory.
+section_fuzz() {
+    local name
+    ordo_cargo_tool cargo-fuzz "$cargo_fuzz"
+    cargo fuzz build --fuzz-dir tests/fuzz --target-dir "$target/fuzz" --sanitizer none --codegen-units 16
+    for name in $(fuzz_targets); do
+        run_fuzzer "$target/fuzz/$(rustc --print host-tuple)/release/$name" "$(mktemp -d)" "tests/fuzz/corpus/$name" \
+            -max_total_time="${ORDO_FUZZ_SECONDS:-60}"
+    done
+}
