@@ -30,11 +30,11 @@ pub fn build_notice() -> Option<String> {
     Some(format!("this program is {notice}"))
 }
 
-/// Ordo: a clustered sequencer. Messages are processed in any order and delivered in order.
+/// Ordo: a replicated resequencer. It processes in parallel, and delivers in order.
 #[derive(Debug, Parser)]
 #[command(name = "ordo", version, propagate_version = true, max_term_width = 100)]
 #[command(long_version = LONG_VERSION)]
-#[command(after_help = "Exit status:\n  \
+#[command(after_long_help = "Exit status:\n  \
                   0  Success\n  \
                   1  Failure; the command may have taken effect in part or in full\n  \
                   2  Invalid usage or configuration\n  \
@@ -56,75 +56,79 @@ pub struct Cli {
 pub enum Command {
     /// Run a node.
     Serve(serve::Args),
-    /// Run one node and the console for development, with data that is kept between runs.
+    /// Run one node and the console, with data kept between runs.
     Dev(dev::Args),
-    /// Run a demo application on a local three-node cluster, including a leader failure.
+    /// Simulate a hospital or a shop on three local nodes, with faults.
     Demo(demo::Args),
-    /// Measure throughput, latency and resource use of a local three-node cluster, and verify every delivery.
+    /// Measure throughput, latency and resource use.
+    ///
+    /// It starts a local three-node cluster, and verifies every delivery.
     Bench(bench::Args),
-    /// Create, list, show and change interfaces.
+    /// Create, show, change, pause, migrate, repair or delete interfaces.
     #[command(subcommand)]
     Interface(interface::Command),
-    /// Create, update and optionally delete interfaces to match a TOML or CSV file.
+    /// Make the interfaces match a TOML or CSV file.
     Apply(apply::Args),
     /// Send messages to an interface.
     Produce(produce::Args),
-    /// Build one message from several items: begin a multipart order, add items, finish it.
+    /// Build a message from items, and inspect or abandon such orders.
     #[command(subcommand)]
     Order(order::Command),
     /// Run a worker that processes messages in one or more stages.
     Work(work::Args),
     /// Receive an interface's messages in order.
     Consume(consume::Args),
-    /// Show, list, count, find and read messages.
+    /// List, count, find, show and read messages, and show their history.
     #[command(subcommand)]
     Message(message::Command),
     /// Stream message outcomes as they happen.
     Watch(watch::Args),
-    /// List and export the audit trail, and verify that every message is accounted for.
+    /// List, verify and export the audit trail, and set its retention.
     #[command(subcommand)]
     Audit(audit::Command),
-    /// Show what needs attention across the cluster, grouped by cause, with the commands that fix it.
+    /// Show what needs attention, by cause, and the commands that fix it.
     Status(status::Args),
     /// List the connected workers and consumers.
     Clients(clients::Args),
     /// Explain what an interface is waiting for.
     Why(why::Args),
-    /// List everything that is waiting for an operator, with the command that resolves it.
+    /// List what waits for an operator, and the commands that resolve it.
     Held(held::Args),
-    /// Retry, skip or edit a failed or rejected message, or resolve a held key.
+    /// Retry, skip or edit a failed or rejected message, or a held key.
     Resolve(resolve::Args),
-    /// Cancel a message: for all destinations before its release, or for one destination after it.
+    /// Cancel a message, for all destinations or for one.
+    ///
+    /// Before its release it is canceled for all destinations, and afterward for one.
     Cancel(cancel::Args),
-    /// Send delivered messages to a destination again, or their originals through the stages.
+    /// Resend, correct or reprocess messages.
     Resend(resend::Args),
-    /// List, show, redrive, edit, discard and export dead letters.
+    /// Count, list, show, redrive, edit, discard and export dead letters.
     #[command(subcommand)]
     Dlq(dlq::Command),
-    /// Skip or immediately retry the message that is blocking a destination.
+    /// Hold, resume, skip or mark as received; dismiss late rejections.
     #[command(subcommand)]
     Delivery(delivery::Command),
-    /// Manage the cluster's members and its leader.
+    /// Form, inspect, resize, upgrade, maintain and recover the cluster.
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// Create, list, verify and prune backups.
+    /// Create, list, verify and prune backups, and generate their keys.
     #[command(subcommand)]
     Backup(backup::Command),
-    /// Create the first node of a new cluster from a backup, and report what was lost.
+    /// Create a new cluster's first node from a backup.
     Restore(restore::Args),
-    /// Create a CA and certificates for nodes, clients and gateways.
+    /// Create a CA, and issue, renew and show certificates.
     #[command(subcommand)]
     Cert(cert::Command),
-    /// Create, list and revoke tokens.
+    /// Create, list and revoke tokens, and generate the first admin's.
     #[command(subcommand)]
     Token(token::Command),
-    /// Grant, revoke, list and check roles, deny certificates, and recover from a lock-out.
+    /// Manage and check roles and denied certificates; end a lock-out.
     #[command(subcommand)]
     Access(access::Command),
-    /// Store the addresses and credentials of clusters, and switch between them.
+    /// Add, use, list and remove stored addresses and credentials.
     #[command(subcommand)]
     Context(context::Command),
-    /// Run a gateway for HL7 over MLLP and for webhooks.
+    /// Run or check an HL7 and webhook gateway, or list what it refused.
     Gateway(gateway::Args),
     /// Serve the web console and the HTTP API.
     Web(web::Args),
@@ -180,7 +184,7 @@ impl Cli {
             Command::Web(args) => web::run(global, args).await?,
             Command::Config(command) => config::run(global, command)?,
             Command::Completions(args) => completions::run(&args, Self::command())?,
-            Command::Manpages(args) => manpages::run(global, &args, Self::command())?,
+            Command::Manpages(args) => manpages::run(global, &args, crate::help::pages())?,
         }
         Ok(ExitCode::SUCCESS)
     }

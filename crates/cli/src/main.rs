@@ -4,6 +4,7 @@ mod cli;
 mod commands;
 #[cfg(all(target_arch = "x86_64", target_feature = "pclmulqdq"))]
 mod cpu;
+mod help;
 mod input;
 mod logs;
 mod staged_file;
@@ -15,6 +16,7 @@ use std::io;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use ordo_cli_support::connection::Connection;
 use ordo_cli_support::{args, exit, output};
@@ -65,6 +67,13 @@ fn main() -> ExitCode {
 
 /// Prints the help, or an error in the command line, which may quote an argument.
 fn misused(error: &clap::Error) -> ExitCode {
+    if matches!(
+        error.kind(),
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+    ) {
+        // Prints the page, and exits. Other runs of the program do not pay for laying out the pages.
+        help::for_terminal().get_matches();
+    }
     let is_plain =
         std::env::args_os().all(|word| !word.to_string_lossy().contains(escape::is_special));
     if is_plain || !error.use_stderr() {

@@ -83,9 +83,10 @@ impl Page {
             }
         }
         for (heading, entry) in entries {
-            match (heading, entry.split_whitespace().next()) {
-                ("Commands:", Some("help")) => {}
-                ("Commands:", Some(name)) => page.commands.push(name.to_owned()),
+            let has_commands = heading.to_lowercase().ends_with("commands:");
+            match (has_commands, entry.split_whitespace().next()) {
+                (true, Some("help")) => {}
+                (true, Some(name)) => page.commands.push(name.to_owned()),
                 _ => page.add_flag(&entry),
             }
         }

@@ -47,13 +47,15 @@ fn pages(source: &Path, ordo: &Path) -> Result<[(&'static str, String); 3]> {
 fn commands(ordo: &Path) -> Result<String> {
     let mut page = format!("{NOTICE}\n\n{}", include_str!("reference/cli.md"));
     let helps = command_line::pages(ordo)?;
-    let (_, program) = helps.first().context("the program has no help page")?;
-    let global: Vec<&str> = paragraphs(program).filter(|it| is_option(it)).collect();
     for (command, help) in &helps {
         let level = if command.trim().contains(' ') { 3 } else { 2 };
         let name = format!("ordo {command}");
         writeln!(page, "\n{} {}\n", "#".repeat(level), name.trim())?;
-        let repeated = if command.is_empty() { &[][..] } else { &global };
+        let repeated = if command.is_empty() {
+            &[][..]
+        } else {
+            &["-h,", "-V,", "`ordo --help`"]
+        };
         writeln!(page, "```text\n{}```", without(help, repeated))?;
     }
     Ok(page)
@@ -77,11 +79,14 @@ fn is_option(paragraph: &str) -> bool {
     paragraph.starts_with(' ') && paragraph.trim_start().starts_with('-')
 }
 
-/// A help page without the options that begin like one of `repeated`, the headings that this empties, and the blank
+/// A help page without the paragraphs that begin with one of `repeated`, the headings that this empties, and the blank
 /// lines between options.
 fn without(help: &str, repeated: &[&str]) -> String {
-    let name = |option: &str| option.trim_start().lines().next().map(str::to_owned);
-    let is_repeated = |it: &str| is_option(it) && repeated.iter().any(|r| name(r) == name(it));
+    let is_repeated = |it: &str| {
+        repeated
+            .iter()
+            .any(|start| it.trim_start().starts_with(start))
+    };
     let kept: Vec<&str> = paragraphs(help).filter(|it| !is_repeated(it)).collect();
     let mut text = String::new();
     for (n, paragraph) in kept.iter().enumerate() {
@@ -89,11 +94,14 @@ fn without(help: &str, repeated: &[&str]) -> String {
         if paragraph.trim_end().to_lowercase().ends_with("options:") && !has_entries {
             continue;
         }
-        let is_dense = is_option(paragraph) && has_entries;
+        let is_option = is_option(paragraph);
         for line in paragraph.lines().map(str::trim_end) {
-            if !(line.is_empty() && is_dense) {
+            if !(line.is_empty() && is_option) {
                 text.extend([line, "\n"]);
             }
+        }
+        if is_option && !has_entries {
+            text.push('\n');
         }
     }
     format!("{}\n", text.trim_end())

@@ -6,6 +6,7 @@ mod browse;
 mod decisions;
 mod demos;
 mod exec;
+mod help;
 mod input;
 mod live_stages;
 mod migration;

@@ -36,12 +36,7 @@ const STEPS_SHOWN_MAX: usize = 20;
                   only while its payload is kept; see `ordo interface update --keep-payload`.\n\n\
                   Give either sequences, or filters as in `ordo message list`. Filters leave out what an operator has \
                   withdrawn or replaced. If more than 200,000 messages match, the command fails and changes nothing. \
-                  Repeating the command with its --plan-id continues it, and sends nothing twice.\n\n\
-                  Examples:\n  \
-                  ordo resend LAB 17 --destination lis\n  \
-                  ordo resend --prefix ward3/ --newer-than 2h --outcome unacknowledged --dry-run\n  \
-                  ordo resend LAB 17 --destination lis --payload corrected.hl7 --repeat-later\n  \
-                  ordo resend LAB --reprocess --repeat-later --destination lis --from 2026-01-05T08:00Z --dry-run"
+                  Repeating the command with its --plan-id continues it, and sends nothing twice."
 )]
 pub struct Args {
     /// The interface's name.

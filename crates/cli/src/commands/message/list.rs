@@ -18,11 +18,7 @@ use crate::output::{self, Output};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    group = clap::ArgGroup::new("scope").required(true).args(["interface", "prefix", "all"]),
-    after_help = "Examples:\n  \
-                  ordo message list LAB --newer-than 2h --outcome failed\n  \
-                  ordo message list --prefix ward3/ --from 2026-01-05T00:00:00+01:00 --csv >ward3.csv\n  \
-                  ordo message list LAB --newer-than 1d --field PID-3.1=12345"
+    group = clap::ArgGroup::new("scope").required(true).args(["interface", "prefix", "all"])
 )]
 pub struct List {
     /// The interface's name.
