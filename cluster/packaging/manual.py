@@ -1,7 +1,7 @@
 """Prepares the manual for mdBook in the directory that the argument names.
 
-The README's table of pages becomes the table of contents. Pages keep their paths, and the source files that they link
-to are copied with them. A link to a directory becomes plain text, because a static site has no listings.
+The table in docs/README.md becomes the table of contents. Pages keep their paths, and the source files that they
+link to are copied with them. A link to a directory becomes plain text, because a static site has no listings.
 """
 
 import os
@@ -30,8 +30,8 @@ playground.runnable = false
 
 
 def table_of_contents() -> str:
-    table = (ROOT / "README.md").read_text(encoding="utf-8").partition("\n## Documentation\n")[2]
-    lines = ["[Ordo](README.md)"]
+    table = (ROOT / "docs/README.md").read_text(encoding="utf-8").replace("](", "](docs/").replace("docs/../", "")
+    lines = ["[Ordo](README.md)", "[Manual](docs/README.md)"]
     for topic, pages in re.findall(r"^\| (.*) \| (\[.*) \|$", table, re.MULTILINE):
         lines += ["", f"# {topic}", "", *(f"- {link[0]}" for link in LINK.finditer(pages))]
     return "\n".join(lines) + "\n"

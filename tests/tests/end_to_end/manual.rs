@@ -73,12 +73,13 @@ fn pages_in(directory: &Path, recursive: bool, pages: &mut Vec<PathBuf>) {
 }
 
 #[test]
-fn every_link_leads_to_a_file_and_heading_and_the_readme_lists_every_page() {
+fn every_link_leads_to_a_file_and_heading_and_the_index_lists_every_page() {
     let (root, mut pages) = (Path::new(ROOT), Vec::new());
     pages_in(root, false, &mut pages);
     pages_in(&root.join("docs"), true, &mut pages);
     let readme = root.join("README.md").canonicalize().unwrap();
-    let (mut problems, mut listed) = (Vec::new(), vec![readme.clone()]);
+    let index = root.join("docs/README.md").canonicalize().unwrap();
+    let (mut problems, mut listed) = (Vec::new(), vec![readme, index.clone()]);
     for path in &pages {
         for link in read(path).links.iter().filter(|link| !link.contains("://")) {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
@@ -88,14 +89,15 @@ fn every_link_leads_to_a_file_and_heading_and_the_readme_lists_every_page() {
             };
             match target {
                 Ok(to) if anchor.is_empty() || read(&to).anchors.iter().any(|it| it == anchor) => {
-                    listed.extend((*path == readme).then_some(to));
+                    listed.extend((*path == index).then_some(to));
                 }
                 _ => problems.push(format!("{}: {link} is broken", path.display())),
             }
         }
     }
     let unlisted = pages.iter().filter(|path| !listed.contains(path));
-    problems.extend(unlisted.map(|path| format!("the README has no link to {}", path.display())));
+    problems
+        .extend(unlisted.map(|path| format!("docs/README.md has no link to {}", path.display())));
     assert!(pages.len() > 1 && problems.is_empty(), "{problems:#?}");
 }
 
@@ -173,11 +175,6 @@ async fn run_examples(page: &str) {
     let _ = kill_process_group(group, Signal::KILL);
     let printed = fs::read_to_string(log).unwrap();
     assert!(status.is_ok_and(|it| it.unwrap().success()), "{printed}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_examples_of_the_readme_run() {
-    run_examples("README.md").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
