@@ -131,7 +131,7 @@ plain_cargo() { # ARGUMENT...: as in a new terminal
 }
 
 section_cargo() {
-    local built_units tested_units programs
+    local built_units tested_units programs report
     build --quiet --examples
     built_units=$(plain_cargo build --message-format json)
     tested_units=$(plain_cargo test --no-run --message-format json)
@@ -144,4 +144,7 @@ section_cargo() {
     # The end-to-end tests bring the program with them, and a test program finds the shared library.
     plain_cargo test --test end_to_end --no-run --message-format json | grep -o '"executable":"[^"]*/ordo"'
     plain_cargo test --test storage -- --list >/dev/null
+    # A test that lacks its tool is named, and is not run.
+    report=$(CI='' ORDO_TEST_WEED='' temporary=$(mktemp -d) process_tests --test end_to_end -- a_bucket_that_refuses)
+    [[ $report == 'Not run: disaster::'*' (needs ORDO_TEST_WEED)' ]]
 }

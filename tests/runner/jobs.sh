@@ -24,7 +24,7 @@ memory_directory() {
 }
 
 # What a test left behind when it was interrupted or failed: processes, known by our TMPDIR in their environment, and
-# their directories.
+# their directories. Then it prints the reports, so that they are the last lines.
 clean() {
     local process report
     for process in /proc/[0-9]*; do
