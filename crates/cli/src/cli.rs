@@ -184,7 +184,7 @@ impl Cli {
             Command::Web(args) => web::run(global, args).await?,
             Command::Config(command) => config::run(global, command)?,
             Command::Completions(args) => completions::run(&args, Self::command())?,
-            Command::Manpages(args) => manpages::run(global, &args, crate::help::pages())?,
+            Command::Manpages(args) => manpages::run(global, &args, Self::command())?,
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -24,14 +24,21 @@ const EXAMPLES: &str = include_str!("help/examples.txt");
 const GLOBAL_OPTIONS: &str =
     "`ordo --help` has the global options, such as --cluster, --output and --why.";
 
-/// The command line that help pages and man pages describe. It accepts the same arguments as [`Cli`].
-pub fn pages() -> Command {
-    Cli::command().mut_subcommands(|command| with_footer(command, "ordo"))
+/// The examples of a built command and of its subcommands. They must not be wrapped: pasted without its end, a dry run
+/// would be a real one.
+pub fn examples(command: &Command) -> Vec<&'static str> {
+    // Arguments can stand between a command and its subcommand.
+    let is_example = |line: &&str| {
+        let mut words = line.split(' ').skip_while(|word| *word != "ordo");
+        let mut names = command.get_bin_name().unwrap_or_default().split(' ');
+        words.nth(1) == names.nth(1) && names.all(|name| words.any(|word| word == name))
+    };
+    EXAMPLES.lines().filter(is_example).collect()
 }
 
-/// The same for a terminal. The top-level page groups the commands, and only `ordo --help` has the global options.
+/// [`Cli`] with its pages laid out. The top-level one groups the commands, and has the global options with `--help`.
 pub fn for_terminal() -> Command {
-    let mut ordo = change_globals(pages(), |arg| arg.hide(true));
+    let mut ordo = change_globals(Cli::command(), |arg| arg.hide(true));
     // This copies the global options into the subcommands, where they stay hidden.
     ordo.build();
     let header = ordo.get_styles().get_header();
@@ -51,7 +58,7 @@ pub fn for_terminal() -> Command {
         .help_template(template + "\n{all-args}{after-help}")
         .override_usage("ordo [OPTIONS] <COMMAND>")
         .after_help(GLOBAL_OPTIONS)
-        .mut_subcommands(|command| command.hide(true))
+        .mut_subcommands(|command| with_footer(command).hide(true))
 }
 
 fn change_globals(command: Command, change: fn(Arg) -> Arg) -> Command {
@@ -65,23 +72,17 @@ fn change_globals(command: Command, change: fn(Arg) -> Arg) -> Command {
 }
 
 /// Ends the pages of a command and its subcommands with their examples, and with a pointer to the global options.
-fn with_footer(command: Command, parent: &str) -> Command {
-    let path = format!("{parent} {}", command.get_name());
-    // Arguments can stand between a command and its subcommand.
-    let is_example = |line: &&str| {
-        let mut words = line.split(' ').skip_while(|word| *word != "ordo");
-        let mut names = path.split(' ');
-        words.nth(1) == names.nth(1) && names.all(|name| words.any(|word| word == name))
-    };
-    let examples: Vec<&str> = EXAMPLES.lines().filter(is_example).collect();
-    let mut footer = Vec::from_iter(command.get_after_help().map(ToString::to_string));
+fn with_footer(command: Command) -> Command {
+    // clap does not wrap the text of a template.
+    let mut template =
+        "{about-with-newline}\n{usage-heading} {usage}\n\n{all-args}{after-help}".to_owned();
+    let examples = examples(&command).join("\n  ");
     if !examples.is_empty() {
-        footer.push(format!("Examples:\n  {}", examples.join("\n  ")));
+        let _ = write!(template, "\n\nExamples:\n  {examples}");
     }
-    footer.push(GLOBAL_OPTIONS.to_owned());
     command
-        .after_help(footer.join("\n\n"))
-        .mut_subcommands(|below| with_footer(below, &path))
+        .mut_subcommands(with_footer)
+        .help_template(format!("{template}\n\n{GLOBAL_OPTIONS}"))
 }
 
 #[cfg(test)]

@@ -18,9 +18,6 @@ use crate::views::{AccessList, GrantRow};
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// Grant a role to an identity, on the interfaces with a prefix or on all of them.
-    #[command(
-        after_help = "Example:\n  ordo access grant token:lab worker --prefix lab/ --stage validate"
-    )]
     Grant(Grant),
     /// Remove one grant, given exactly as it was granted. The last admin cannot be removed.
     Revoke(Scoped),

@@ -47,9 +47,6 @@ pub enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(
-    after_help = "Example:\n  ordo cert init --dir pki --node 1=10.0.0.1,a.example --node 2=10.0.0.2 --node 3=10.0.0.3"
-)]
 pub struct Init {
     /// Directory for the files. If it does not exist, it is created with mode 0700.
     #[arg(long, value_name = "DIRECTORY")]

@@ -15,9 +15,6 @@ pub enum Command {
     /// They are taken from --cluster, --ca, --cert, --key-file, --server-name and --token-file, or from the environment
     /// variables of these options. Files are checked and stored by their absolute paths; a token in ORDO_TOKEN is stored
     /// itself. The cluster is not contacted.
-    #[command(
-        after_help = "Example:\n  ordo context add prod --cluster a.example:7400 --ca ca.crt --token-file my.token"
-    )]
     Add(Add),
     /// Make a context the current one, which commands use by default.
     Use(Name),

@@ -1,9 +1,10 @@
 //! `ordo manpages`.
 
-use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use anyhow::{Context, Result};
+use clap_mangen::roff::{Roff, roman};
 use serde_json::json;
 
 use crate::args::Global;
@@ -21,12 +22,29 @@ pub struct Args {
 pub fn run(global: &Global, args: &Args, command: clap::Command) -> Result<()> {
     let directory = args.dir.display().to_string();
     // A page puts "v" before the version, and the long one begins with the commit.
-    let command = command.long_version(None);
+    let mut command = command.long_version(None).disable_help_subcommand(true);
+    command.build();
     fs::create_dir_all(&args.dir)
-        .and_then(|()| clap_mangen::generate_to(command, &args.dir))
+        .and_then(|()| write(&command, &args.dir))
         .with_context(|| format!("writing the man pages to {directory}"))?;
     Output::new(global.output).done(
         &format!("man pages written to {directory}"),
         &json!({ "directory": directory }),
     )
+}
+
+fn write(command: &clap::Command, directory: &Path) -> io::Result<()> {
+    let man = clap_mangen::Man::new(command.clone());
+    let mut page = Vec::new();
+    man.render(&mut page)?;
+    let examples = crate::help::examples(command).join("\n");
+    if !examples.is_empty() {
+        let mut section = Roff::new();
+        // `nf` turns off wrapping.
+        section.control("SH", ["EXAMPLES"]).control("nf", []);
+        section.text([roman(examples)]).to_writer(&mut page)?;
+    }
+    fs::write(directory.join(man.get_filename()), page)?;
+    let mut visible = command.get_subcommands().filter(|it| !it.is_hide_set());
+    visible.try_for_each(|below| write(below, directory))
 }

@@ -61,10 +61,13 @@ pub struct Args {
 #[derive(Debug, clap::Subcommand)]
 pub enum Decision {
     /// Retry the message now.
+    #[command(override_usage = "ordo resolve [INTERFACE] [SEQUENCE] retry [OPTIONS]")]
     Retry,
     /// Skip the message. A skip marker takes its place, and its dead letter is kept.
+    #[command(override_usage = "ordo resolve [INTERFACE] [SEQUENCE] skip [OPTIONS]")]
     Skip,
     /// Retry the message with a new payload or new headers.
+    #[command(override_usage = "ordo resolve [INTERFACE] [SEQUENCE] edit [OPTIONS]")]
     Edit(Edit),
 }
 

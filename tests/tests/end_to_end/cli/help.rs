@@ -26,7 +26,7 @@ const CONDITIONS: [(&str, &str); 5] = [
 
 /// Parts of examples, and what they must print.
 const OUTPUTS: [(&str, &str); 5] = [
-    ("interface list", "ward3/orders"),
+    ("interface list", "ward3/results"),
     ("ordo why", "validate"),
     ("dlq list", "unknown code"),
     ("--count 20", "order 19\norder 20\n"),
@@ -40,13 +40,11 @@ fn order(id: u32) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_example_is_on_its_page_and_runs() {
     let shell = Shell::new().await;
-    shell.write(
-        "interfaces.toml",
-        "[[interface]]\nname = 'ward3/orders'\nkeep_payload = '1d'\n",
-    );
+    shell.write("interfaces.toml", "[[interface]]\nname = 'ward3/results'\n");
     shell.write("corrected.hl7", &order(99));
     shell.write("validate.sh", VALIDATE);
     shell.ok("chmod +x validate.sh && mkdir orders").await;
+    shell.ok("ordo token generate --out my.token").await;
     for id in 1..=20 {
         shell.write(&format!("orders/{id:02}.hl7"), &order(id));
     }
@@ -60,12 +58,17 @@ async fn every_example_is_on_its_page_and_runs() {
             .split(" >")
             .next()
             .unwrap();
-        shell.says(&format!("{command} --help"), 0, example).await;
+        shell
+            .says(&format!("COLUMNS=40 {command} --help"), 0, example)
+            .await;
         if let Some((_, condition)) = CONDITIONS.iter().find(|it| example.starts_with(it.0)) {
             shell.until(condition).await;
         }
         if example.contains("--exec") || example.contains("--dir") {
             running.push(shell.start(example));
+        } else if example.contains("access grant") {
+            // This cluster has no admin.
+            shell.says(example, 6, "").await;
         } else {
             let output = OUTPUTS.iter().find(|it| example.contains(it.0));
             shell.says(example, 0, output.map_or("", |it| it.1)).await;
