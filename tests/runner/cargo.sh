@@ -127,7 +127,7 @@ section_build() {
 }
 
 plain_cargo() { # ARGUMENT...: as in a new terminal
-    env -u ROCKSDB_LIB_DIR -u ROCKSDB_STATIC -u LD_LIBRARY_PATH -u RUSTC_WRAPPER cargo --locked --quiet "$@"
+    env -u ROCKSDB_LIB_DIR -u ROCKSDB_STATIC -u LD_LIBRARY_PATH cargo --locked --quiet "$@"
 }
 
 section_cargo() {

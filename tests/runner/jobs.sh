@@ -7,7 +7,7 @@ environment() {
     chmod 711 "$temporary"
     memory=$(memory_directory)
     trap clean EXIT
-    export TMPDIR=$temporary RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/tests/rustc-wrapper}
+    export TMPDIR=$temporary
 }
 
 # Each node that a test starts writes and syncs 64 MiB. On one disk, tests then stall each other's syncs for longer than
