@@ -132,7 +132,7 @@ impl HeldRow {
     pub fn of_dead_letters(interface: String, dead_letters: u64) -> Self {
         Self {
             command: format!("ordo dlq list {interface}"),
-            reason: "failed and skipped".to_owned(),
+            reason: "failed".to_owned(),
             interface,
             dead_letters,
             ..Self::default()
@@ -149,7 +149,7 @@ impl HeldRow {
                 "" => "ordo dlq summary".to_owned(),
                 prefix => format!("ordo dlq summary --prefix={}", shell_word(prefix)),
             },
-            reason: format!("failed and skipped, in {} interfaces", rows.len()),
+            reason: format!("failed, in {} interfaces", rows.len()),
             interface: format!("{prefix}*"),
             dead_letters: rows.iter().map(|row| row.dead_letters).sum(),
             ..Self::default()
