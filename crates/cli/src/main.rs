@@ -74,6 +74,14 @@ fn misused(error: &clap::Error) -> ExitCode {
         // Prints the page, and exits. Other runs of the program do not pay for laying out the pages.
         help::for_terminal().get_matches();
     }
+    // clap shows the page only if no option is set, which a variable such as USER does.
+    if error.kind() == ErrorKind::MissingSubcommand
+        && let Err(page) =
+            help::for_terminal().try_get_matches_from(std::env::args_os().chain(["-h".into()]))
+    {
+        eprint!("{}", escape::lines(&page.to_string()));
+        return ExitCode::from(Exit::Usage as u8);
+    }
     let is_plain =
         std::env::args_os().all(|word| !word.to_string_lossy().contains(escape::is_special));
     if is_plain || !error.use_stderr() {

@@ -40,6 +40,7 @@ fn order(id: u32) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_example_is_on_its_page_and_runs() {
     let shell = Shell::new().await;
+    shell.says("USER=someone ordo", 2, "Repair commands:").await;
     shell.write("interfaces.toml", "[[interface]]\nname = 'ward3/results'\n");
     shell.write("corrected.hl7", &order(99));
     shell.write("validate.sh", VALIDATE);

@@ -163,6 +163,7 @@ async fn commands_and_subcommands_have_man_pages() {
     assert!(page("ordo.1").contains(r"ordo\-serve(1)"));
     assert!(page("ordo-serve.1").contains(r"\-\-data\-dir"));
     assert!(!page("ordo-serve.1").contains(r"exit\-with\-parent"));
+    assert!(page("ordo.1").contains("ORDO_CLUSTER"));
     assert!(page("ordo-why.1").contains(".nf\nordo why LAB"));
     assert!(page("ordo-cluster-init.1").contains("Initialize a new cluster"));
 
