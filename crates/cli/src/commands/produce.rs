@@ -13,7 +13,9 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail};
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressStyle};
-use ordo_client::{Accepted, Admin, Message, OnRefusal, Producer, Receipt, SendError, Uuid, proto};
+use ordo_client::{
+    Accepted, Admin, Message, OnRefusal, Producer, Reason, Receipt, SendError, Uuid, proto,
+};
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -39,7 +41,8 @@ const NUMBERED: Uuid = Uuid::from_u128(0x9d0c_27a1_5a52_4c0e_9f3e_6b1d_0f4a_77c2
 #[command(
     after_help = "Without --file, --whole or --hl7-dir, each line of standard input is sent as a message.\n\n\
                   Line input and HL7 files may start with a byte order mark and use LF, CRLF or CR line endings. \
-                  UTF-16 is converted to UTF-8, and blank lines are skipped."
+                  UTF-16 is converted to UTF-8, and blank lines are skipped. HL7 batch files are refused.\n\n\
+                  A refused message does not stop the ones after it. If you send it later, it arrives after them."
 )]
 pub struct Args {
     /// The interface's name.
@@ -50,8 +53,9 @@ pub struct Args {
     /// Send each of these files as a message, byte for byte.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "hl7_dir")]
     whole: Vec<PathBuf>,
-    /// Send the HL7 messages in this directory's .hl7 files, in file name order. Segment endings are converted to CR,
-    /// and message ids are derived from the MSH segment.
+    /// Send the HL7 messages in this directory's .hl7 files, sorted by name as text (10 before 2). Segment endings are
+    /// converted to CR. Message ids are derived from the MSH segment, so a rerun is deduplicated, but only within the
+    /// interface's --dedup-messages; see --producer.
     #[arg(long, value_name = "DIRECTORY")]
     hl7_dir: Option<PathBuf>,
     /// Send the input unmodified: a line is exactly the bytes between two line feeds, an HL7 file is one message, and
@@ -64,8 +68,9 @@ pub struct Args {
     /// Key for every message, such as a patient or order id, given as text or as `hex:` followed by hexadecimal digits.
     #[arg(long, value_name = "KEY", value_parser = values::key)]
     key: Option<Bytes>,
-    /// Number the messages under this producer name, so that a rerun with the same input is deduplicated regardless of
-    /// the deduplication window.
+    /// Number the messages under this producer name, so that a rerun with the same input stores nothing twice. Repeats
+    /// from before the deduplication window are refused, with status 4. Give it from the first run on, and use a new
+    /// name for each input: with other input, only the messages beyond the earlier count are sent.
     #[arg(long, value_name = "NAME", default_value = "")]
     producer: String,
     /// Fail instead of waiting if the interface cannot accept a message now, for example because it is paused or its
@@ -112,6 +117,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         }
     }
     producer.close().await;
+    if args.hl7_dir.is_some() && !run.is_numbered {
+        run.warn_beyond_window().await;
+    }
     run.finish()
 }
 
@@ -263,6 +271,22 @@ impl Run {
         Ok(())
     }
 
+    /// Warns if the input has more messages than the interface is sure to recognize again.
+    async fn warn_beyond_window(&self) {
+        let sent = self.summary.accepted + self.summary.duplicates;
+        let interface = self.admin.get_interface(&self.interface).await;
+        let config = interface.ok().and_then(|it| it.config);
+        if let Some(window) = config.map(|it| it.dedup_messages)
+            && sent > u64::from(window)
+        {
+            self.bar.finish_and_clear();
+            output::note(&format!(
+                "warning: the input has {sent} messages, but the interface remembers only {window} delivered ones \
+                 (--dedup-messages), so each rerun can deliver messages again; --producer prevents that from the first run on"
+            ));
+        }
+    }
+
     /// Tells the user why nothing seems to happen.
     async fn explain_wait(&self, label: &str) {
         let why = match self.admin.get_interface(&self.interface).await {
@@ -309,7 +333,15 @@ impl Run {
         self.refused(label, message_id, &error.to_string())?;
         let accepted = self.summary.accepted;
         let may_be_there = accepted > 0 || matches!(error, SendError::OutcomeUnknown(_));
-        let error = anyhow::Error::from(error);
+        let is_used =
+            matches!(&error, SendError::Refused(it) if it.reason == Reason::ProducerSequenceUsed);
+        let mut error = anyhow::Error::from(error);
+        if is_used {
+            error = error.context(
+                "an earlier run with this --producer used these numbers, for messages that were stored or refused; \
+                 check with `ordo message list`, and send only the missing ones, under a new name",
+            );
+        }
         let worse = self
             .worst
             .as_ref()

@@ -91,3 +91,17 @@ async fn a_consumer_overwrites_no_other_file_and_is_not_idle_without_the_grant()
         )
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn input_beyond_the_deduplication_window_says_what_a_rerun_does() {
+    let shell = Shell::new().await;
+    let files = format!(r"{HL7}; mkdir in; for n in $(seq 1001); do hl7 $n '\r'; done >in/a.hl7");
+    shell.ok(&files).await;
+    shell.ok("ordo interface create I").await;
+    let numbered = "seq 1001 | ordo produce I --producer p";
+    shell.ok(numbered).await;
+    shell.ok("ordo consume I --count 1001").await;
+    shell.says(numbered, 4, "stored or refused; check").await;
+    let hl7 = "ordo produce I --hl7-dir in";
+    shell.says(hl7, 0, "remembers only 1000").await;
+}
