@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_commands_page_leaves_out_the_global_options() {
-        let global = ["  -o, --output <FORMAT>\n          Format\n\n"];
+        let global = ["-o,"];
         let help = "List them
 
 Options:
