@@ -2,6 +2,8 @@
 # Runs sections side by side, cleans up after them, and reports what failed or could not run.
 
 environment() {
+    # In case RocksDB has to be compiled: its speed is not what is tested.
+    if [[ -n ${CI:-} ]]; then local -x CXXFLAGS=-O1; fi
     . cluster/env
     temporary=$(mktemp -d)
     chmod 711 "$temporary"
