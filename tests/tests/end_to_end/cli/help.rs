@@ -10,8 +10,12 @@ case $ORDO_SEQUENCE in 17 | 18) if mkdir seen$ORDO_SEQUENCE; then echo unknown c
 ";
 
 /// Beginnings of examples, and the commands that must succeed before them.
-const CONDITIONS: [(&str, &str); 5] = [
+const CONDITIONS: [(&str, &str); 7] = [
     ("ordo status --check", "ordo status --check"),
+    (
+        "ordo interface list",
+        "ordo interface list --sort backlog | grep results",
+    ),
     ("ordo held", "ordo held | grep 'LAB 17'"),
     ("ordo resolve LAB 18", "ordo held | grep 'LAB 18'"),
     (
@@ -21,6 +25,10 @@ const CONDITIONS: [(&str, &str); 5] = [
     (
         "ordo message show",
         "ordo message list LAB --outcome delivered | grep 'copy of #18'",
+    ),
+    (
+        "ordo resend LAB 20",
+        "ordo message list LAB --outcome delivered | grep 'copy of #17'",
     ),
 ];
 
@@ -65,7 +73,7 @@ async fn every_example_is_on_its_page_and_runs() {
         if let Some((_, condition)) = CONDITIONS.iter().find(|it| example.starts_with(it.0)) {
             shell.until(condition).await;
         }
-        if example.contains("--exec") || example.contains("--dir") {
+        if example.contains("--exec") || example.contains("--dir received") {
             running.push(shell.start(example));
         } else if example.contains("access grant") {
             // This cluster has no admin.
