@@ -25,7 +25,7 @@ test_names() { # CARGO-OPTION... -- [TEST-OPTION]...
 # Whether this machine has all that the reason of an ignored test names. Root in a container may lack the capabilities.
 can_run() { # REASON
     if [[ $1 == *'needs root'* ]] && ! unshare --mount --net true 2>/dev/null; then return 1; fi
-    if [[ $1 == *Chromium* ]] && ! { command -v chromium && command -v chromedriver; } >/dev/null; then return 1; fi
+    if [[ $1 == *Chromium* ]] && ! has_browser; then return 1; fi
     [[ ! $1 =~ ORDO_TEST_[A-Z]+ || -n ${!BASH_REMATCH[0]:-} ]]
 }
 

@@ -43,8 +43,12 @@ s3_server() {
     export ORDO_TEST_WEED=$prefix/bin/weed
 }
 
+has_browser() {
+    { command -v chromium && command -v chromedriver; } >/dev/null
+}
+
 browser() {
-    if ! { command -v chromium && command -v chromedriver; } >/dev/null; then ordo_install chromium chromium-driver; fi
+    if ! has_browser; then ordo_install chromium chromium-driver; fi
 }
 
 # Only tests need Node.js. `npm ci` writes node_modules/.package-lock.json last.
