@@ -53,6 +53,20 @@ pub enum Command {
 }
 
 #[derive(Debug, clap::Args)]
+#[group(required = true, multiple = false)]
+struct Scope {
+    /// The interface's name.
+    #[arg(value_parser = crate::args::not_blank)]
+    interface: Option<String>,
+    /// Select the interfaces whose names start with this prefix.
+    #[arg(long, value_parser = crate::args::not_blank)]
+    prefix: Option<String>,
+    /// Select all interfaces.
+    #[arg(long)]
+    all: bool,
+}
+
+#[derive(Debug, clap::Args)]
 pub struct Read {
     /// The interface's name.
     interface: String,

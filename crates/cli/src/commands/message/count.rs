@@ -9,17 +9,9 @@ use crate::exit::UsageError;
 use crate::output::{self, Output};
 
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("scope").required(true).args(["interface", "prefix", "all"]))]
 pub struct Count {
-    /// The interface's name.
-    #[arg(value_parser = args::not_blank)]
-    interface: Option<String>,
-    /// Count the messages of the interfaces whose names start with this prefix.
-    #[arg(long, value_parser = args::not_blank)]
-    prefix: Option<String>,
-    /// Count the messages of all interfaces.
-    #[arg(long)]
-    all: bool,
+    #[command(flatten)]
+    scope: super::Scope,
     /// The length of a period.
     #[arg(long, value_enum, default_value_t)]
     by: CountBy,
@@ -44,8 +36,8 @@ impl Count {
             UsageError("--csv cannot be used with --output json".to_owned())
         );
         let query = CountQuery {
-            interface: self.interface.unwrap_or_default(),
-            prefix: self.prefix.unwrap_or_default(),
+            interface: self.scope.interface.unwrap_or_default(),
+            prefix: self.scope.prefix.unwrap_or_default(),
             by: self.by,
             from: self.from.unwrap_or_default(),
             through: self.through.unwrap_or_default(),

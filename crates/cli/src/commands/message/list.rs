@@ -17,19 +17,9 @@ use crate::exit::UsageError;
 use crate::output::{self, Output};
 
 #[derive(Debug, clap::Args)]
-#[command(
-    group = clap::ArgGroup::new("scope").required(true).args(["interface", "prefix", "all"])
-)]
 pub struct List {
-    /// The interface's name.
-    #[arg(value_parser = args::not_blank)]
-    interface: Option<String>,
-    /// List the messages of the interfaces whose names start with this prefix.
-    #[arg(long, value_parser = args::not_blank)]
-    prefix: Option<String>,
-    /// List the messages of all interfaces.
-    #[arg(long)]
-    all: bool,
+    #[command(flatten)]
+    scope: super::Scope,
     #[command(flatten)]
     filters: Filters,
     /// Match messages that are meant for this destination, and show only its answers.
@@ -65,8 +55,8 @@ impl List {
             ));
         }
         let filter = Filter {
-            prefix: self.prefix.clone().unwrap_or_default(),
-            interface: self.interface.clone().unwrap_or_default(),
+            prefix: self.scope.prefix.clone().unwrap_or_default(),
+            interface: self.scope.interface.clone().unwrap_or_default(),
             destination: self.destination.clone().unwrap_or_default(),
             ..self.filters.filter()?
         };
@@ -122,7 +112,7 @@ impl List {
                 false => "no matching messages in this part of the list",
             })?;
         } else {
-            output::line(&page.table(self.interface.is_none()))?;
+            output::line(&page.table(self.scope.interface.is_none()))?;
         }
         if page.matches > 0 {
             output::note(&format!(
