@@ -48,7 +48,7 @@ platform_test() { # NAME
         return
     fi
     if [[ -z ${ORDO_TEST_ARTIFACTS:-} ]]; then build --quiet; fi
-    if [[ $1 =~ kubernetes|systemd ]]; then earlier_releases 0d3382e3; fi
+    if [[ $1 =~ kubernetes|systemd ]]; then earlier_releases b641b4f3; fi
     tests/platforms/run.sh "$1" "$target/debug/ordo"
 }
 

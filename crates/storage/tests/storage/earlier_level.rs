@@ -13,11 +13,12 @@ use std::process::Command;
 use tempfile::TempDir;
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data");
-const RELEASES: [(&str, FeatureLevel); 4] = [
+const RELEASES: [(&str, FeatureLevel); 5] = [
     ("aa2ba34", FeatureLevel::V2),
     ("05bdb0c", FeatureLevel::V3),
     ("765fce11", FeatureLevel::V4),
     ("0d3382e3", FeatureLevel::V5),
+    ("b641b4f3", FeatureLevel::V6),
 ];
 
 /// The data directory, and all entries of its log.

@@ -42,6 +42,12 @@ const V0_4: Release = Release {
     archived: 213,
     first_backup: "20261231T010724Z",
 };
+const V0_5: Release = Release {
+    commit: "b641b4f3",
+    level: 6,
+    archived: 237,
+    first_backup: "20270101T024815Z",
+};
 
 impl Release {
     fn archive(&self, suffix: &str) -> String {
@@ -305,6 +311,11 @@ async fn the_data_of_0d3382e3_is_used_and_its_archive_is_continued() {
     use_data_and_continue_archive(&V0_4).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_b641b4f3_is_used_and_its_archive_is_continued() {
+    use_data_and_continue_archive(&V0_5).await;
+}
+
 async fn use_data_and_continue_archive(release: &Release) {
     let (nodes, from) = with_repository(release);
     let mut nodes = start_with(nodes, &release.archive("")).await;
@@ -332,6 +343,11 @@ async fn the_encrypted_backups_of_765fce11_are_restored_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_encrypted_backups_of_0d3382e3_are_restored_whole() {
     restore_whole(&V0_4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_encrypted_backups_of_b641b4f3_are_restored_whole() {
+    restore_whole(&V0_5).await;
 }
 
 async fn restore_whole(release: &Release) {
@@ -370,6 +386,20 @@ async fn go_on_after(nodes: &Nodes, release: &Release) {
     if release.level >= 5 {
         go_on_after_0d3382e3(nodes).await;
     }
+    if release.level >= 6 {
+        go_on_after_b641b4f3(nodes).await;
+    }
+}
+
+async fn go_on_after_b641b4f3(nodes: &Nodes) {
+    let needing = nodes.succeeds("interface list --stage removed-a").await;
+    assert!(needing.contains("a/live"), "{needing}");
+    let _worker = worker(&nodes.cluster().unwrap(), &["removed-a"]).unwrap();
+    let live = ordo(nodes, "consume a/live --count 2").await;
+    assert_eq!(contents(&live), [(1, "one"), (2, "two+")]);
+
+    let to_lab = ordo(nodes, "consume a/repaired --destination lab --count 1").await;
+    assert_eq!(contents(&to_lab), [(6, "edited\n")]);
 }
 
 async fn go_on_after_0d3382e3(nodes: &Nodes) {

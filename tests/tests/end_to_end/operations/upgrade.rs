@@ -1,5 +1,5 @@
 //! Clusters of this version and the released ones together. `tests/run long` builds those, and names their programs in
-//! ORDO_TEST_0D3382E3, ORDO_TEST_765FCE11, ORDO_TEST_05BDB0C, ORDO_TEST_AA2BA34 and ORDO_TEST_B4ABAAC.
+//! ORDO_TEST_B641B4F3, ORDO_TEST_0D3382E3, ORDO_TEST_765FCE11, ORDO_TEST_05BDB0C, ORDO_TEST_AA2BA34 and ORDO_TEST_B4ABAAC.
 
 use ordo_tests::clients::{consume, send, staged};
 use ordo_tests::file_damage::copy_directory;
@@ -28,9 +28,11 @@ enum Version {
     V0_3,
     /// Commit 0d3382e3.
     V0_4,
+    /// Commit b641b4f3.
+    V0_5,
     Current,
 }
-use Version::{Aa2ba34, B4abaac, Current, V0_2, V0_3, V0_4};
+use Version::{Aa2ba34, B4abaac, Current, V0_2, V0_3, V0_4, V0_5};
 
 impl Version {
     fn program(self) -> PathBuf {
@@ -40,6 +42,7 @@ impl Version {
             V0_2 => "ORDO_TEST_05BDB0C",
             V0_3 => "ORDO_TEST_765FCE11",
             V0_4 => "ORDO_TEST_0D3382E3",
+            V0_5 => "ORDO_TEST_B641B4F3",
             Current => return ordo(),
         };
         let program = std::env::var_os(variable);
@@ -55,7 +58,8 @@ impl Version {
             V0_2 => 3,
             V0_3 => 4,
             V0_4 => 5,
-            Current => 6,
+            V0_5 => 6,
+            Current => ordo_core::FeatureLevel::LATEST.0,
         }
     }
 }
@@ -209,12 +213,29 @@ async fn nodes_of_0d3382e3_are_upgraded_and_rolled_back_under_load_whoever_leads
     upgrade_and_roll_back(&mut nodes, V0_4).await;
 }
 
-/// A transfer that is not understood would still end in an election, but not with its target as the next term's leader.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of b641b4f3"]
+async fn nodes_of_b641b4f3_are_upgraded_and_rolled_back_under_load_whoever_leads() {
+    let mut nodes = cluster_of(&[V0_5; 3], 3, SHORT_LOG).await;
+    upgrade_and_roll_back(&mut nodes, V0_5).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the program of 0d3382e3"]
 async fn nodes_of_0d3382e3_and_upgraded_ones_transfer_leadership_and_change_voters_under_load() {
-    for third in [V0_4, Current] {
-        let mut nodes = cluster_of(&[V0_4, Current, third], 3, STABLE_LEADER).await;
+    transfer_leadership_and_change_voters(V0_4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of b641b4f3"]
+async fn nodes_of_b641b4f3_and_upgraded_ones_transfer_leadership_and_change_voters_under_load() {
+    transfer_leadership_and_change_voters(V0_5).await;
+}
+
+/// A transfer that is not understood would still end in an election, but not with its target as the next term's leader.
+async fn transfer_leadership_and_change_voters(earlier: Version) {
+    for third in [earlier, Current] {
+        let mut nodes = cluster_of(&[earlier, Current, third], 3, STABLE_LEADER).await;
         lead(&mut nodes, 0).await;
         let cluster = nodes.cluster().unwrap();
         let traffic = Traffic::start(&cluster, &["lab"], PAUSE).await.unwrap();
@@ -271,6 +292,12 @@ async fn nodes_of_765fce11_and_upgraded_ones_share_tls_elections_and_an_encrypte
 #[ignore = "needs the program of 0d3382e3"]
 async fn nodes_of_0d3382e3_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
     share_tls_elections_and_a_repository(V0_4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of b641b4f3"]
+async fn nodes_of_b641b4f3_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
+    share_tls_elections_and_a_repository(V0_5).await;
 }
 
 async fn share_tls_elections_and_a_repository(earlier: Version) {
