@@ -232,6 +232,14 @@ groups:
           summary: "The nodes were reverted or cloned, and sequences may have been used twice."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#the-nodes-were-reverted-or-cloned
 
+      - alert: OrdoClusterSuperseded
+        expr: max by (job) (ordo_superseded) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Nodes of a superseded cluster are running, and refuse all clients."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#the-cluster-is-superseded
+
       - alert: OrdoBackupOld
         expr: min by (job) (ordo_backup_age_seconds) > 36 * 3600
         for: 5m

@@ -49,6 +49,7 @@ const CASES = {
   OrdoBackupRetentionUnmet: [flag("ordo_backup_retention_unmet")],
   OrdoBackupHasOtherKey: [flag("ordo_backup_other_key")],
   OrdoNodesReverted: [flag("ordo_backup_history_forked")],
+  OrdoClusterSuperseded: [flag("ordo_superseded")],
   OrdoBackupOld: [["ordo_backup_age_seconds", "86000x30", "140000x30"]],
   OrdoQuarantine: [kind("quarantined")],
   OrdoReceiverUnreachable: [kind("destination_unreachable")],

@@ -81,7 +81,7 @@ impl From<proto::InterfaceTotals> for Totals {
 /// quorum is one of the problems; it is an error only if no node answers.
 pub async fn fetch(admin: &Admin, prefix: &str) -> Result<Attention, CallError> {
     let status = cluster::overview(admin).await?;
-    if !status.confirmed {
+    if !status.confirmed || status.is_superseded() {
         return Ok(Attention::new(status, None, prefix));
     }
     let request = ListProblemsRequest {

@@ -334,9 +334,10 @@ fn old_nodes<'a>(
         let incarnation = answer.incarnation.max(1);
         let is_other = !answer.cluster_id.is_empty() && answer.cluster_id != newest.cluster_id;
         (is_other && incarnation < newest.incarnation).then(|| {
+            let is_superseded = answer.typed_problems.iter().any(|problem| problem.kind() == ClusterProblemKind::Superseded);
+            let why = if is_superseded { "which is superseded and refuses clients" } else { "since clients that have not seen the restored cluster would use it" };
             format!(
-                "{address} belongs to cluster {}, with the older incarnation {incarnation}; stop that node, since \
-                 clients that have not seen the restored cluster would use it",
+                "{address} belongs to cluster {}, with the older incarnation {incarnation}; stop that node, {why}",
                 uuid(&answer.cluster_id)
             )
         })

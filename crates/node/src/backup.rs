@@ -6,10 +6,12 @@
 mod archiver;
 mod checker;
 mod continuity;
+mod mark_watcher;
 mod scheduler;
 mod snapshot;
 mod uploader;
 
+pub(crate) use mark_watcher::MarkWatcher;
 pub(crate) use snapshot::BackupSnapshot;
 
 use crate::backup_status::{BackupStatus, Observation};

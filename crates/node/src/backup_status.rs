@@ -7,6 +7,7 @@
 
 mod check;
 mod history;
+mod mark;
 mod show;
 #[cfg(test)]
 mod tests;
@@ -55,6 +56,7 @@ struct State {
     due_since: Option<Instant>,
     backup_error: Option<String>,
     prune_error: Option<String>,
+    mark_error: Option<String>,
     /// An index that is to be archived without waiting for the interval.
     wanted_index: Option<u64>,
     /// The end of a gap that this node has seen in the repository, until it has also seen a backup after it there.

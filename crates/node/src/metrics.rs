@@ -73,6 +73,8 @@ ordo_server::metrics! {
         pub quarantined_interfaces: Gauge,
         #[metric("incarnation", "Incarnation of this node's state: 1 until the first restore, and higher after each one")]
         pub incarnation: Gauge,
+        #[metric("superseded", "1 if this node refuses clients because its cluster is marked as superseded, otherwise 0")]
+        pub superseded: Gauge,
         #[metric("held_interfaces",
             "Number of interfaces with a restore hold on ingest or delivery, until `ordo interface release`")]
         pub held_interfaces: Gauge,

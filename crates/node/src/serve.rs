@@ -32,13 +32,14 @@ pub use seams::{Measure, Seams};
 pub use stop::leave;
 pub use storage::SimulatedStorage;
 
+use crate::backup::MarkWatcher;
 use crate::backup_status::BackupStatus;
 use crate::components::Components;
 use crate::config::{Config, TlsFiles};
 use crate::context::{Context, READERS_MAX};
 use crate::error::ServeError;
 use crate::identity::Identity;
-use crate::identity::markers::drop_data_if_due;
+use crate::identity::markers::{Marker, drop_data_if_due};
 use crate::ids::draw_uuid;
 use crate::membership::Membership;
 use crate::metrics::Metrics;
@@ -160,6 +161,7 @@ pub async fn start_with<P: Components>(
     let listeners = servers::listen(&config, &mut seams).await?;
     let (public, peer, http) = listeners.addresses();
     let basis = Basis::new(config, files, &seams)?;
+    let mark = ordo_backup::Mark::read(&basis.config.data_dir)?;
     let (config, peers) = (Arc::clone(&basis.config), basis.peers.clone());
     let mut storage = open_storage(&config, &basis.identity, seams.storage.take()).await?;
     let level = Arc::clone(&peers.levels.cluster);
@@ -172,7 +174,11 @@ pub async fn start_with<P: Components>(
     let raft = start_raft(&config, network, raft_log, started.machine).await?;
 
     let context = Arc::new(basis.context(raft, log.clone(), store, started.intake));
+    let mark_watcher = MarkWatcher::start(&context, mark, seams.repository.clone()).await?;
     let mut servers = servers::spawn(&context, listeners, &log);
+    if let Some(watcher) = mark_watcher {
+        servers.tasks.spawn(watcher.run());
+    }
     let consensus = components.consensus(RaftConsensus::new(context.raft.clone()));
     tasks::spawn(
         &context,

@@ -8,6 +8,7 @@ mod lost_quorum;
 mod measurements;
 mod receivers;
 mod revert;
+mod supersede;
 
 use crate::support::shell::Shell;
 use ordo_client::Message;

@@ -4,7 +4,7 @@
 
 use std::fs::{self, DirBuilder, DirEntry, File};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -146,6 +146,25 @@ impl Directory {
         let upload = self.upload(name).await?;
         upload.write(bytes).await?;
         upload.finish(false).await
+    }
+
+    /// Gives `name` to the owner of `model`, or of the repository if there is no `model`.
+    pub(crate) async fn copy_owner(&self, model: &str, name: &str) -> Result<()> {
+        let root = self.path("");
+        let model = self.path(model);
+        let path = self.path(name);
+        blocking(move || {
+            let give = || -> io::Result<()> {
+                let owner = fs::metadata(model).or_else(|_| fs::metadata(root))?;
+                // Root can read it anyway.
+                if owner.uid() != 0 && owner.uid() != fs::metadata(&path)?.uid() {
+                    lchown(&path, Some(owner.uid()), Some(owner.gid()))?;
+                }
+                Ok(())
+            };
+            give().map_err(failed("change the owner of", &path))
+        })
+        .await
     }
 
     pub(super) async fn delete(&self, directory: &str, names: Vec<String>) -> Result<()> {

@@ -8,6 +8,7 @@ mod damage;
 mod encryption;
 mod faulty_store;
 mod locations;
+mod marks;
 mod prune;
 mod s3;
 mod support;

@@ -3,6 +3,7 @@
 mod create;
 mod progress;
 pub mod repository;
+pub mod supersede;
 mod verify;
 
 use std::path::PathBuf;
@@ -43,6 +44,12 @@ pub enum Command {
     /// A backup is kept if either option keeps it, and the newest is always kept. It is safe to interrupt a prune, and
     /// to run it during a backup.
     Prune(Prune),
+    /// Mark a cluster as superseded by another, or remove its mark. Needs no key and no cluster.
+    ///
+    /// Nodes that read their cluster's mark in the repository accept and deliver nothing. With --supersede, `ordo
+    /// restore` and `ordo cluster recover` set the mark themselves. Clusters that superseded the same one earlier are
+    /// marked too.
+    Supersede(supersede::Args),
     /// Generate a key pair for encrypted backups: write the private key to a file, and print the public key.
     ///
     /// Nodes and `ordo backup create` need only the public key. Keep the private key away from the cluster and from the
@@ -83,6 +90,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         Command::List(source) => list(output, &source).await,
         Command::Verify(args) => verify::run(output, args).await,
         Command::Prune(args) => prune(output, args).await,
+        Command::Supersede(args) => supersede::run(output, args).await,
         Command::Keygen(args) => keygen(output, &args),
     }
 }
@@ -93,6 +101,7 @@ async fn list(output: Output, source: &Source) -> Result<()> {
     let mut list = BackupList::new(directory.id(), &inventory, &repository.restores().await?);
     let segment_error = directory.remove_unreadable(&mut inventory).await?;
     list.set_readable(&inventory);
+    list.set_mark(directory.mark().await?);
     output.done(&list.text(), &list)?;
     let count = inventory.backups.unreadable.len();
     match (inventory.backups.unreadable.pop(), segment_error) {

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressFinish};
-use ordo_backup::Until;
+use ordo_backup::{Repository, Until};
 use ordo_node::Seams;
-use ordo_node::config::{Config, Overrides};
+use ordo_node::config::{BackupConfig, Config, Overrides};
 use ordo_node::identity::IdentityError;
 use ordo_node::restore::{self, LossReport, Options, Phase, REPORT_FILE, RestoreError, Watch};
 
 use super::backup::repository::{ConfiguredSource, Key};
+use super::backup::supersede;
 use super::shutdown::Signals;
 use crate::args::Global;
 use crate::exit::{Conflict, NotFound, UsageError};
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::staged_file::StagedFile;
 use crate::values::shell_word;
 use crate::views;
@@ -67,6 +68,10 @@ pub struct Target {
     /// repository has several histories of the cluster.
     #[arg(long)]
     forked: bool,
+    /// As the last step, mark the old cluster as superseded in the backup repository. Its nodes accept and deliver
+    /// nothing once they read the mark. Never use this in a drill: it stops production.
+    #[arg(long)]
+    pub supersede: bool,
     /// Also write the whole loss report to this file, as JSON. It is always saved in the data directory.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
@@ -95,10 +100,70 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         let restored = restore::restore(&config, source, &options, Seams::default());
         restored.await.map_err(failed)
     });
-    publisher.publish(&report.await?)
+    let report = report.await?;
+    // --from may name a copy, which the old nodes do not read.
+    let configured = if args.source.is_configured() {
+        None
+    } else {
+        config.backup.as_ref()
+    };
+    let marked = args
+        .target
+        .mark_old_cluster(&report, Some(&repository), configured)
+        .await;
+    let published = publisher.publish(&report);
+    marked.and(published)
 }
 
 impl Target {
+    /// With --supersede, marks the old cluster in the repository that it was restored from and in the configured one.
+    /// Both are tried, and a failure of either is an error.
+    pub async fn mark_old_cluster(
+        &self,
+        report: &LossReport,
+        source: Option<&Repository>,
+        configured: Option<&BackupConfig>,
+    ) -> Result<()> {
+        if !self.supersede {
+            return Ok(());
+        }
+        let old = report.old_cluster_id;
+        let new = report.cluster_id;
+        let mark = async |repository: &Repository| -> Result<()> {
+            // A restore has found the old cluster in its source, and the configured repository may be a new one.
+            let marked = supersede::mark(repository, old, new, source.is_some()).await?;
+            note(&supersede::describe(repository, &marked));
+            Ok(())
+        };
+        let unmarked = |option: &str, value: String| {
+            format!(
+                "the new cluster was created, but the old one may still serve; keep its nodes stopped until \
+                 `ordo backup supersede --cluster-id {old} --by {new} {option} {}` succeeds, with any --s3 options \
+                 that it needs. The mark was not written",
+                shell_word(&value)
+            )
+        };
+        let mut in_source = Ok(());
+        if let Some(repository) = source {
+            in_source = mark(repository)
+                .await
+                .with_context(|| unmarked("--from", repository.to_string()));
+        }
+        if let Some(backup) = configured {
+            let marking =
+                async { mark(&Repository::open_for_command(&backup.to, &backup.s3)?).await };
+            let in_configured = marking.await.with_context(|| match &self.config {
+                Some(file) => unmarked("--config", file.display().to_string()),
+                None => unmarked("--from", backup.to.to_string()),
+            });
+            if let (Err(error), Err(_)) = (&in_source, &in_configured) {
+                note(&format!("{error:#}"));
+            }
+            in_configured?;
+        }
+        in_source
+    }
+
     /// Loads the node's configuration as `ordo serve` does.
     pub fn config(&self) -> Result<Config> {
         let overrides = Overrides {

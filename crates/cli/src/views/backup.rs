@@ -1,6 +1,6 @@
 //! Backups and the archived log.
 
-use ordo_backup::{Claim, Created, Gap, Inventory, Manifest, Pruned, Span};
+use ordo_backup::{Claim, Created, Gap, Inventory, Manifest, Mark, Pruned, Span};
 use ordo_client::Uuid;
 use ordo_format::Row;
 use ordo_node::restore::Verification;
@@ -54,6 +54,17 @@ pub struct BackupList {
     restored_from: Option<Restore>,
     /// The clusters that were restored or recovered from this one, including drills.
     restored_as: Vec<Restore>,
+    /// Null unless the cluster is marked as superseded.
+    superseded: Option<Superseded>,
+}
+
+#[derive(Serialize)]
+struct Superseded {
+    /// The cluster that supersedes it; null if the mark is unreadable.
+    cluster_id: Option<Uuid>,
+    marked_at_ms: u64,
+    #[serde(skip)]
+    text: String,
 }
 
 /// A restore, and the cluster at its other end.
@@ -192,11 +203,21 @@ impl BackupList {
             archive_bytes: inventory.segments.iter().map(|it| it.stored_bytes).sum(),
             gaps: gaps(&inventory.gaps, &archived),
             restorable: Vec::new(),
+            superseded: None,
             restored_from: origin.map(|it| Restore::new(it.old_cluster_id, it)),
             restored_as: successors
                 .map(|it| Restore::new(it.new_cluster_id, it))
                 .collect(),
         }
+    }
+
+    /// Adds the cluster's mark, unless it was removed.
+    pub fn set_mark(&mut self, mark: Option<Mark>) {
+        self.superseded = mark.filter(|mark| !mark.is_removed).map(|mark| Superseded {
+            cluster_id: mark.successor_id,
+            marked_at_ms: mark.written_ms,
+            text: mark.describe(),
+        });
     }
 
     /// Adds what can be restored, from an inventory without the objects that cannot be read.
@@ -232,6 +253,10 @@ impl BackupList {
             (
                 "restored as",
                 lines(self.restored_as.iter().map(Restore::text)),
+            ),
+            (
+                "superseded",
+                lines(self.superseded.iter().map(|mark| mark.text.clone())),
             ),
             ("archive", ranges(&self.archive, "none")),
             ("archive size", size),

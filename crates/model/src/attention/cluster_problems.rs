@@ -44,6 +44,11 @@ const fn describe(kind: Kind) -> (Severity, &'static str, &'static str) {
             "a node has lost its data or is being rebuilt",
             "a-node-lost-its-data",
         ),
+        Kind::Superseded => (
+            Critical,
+            "this cluster is superseded, so nothing is accepted or delivered",
+            "the-cluster-is-superseded",
+        ),
         Kind::OldIncarnation => (
             Critical,
             "a node from before a restore is still running",
@@ -163,11 +168,18 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
     name_the_stall(status, &mut problems);
     problems.extend(too_few_voters(status));
     problems.extend(notices(status));
+    // The remedies for the rest, such as starting more nodes, are wrong for a cluster that was replaced.
+    if status.is_superseded() {
+        problems.retain(|problem| problem.kind == "superseded");
+    }
     problems
 }
 
 const fn advice(kind: Kind) -> &'static str {
     match kind {
+        Kind::Superseded => {
+            "Give clients the new cluster's addresses. If the mark is a mistake, see `ordo backup supersede --help`."
+        }
         Kind::StorageStalled => "Repair the node's storage, or replace the node.",
         Kind::ElectionsAtRisk => "Repair the disk or the link before you restart a node.",
         Kind::CommitsStalled => "Repair the disk or the link. Commits then resume automatically.",

@@ -110,6 +110,13 @@ impl Status {
         kinds.any(|it| matches!(it, Kind::StorageStalled | Kind::CommitsStalled))
     }
 
+    /// Returns true if a member knows that another cluster has superseded this one.
+    pub fn is_superseded(&self) -> bool {
+        self.typed_problems
+            .iter()
+            .any(|problem| problem.kind() == Kind::Superseded)
+    }
+
     /// Returns true if a member has answered: at its address, to another node or, as the confirmed leader, at another
     /// address.
     pub fn is_up(&self, node: &Member) -> bool {

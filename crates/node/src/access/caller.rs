@@ -271,15 +271,17 @@ impl Caller {
     }
 
     /// Follows changes of the caller's grants, and resolves when its stream has to end: its credentials are no longer
-    /// valid, it has lost a grant, or this node may have missed that. Cancel safe.
+    /// valid, it has lost a grant, this node may have missed that, or the cluster is superseded. Cancel safe.
     pub(crate) async fn ended(&mut self) -> Failure {
-        if self.gate.mode == AccessMode::Off {
-            return std::future::pending().await;
-        }
         loop {
+            if let Some(failure) = self.gate.restores.superseded() {
+                return failure;
+            }
             // The gate has the sender.
             let _ = self.view.changed().await;
-            if let Err(failure) = self.recheck() {
+            if self.gate.mode != AccessMode::Off
+                && let Err(failure) = self.recheck()
+            {
                 tracing::info!("ending a stream: {}", failure.text);
                 return failure;
             }

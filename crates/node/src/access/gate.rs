@@ -101,6 +101,18 @@ impl Gate {
         }
     }
 
+    /// Puts the cluster's mark into effect, which ends all streams, or its removal.
+    pub(crate) fn follow_mark(&self, mark: ordo_backup::Mark) {
+        if !self.restores.set_mark(mark) {
+            return;
+        }
+        self.recheck();
+        match self.restores.superseded() {
+            Some(failure) => tracing::error!("{}", failure.text),
+            None => tracing::info!("the cluster is no longer marked as superseded"),
+        }
+    }
+
     /// The tokens and grants as this node has applied them.
     pub(crate) fn access(&self) -> Arc<Access> {
         Arc::clone(&self.view.borrow().access)

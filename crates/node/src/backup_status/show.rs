@@ -20,6 +20,10 @@ impl BackupStatus {
         let state = self.lock();
         let status = self.status(&state);
         let mut problems = state.errors(self.own).concat();
+        // In an outage of the whole repository, the other errors say enough.
+        if problems.is_empty() {
+            problems.extend(state.mark_error.clone());
+        }
         let lag_ms_max = LAG_MS_MIN.max(3 * self.config.archive_interval_ms);
         if status.archive_lag_ms > lag_ms_max {
             problems.push(format!(
@@ -141,7 +145,7 @@ impl BackupStatus {
             (&gauges.unrestorable, u64::from(is_unrestorable)),
             (
                 &gauges.check_failing,
-                u64::from(!status.check_error.is_empty()),
+                u64::from(!status.check_error.is_empty() || state.mark_error.is_some()),
             ),
             (&gauges.archive_index, status.archived_index.unwrap_or(0)),
             (&gauges.archive_lag_entries, status.archive_lag_entries),

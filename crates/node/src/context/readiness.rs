@@ -21,6 +21,9 @@ impl Context {
         if self.stopping.is_cancelled() {
             return Err("this node is stopping".to_owned());
         }
+        if let Some(failure) = self.gate.restores.superseded() {
+            return Err(failure.text);
+        }
         self.peers.divergence.check(self.config.node_id)?;
         self.peers.liveness.check()?;
         let is_apart = self.resources.is_apart(&self.raft);

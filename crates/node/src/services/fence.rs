@@ -1,5 +1,5 @@
 //! The outermost layer of the public server: refuses a client that has seen a higher incarnation than this node's, and
-//! adds the node's to every response.
+//! every client of a superseded cluster. It adds the node's incarnation to every response.
 
 use crate::access::Gate;
 use futures_util::future::BoxFuture;
@@ -68,6 +68,9 @@ where
 fn check(gate: &Gate, request: &Request<Body>) -> Result<(), Failure> {
     if incarnation::is_exempt(request.uri().path()) {
         return Ok(());
+    }
+    if let Some(failure) = gate.restores.superseded() {
+        return Err(failure);
     }
     let own = gate.restores.incarnation().0;
     match incarnation::of_headers(request.headers())? {

@@ -120,6 +120,10 @@ impl Pump {
                         tracing::debug!("an ingest client disconnected before it received its results");
                         return;
                     };
+                    // Without their results, the producer sends these messages to the new cluster.
+                    if let Some(failure) = context.gate.restores.superseded() {
+                        return permit.send(Err(failure.to_status()));
+                    }
                     self.stream.renew_patience();
                     let results = self.next_results();
                     silent_since = Instant::now();

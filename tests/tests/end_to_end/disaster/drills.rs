@@ -85,9 +85,8 @@ impl Site {
         let (third, saved) = (self.shell.path("node3"), self.shell.path("saved"));
         std::fs::rename(&third, &saved).unwrap();
         self.shell.destroy();
-        let report = self
-            .restore(drill, &self.source(User::Writer), [1, 3])
-            .await;
+        let arguments = self.source(User::Writer) + " --supersede";
+        let report = self.restore(drill, &arguments, [1, 3]).await;
         assert_ne!(report["cluster_id"], report["old_cluster_id"]);
         let release = "ordo interface release --all --ingest";
         self.shell.says("ordo held", 0, release).await;
@@ -109,6 +108,7 @@ impl Site {
         assert_eq!((members, status.held_interfaces), (vec![1, 2, 4], 0));
         let (_, shown, _) = self.shell.run("ordo cluster status").await;
         assert!(shown.contains("with the older incarnation 1"), "{shown}");
+        self.shell.wait_superseded(2).await;
         self.shell.nodes.nodes[2].kill().unwrap();
         report
     }

@@ -87,20 +87,20 @@ impl Source {
 }
 
 impl ConfiguredSource {
+    /// Returns true if the location is that of the node's configuration.
+    pub const fn is_configured(&self) -> bool {
+        self.from.is_none()
+    }
+
     /// Opens the repository, and finds the cluster in it. With --from, nothing of `configured` is used.
     pub async fn open(
         &self,
         configured: Option<&BackupConfig>,
     ) -> Result<(Repository, ClusterDirectory)> {
-        let s3 = &self.directory.s3;
-        let repository = match (&self.from, configured) {
-            (Some(from), _) => s3.open(from)?,
-            (None, Some(backup)) => Repository::open_for_command(&backup.to, &s3.over(backup.s3.clone()))?,
-            (None, None) => bail!(UsageError(
-                "the location of the backups is missing; pass --from, or a --config that has a [backup] section"
-                    .to_owned()
-            )),
-        };
+        let repository = self
+            .directory
+            .s3
+            .open_either(self.from.as_deref(), configured)?;
         self.directory.find(repository).await
     }
 }
@@ -127,6 +127,22 @@ impl S3 {
             &location.parse::<Location>()?,
             &settings,
         )?)
+    }
+
+    /// Opens `from`, or else the repository of a node's configuration.
+    pub fn open_either(
+        &self,
+        from: Option<&str>,
+        configured: Option<&BackupConfig>,
+    ) -> Result<Repository> {
+        match (from, configured) {
+            (Some(from), _) => self.open(from),
+            (None, Some(backup)) => Ok(Repository::open_for_command(&backup.to, &self.over(backup.s3.clone()))?),
+            (None, None) => bail!(UsageError(
+                "the location of the backups is missing; pass --from, or a --config that has a [backup] section"
+                    .to_owned()
+            )),
+        }
     }
 
     /// Replaces those of the defaults for which an option is given.

@@ -41,6 +41,13 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         ));
     }
     let config = args.target.config()?;
+    if args.target.supersede && config.backup.is_none() {
+        bail!(UsageError(
+            "--supersede needs the [backup] section of the old nodes in this node's configuration. If they have none, \
+             leave the option out, and make sure that they cannot start again"
+                .to_owned()
+        ));
+    }
     let publisher = args.target.publisher(global, &config)?;
     let report = watched(async |watch| {
         let options = Options {
@@ -56,11 +63,24 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             }
         }
     });
-    publisher.publish(&report.await?)
+    let report = report.await?;
+    let marked = args
+        .target
+        .mark_old_cluster(&report, None, config.backup.as_ref())
+        .await;
+    let published = publisher.publish(&report);
+    marked.and(published)
 }
 
 async fn recover(mut recovery: Recovery<'_>, args: &Args, watch: &Watch) -> Result<LossReport> {
     if let Some(earlier) = recovery.earlier().filter(|_| !args.again) {
+        if args.target.supersede {
+            note(&format!(
+                "this run sets no mark; if the earlier one did not either, run `ordo backup supersede --cluster-id {} \
+                 --by {}` with this node's --config",
+                earlier.old_cluster_id, earlier.cluster_id
+            ));
+        }
         bail!(Conflict(format!(
             "this node was already recovered or restored at {}, and is the only voter of cluster {}: start it with \
              `ordo serve`. To replace that cluster too, which holds all interfaces again, add --again",

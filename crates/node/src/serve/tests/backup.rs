@@ -383,9 +383,10 @@ async fn reclaiming_disk_space_archives_the_log_first() {
 }
 
 #[tokio::test]
-async fn a_hanging_repository_stops_neither_writes_nor_the_shutdown() {
+async fn a_hanging_repository_stops_neither_a_start_nor_writes_nor_the_shutdown() {
     let hour = Duration::from_secs(3_600);
     let hanging = ThrottleConfig {
+        wait_get_per_call: hour,
         wait_list_per_call: hour,
         wait_list_with_delimiter_per_call: hour,
         wait_put_per_call: hour,
@@ -393,7 +394,16 @@ async fn a_hanging_repository_stops_neither_writes_nor_the_shutdown() {
     };
     let store = Arc::new(ThrottledStore::new(InMemory::new(), hanging));
     let config = BackupConfig::to_directory("unused");
-    let cluster = Cluster::backed_up(1, config, Some(Repository::on_store(store))).await;
+    let repository = Some(Repository::on_store(store));
+    let mut cluster = Cluster::backed_up(1, config, repository.clone()).await;
+    cluster.stop(1).await;
+    let seams = Seams {
+        repository,
+        ..Seams::default()
+    };
+    timeout(PATIENCE, cluster.start_node(1, seams))
+        .await
+        .unwrap();
     let written = cluster.write_many(3).await;
     let lags = |it: &BackupStatus| it.archive_lag_entries > written && it.archive_lag_ms > 0;
     cluster.until(1, "the lag is reported", lags).await;

@@ -32,6 +32,12 @@ impl Reader {
             status.backup = Some(backup);
             status.typed_problems.extend(problems);
         }
+        // Every caller gets this text as a refusal anyway.
+        if let Some(failure) = context.gate.restores.superseded() {
+            status
+                .typed_problems
+                .push(v1::ClusterProblemKind::Superseded.problem(failure.text));
+        }
         let texts = status.typed_problems.iter().map(|it| it.text.clone());
         status.problems = texts.collect();
         Ok(status)

@@ -1,0 +1,155 @@
+//! Marks that tell a cluster's nodes that another cluster has superseded theirs.
+//!
+//! A mark is outside the cluster's directory, which operators delete when they no longer need its backups. Its removal
+//! is recorded in its place, because a missing object proves nothing: a share that is not mounted looks the same.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::directory::ClusterDirectory;
+use crate::document;
+use crate::error::{Error, Result};
+use crate::limits::RESTORES_READ_MAX;
+use crate::manifest::time_text;
+use crate::repository::Repository;
+use crate::store::Store;
+
+const MARKS: &str = "superseded";
+
+/// A cluster's mark, or the record of its removal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    /// The cluster that it is about.
+    pub cluster_id: Uuid,
+    /// The cluster that supersedes it; `None` after a removal, or if the object is damaged.
+    pub successor_id: Option<Uuid>,
+    /// True if an operator has removed the mark.
+    pub is_removed: bool,
+    /// In milliseconds since 1970. It is later than that of the record before it, whatever the clocks say.
+    pub written_ms: u64,
+}
+
+impl Mark {
+    /// Says by which cluster and when, in words that follow "superseded".
+    pub fn describe(&self) -> String {
+        match self.successor_id {
+            Some(id) => format!("by cluster {id} at {}", time_text(self.written_ms)),
+            None => "according to a mark that is unreadable".to_owned(),
+        }
+    }
+}
+
+impl ClusterDirectory {
+    /// Reads the cluster's mark, which applies to all its histories. One that is damaged counts as set.
+    pub async fn mark(&self) -> Result<Option<Mark>> {
+        // A network file system would otherwise answer from its cache of missing names.
+        for directory in ["", MARKS] {
+            self.store.modified(directory).await;
+        }
+        let name = self.mark_name();
+        let read = self.store.get(&name).await;
+        match read.and_then(|bytes| document::decode(&self.store.describe(&name), &bytes)) {
+            Ok(mark) => Ok(Some(mark)),
+            Err(Error::Missing { .. }) => Ok(None),
+            Err(error) => {
+                error.into_damage()?;
+                // A proxy's error page must not stop a cluster.
+                let listed = self.store.list(MARKS, "").await?;
+                let exists = listed
+                    .iter()
+                    .any(|object| name == format!("{MARKS}/{}", object.name));
+                Ok(exists.then_some(Mark {
+                    cluster_id: self.id(),
+                    successor_id: None,
+                    is_removed: false,
+                    written_ms: 0,
+                }))
+            }
+        }
+    }
+
+    /// Lets the cluster serve again. Returns false if it had no mark here. The removal is recorded then too, since
+    /// nodes may remember a mark that the repository has lost.
+    pub async fn remove_mark(&self, now_ms: u64) -> Result<bool> {
+        let before = self.mark().await?;
+        self.write_mark(None, before, now_ms).await?;
+        Ok(before.is_some_and(|mark| !mark.is_removed))
+    }
+
+    async fn write_mark(
+        &self,
+        successor_id: Option<Uuid>,
+        before: Option<Mark>,
+        now_ms: u64,
+    ) -> Result<()> {
+        let mark = Mark {
+            cluster_id: self.id(),
+            successor_id,
+            is_removed: successor_id.is_none(),
+            written_ms: now_ms.max(before.map_or(0, |mark| mark.written_ms).saturating_add(1)),
+        };
+        let name = self.mark_name();
+        self.store.put(&name, document::encode(&mark)).await?;
+        // Files are private, so the nodes could not read a mark that root has written.
+        if let Store::Directory(directory) = &self.store {
+            for written in [MARKS, &name] {
+                directory
+                    .copy_owner(&self.id().to_string(), written)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn mark_name(&self) -> String {
+        format!("{MARKS}/{}.json", self.id())
+    }
+}
+
+impl Repository {
+    /// Returns true if the cluster has a directory or a mark here. Otherwise its nodes probably use another repository.
+    pub async fn knows(&self, cluster_id: Uuid) -> Result<bool> {
+        Ok(self.clusters().await?.contains(&cluster_id)
+            || self.cluster(cluster_id).mark().await?.is_some())
+    }
+
+    /// Marks `old` as superseded by `new`, and so the clusters that have superseded `old` before: when a restore is
+    /// repeated, those are the ones that serve. Returns the marked clusters, beginning with `old`.
+    pub async fn supersede(&self, old: Uuid, new: Uuid, now_ms: u64) -> Result<Vec<Uuid>> {
+        if old == new {
+            return Err(Error::Invalid(format!(
+                "cluster {old} cannot supersede itself"
+            )));
+        }
+        if let Some(mark) = self.cluster(new).mark().await?
+            && !mark.is_removed
+        {
+            return Err(Error::Invalid(format!(
+                "cluster {new} was itself superseded {}; name the cluster that serves now, or remove that mark first",
+                mark.describe()
+            )));
+        }
+        let mut chain: Vec<(Uuid, Option<Mark>)> = Vec::new();
+        let mut next = Some(old);
+        while let Some(id) = next
+            && id != new
+            && chain.iter().all(|(seen, _)| *seen != id)
+        {
+            if chain.len() == RESTORES_READ_MAX {
+                return Err(Error::Invalid(format!(
+                    "cluster {old} has more successors than the limit, {RESTORES_READ_MAX}; mark one of the later ones first"
+                )));
+            }
+            let mark = self.cluster(id).mark().await?;
+            next = mark.and_then(|mark| mark.successor_id);
+            chain.push((id, mark));
+        }
+        // From the end, so that a second run after a failure still finds the rest.
+        for (id, before) in chain.iter().rev() {
+            self.cluster(*id)
+                .write_mark(Some(new), *before, now_ms)
+                .await?;
+        }
+        Ok(chain.into_iter().map(|(id, _)| id).collect())
+    }
+}

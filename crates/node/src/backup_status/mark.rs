@@ -1,0 +1,56 @@
+//! The newest mark of the cluster that this node knows, from its disk, the repository or another node.
+
+use super::BackupStatus;
+use ordo_backup::Mark;
+use ordo_wire::internal::v1::ClusterMark;
+use uuid::Uuid;
+
+impl BackupStatus {
+    /// Takes a mark of this node's cluster, unless a later one is known, and passes it on to the other nodes.
+    pub(crate) fn learn_mark(&self, mark: Mark) {
+        let known = &mut self.lock().report.mark;
+        if known
+            .as_ref()
+            .is_none_or(|known| known.written_ms < mark.written_ms)
+        {
+            let bytes = |id: Uuid| id.as_bytes().to_vec().into();
+            *known = Some(ClusterMark {
+                cluster_id: bytes(mark.cluster_id),
+                successor_id: mark.successor_id.map(bytes).unwrap_or_default(),
+                is_removed: mark.is_removed,
+                written_ms: mark.written_ms,
+            });
+        }
+    }
+
+    /// The cluster's newest mark in any node's report.
+    pub(crate) fn newest_mark(&self, cluster_id: Uuid) -> Option<Mark> {
+        let state = self.lock();
+        let others = state
+            .others
+            .values()
+            .filter_map(|(report, _)| report.as_ref());
+        let newest = others
+            .chain([&state.report])
+            .filter_map(|report| report.mark.as_ref())
+            .filter(|mark| mark.cluster_id[..] == cluster_id.as_bytes()[..])
+            .max_by_key(|mark| mark.written_ms)?;
+        Some(Mark {
+            cluster_id,
+            successor_id: Uuid::from_slice(&newest.successor_id).ok(),
+            is_removed: newest.is_removed,
+            written_ms: newest.written_ms,
+        })
+    }
+
+    /// Notes why this node keeps failing to read the mark, or that it no longer does.
+    pub(crate) fn set_mark_error(&self, error: Option<&str>) {
+        self.lock().mark_error = error.map(|error| {
+            format!(
+                "node {} cannot tell whether the cluster is superseded: {}",
+                self.own,
+                super::printable(error)
+            )
+        });
+    }
+}
