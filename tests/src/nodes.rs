@@ -59,6 +59,10 @@ static PORTS: OnceLock<Range<u32>> = OnceLock::new();
 /// that dies is replaced after 6 s. Further keys of `[raft]` may follow.
 pub const STABLE_LEADER: &str = "[raft]\nelection_ms_min = 5000\nelection_ms_max = 6000\n";
 
+/// The multi-threaded runtime, which nodes otherwise use only on more than two cores. Further keys of `[limits]` may
+/// follow.
+pub const FOUR_THREADS: &str = "[limits]\nthreads = 4\n";
+
 /// For commands that set no timeout: a busy machine can stall a node for longer than the default of 10 s.
 pub const COMMAND_TIMEOUT: &str = "--timeout=30";
 

@@ -156,7 +156,9 @@ impl Cli {
             Command::Access(command) => return access::run(global, command).await,
             Command::Status(args) => return status::run(global, args).await,
             Command::Dev(args) => dev::run(global, args).await?,
-            Command::Serve(args) => serve::run(args).await?,
+            Command::Serve(_) => {
+                unreachable!("main runs a node, on the runtime of its configuration")
+            }
             Command::Interface(command) => interface::run(global, command).await?,
             Command::Apply(args) => apply::run(global, args).await?,
             Command::Produce(args) => produce::run(global, args).await?,

@@ -109,6 +109,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
         stderr::unblock().context("starting the thread for log lines")?;
     }
     logs::init(&cli.global, default)?;
+    if let Command::Serve(args) = cli.command {
+        return serve(args).map(|()| ExitCode::SUCCESS);
+    }
     let few_threads = serves || matches!(cli.command, Command::Bench(_));
     let runtime = runtime(few_threads).context("starting the runtime")?;
     if is_service {
@@ -118,6 +121,24 @@ fn run(cli: Cli) -> Result<ExitCode> {
     if serves {
         ordo_node::serve::leave(runtime);
     }
+    result
+}
+
+/// Runs a node with the configured number of threads.
+fn serve(args: commands::serve::Args) -> Result<()> {
+    let config = args.config()?;
+    let runtime = match config.limits.threads {
+        None => runtime(true),
+        Some(1) => Builder::new_current_thread().enable_all().build(),
+        Some(count) => Builder::new_multi_thread()
+            .worker_threads(count as usize)
+            .enable_all()
+            .build(),
+    };
+    let runtime = runtime.context("starting the runtime")?;
+    supervisor::reload_on_hangup(&runtime).context("catching SIGHUP")?;
+    let result = runtime.block_on(commands::serve::run(args, config));
+    ordo_node::serve::leave(runtime);
     result
 }
 

@@ -1,8 +1,8 @@
 //! Kills nodes under load, again and again, at random and at critical points.
 
-use crate::Nodes;
 use crate::shim::{compile, preload};
 use crate::traffic::Traffic;
+use crate::{FOUR_THREADS, Nodes};
 use anyhow::Result;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -63,7 +63,7 @@ struct Torture {
 /// # Panics
 /// When the cluster does not come back.
 pub async fn kill(cycles: u32, seed: u64, progress: impl Fn(u32, &Killed)) -> Result<Killed> {
-    let nodes = Nodes::running(3, SMALL_SNAPSHOTS).await?;
+    let nodes = Nodes::running(3, &format!("{FOUR_THREADS}{SMALL_SNAPSHOTS}")).await?;
     let library = compile(nodes.directory())?;
     let mut torture = Torture {
         nodes,

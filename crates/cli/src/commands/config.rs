@@ -77,6 +77,8 @@ struct Limits {
     proposal_bytes: u64,
     cache_bytes: u64,
     dead_letters: u64,
+    /// Null if the number follows from that of the cores.
+    threads: Option<u32>,
 }
 
 #[derive(Serialize)]
@@ -128,6 +130,7 @@ impl From<Config> for Checked {
                 proposal_bytes: limits.proposal_bytes,
                 cache_bytes: limits.cache_bytes,
                 dead_letters: limits.dead_letters,
+                threads: limits.threads,
             },
             raft: Raft {
                 heartbeat_ms: raft.heartbeat_ms,
@@ -185,6 +188,13 @@ impl Card for Checked {
                     bytes(limits.proposal_bytes),
                     bytes(limits.cache_bytes),
                     limits.dead_letters,
+                ),
+            ),
+            (
+                "threads",
+                limits.threads.map_or_else(
+                    || "by the number of cores".to_owned(),
+                    |count| count.to_string(),
                 ),
             ),
             (

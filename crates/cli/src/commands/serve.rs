@@ -49,19 +49,27 @@ pub struct Args {
     exit_with_parent: bool,
 }
 
-pub async fn run(args: Args) -> Result<()> {
+impl Args {
+    /// Loads the configuration, which the runtime depends on.
+    pub fn config(&self) -> Result<Config> {
+        let overrides = Overrides {
+            node_id: self.node_id,
+            data_dir: self.data_dir.clone(),
+            public: self.public.clone(),
+            peer: self.peer.clone(),
+            http: self.http.clone(),
+            allow_plaintext: self.allow_plaintext.then_some(true),
+        };
+        Config::load(self.config.as_deref(), &overrides)
+            .map_err(|errors| UsageError(format!("invalid configuration:\n{errors}")).into())
+    }
+}
+
+pub async fn run(args: Args, config: Config) -> Result<()> {
     ordo_node::abort_on_panic();
     let mut signals = Signals::new()?;
-    let overrides = Overrides {
-        node_id: args.node_id,
-        data_dir: args.data_dir,
-        public: args.public,
-        peer: args.peer,
-        http: args.http,
-        allow_plaintext: args.allow_plaintext.then_some(true),
-    };
-    let config = Config::load(args.config.as_deref(), &overrides)
-        .map_err(|errors| UsageError(format!("invalid configuration:\n{errors}")))?;
+    let threads = tokio::runtime::Handle::current().metrics().num_workers();
+    tracing::info!(threads, "this node is starting");
     if let Some(notice) = crate::cli::build_notice() {
         tracing::warn!("{notice}");
     }

@@ -107,6 +107,8 @@ pub struct Limits {
     pub cache_bytes: u64,
     /// Dead letters of all interfaces together. Near it the interfaces that have most are refused ingest.
     pub dead_letters: u64,
+    /// Threads for connections and consensus in `ordo serve`. By default their number follows from that of the cores.
+    pub threads: Option<u32>,
 }
 
 /// Consensus timing and log compaction.
@@ -172,6 +174,7 @@ impl Default for Limits {
             proposal_bytes: 32 * MIB,
             cache_bytes: 64 * MIB,
             dead_letters: dead_letters_for(3_072 * MIB),
+            threads: None,
         }
     }
 }

@@ -110,6 +110,7 @@ fn limits(mut table: Table<'_>, default: &Limits) -> Limits {
     let proposal_bytes = table.size("proposal_bytes", 17 * MIB..=4_096 * MIB);
     let cache_bytes = table.size("cache_bytes", MIB..=u64::MAX);
     let dead_letters = table.number("dead_letters", 1..=u64::MAX);
+    let threads = table.number("threads", 1..=256);
     table.finish();
     let narrow = |number: u64| u32::try_from(number).expect("at most 1,000,000");
     let memory_bytes = memory_bytes.unwrap_or(default.memory_bytes);
@@ -121,6 +122,7 @@ fn limits(mut table: Table<'_>, default: &Limits) -> Limits {
         proposal_bytes: proposal_bytes.unwrap_or(default.proposal_bytes),
         cache_bytes: cache_bytes.unwrap_or(default.cache_bytes),
         dead_letters: dead_letters.unwrap_or(dead_letters_for(memory_bytes)),
+        threads: threads.map(narrow),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use ordo_core::Key;
 use ordo_tests::clients::{consume, create, send};
-use ordo_tests::{Nodes, eventually, get, until, within};
+use ordo_tests::{FOUR_THREADS, Nodes, eventually, get, until, within};
 use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;
@@ -41,7 +41,9 @@ async fn status(nodes: &Nodes) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_differs_is_found_does_not_lead_and_is_rebuilt() {
     let compared = "[raft]\ncompare_interval_ms = \"1s\"\n";
-    let mut nodes = Nodes::running(3, compared).await.unwrap();
+    let mut nodes = Nodes::running(3, &format!("{FOUR_THREADS}{compared}"))
+        .await
+        .unwrap();
     let cluster = nodes.cluster().unwrap();
     create(&cluster, "lab", &[]).await;
     send(&cluster, 1, 10).await.unwrap();

@@ -3,14 +3,14 @@
 use ordo_tests::clients::{create, message, send, send_singly};
 use ordo_tests::shim::{compile, preload};
 use ordo_tests::small_disk::SmallDisk;
-use ordo_tests::{Nodes, eventually};
+use ordo_tests::{FOUR_THREADS, Nodes, eventually};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
 /// Starts three nodes whose syncs fail while a certain file exists.
 async fn that_can_fail(extra: &str) -> Nodes {
-    let mut nodes = Nodes::configure(3, extra).unwrap();
+    let mut nodes = Nodes::configure(3, &format!("{FOUR_THREADS}{extra}")).unwrap();
     let library = compile(nodes.directory()).unwrap();
     for place in 0..3 {
         let trigger = trigger(&nodes, place);

@@ -4,7 +4,7 @@ use ordo_tests::clients::{consume, send, staged};
 use ordo_tests::namespaces::Namespaces;
 use ordo_tests::proxy::{End, Net, Way};
 use ordo_tests::traffic::Traffic;
-use ordo_tests::{Node, Nodes, PATIENCE, eventually, until};
+use ordo_tests::{FOUR_THREADS, Node, Nodes, PATIENCE, eventually, until};
 use ordo_wire::v1::delivery_service_client::DeliveryServiceClient;
 use ordo_wire::v1::{DeliverRequest, DeliverResponse, Subscribe};
 use std::time::Duration;
@@ -22,7 +22,7 @@ struct Broken {
 }
 
 async fn with_traffic() -> Broken {
-    with_traffic_on(Nodes::configure(3, "").unwrap()).await
+    with_traffic_on(Nodes::configure(3, FOUR_THREADS).unwrap()).await
 }
 
 async fn with_traffic_on(mut nodes: Nodes) -> Broken {
@@ -193,7 +193,7 @@ async fn a_leader_whose_network_interface_goes_down_is_replaced() {
 /// stops following the leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn five_voters_replace_a_leader_that_reaches_only_one_of_them() {
-    let mut nodes = Nodes::configure(5, "").unwrap();
+    let mut nodes = Nodes::configure(5, FOUR_THREADS).unwrap();
     let net = Net::between(&nodes).await.unwrap();
     nodes.form().await.unwrap();
     let leader = nodes.leader().await;

@@ -5,7 +5,7 @@ use ordo_tests::clients::{send, send_singly};
 use ordo_tests::file_damage::{files, flip};
 use ordo_tests::proxy::{End, Net, Way};
 use ordo_tests::shim::{compile, preload};
-use ordo_tests::{Nodes, PATIENCE, STABLE_LEADER, eventually};
+use ordo_tests::{FOUR_THREADS, Nodes, PATIENCE, STABLE_LEADER, eventually};
 use std::fs;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::unix::pipe;
@@ -25,7 +25,7 @@ async fn is_green(nodes: &Nodes) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_disk_hangs_gives_way_and_leads_again_when_it_is_needed() {
-    let mut nodes = Nodes::configure(3, "").unwrap();
+    let mut nodes = Nodes::configure(3, FOUR_THREADS).unwrap();
     let library = compile(nodes.directory()).unwrap();
     let hang = [0, 1, 2].map(|place| nodes.directory().join(format!("hang{place}")));
     for (node, hang) in nodes.nodes.iter_mut().zip(&hang) {
@@ -193,7 +193,7 @@ async fn a_node_serves_and_stops_while_nobody_reads_its_standard_error() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failover_needs_no_dns() {
-    let mut nodes = Nodes::configure(3, "").unwrap();
+    let mut nodes = Nodes::configure(3, FOUR_THREADS).unwrap();
     let library = compile(nodes.directory()).unwrap();
     let no_dns = nodes.directory().join("no-dns");
     for node in &mut nodes.nodes {

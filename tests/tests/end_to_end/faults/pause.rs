@@ -1,13 +1,18 @@
 //! Processes that are stopped for longer than a lease and an election, and then go on as if nothing had happened.
 
 use ordo_tests::traffic::Traffic;
-use ordo_tests::{Nodes, STABLE_LEADER, eventually};
+use ordo_tests::{FOUR_THREADS, Node, Nodes, STABLE_LEADER, eventually, until};
 use std::time::Duration;
 
 const INTERFACES: [&str; 3] = ["lab/a", "lab/b", "lab/c"];
 
 async fn with_traffic(extra: &str) -> (Nodes, Traffic) {
-    let nodes = Nodes::running(3, extra).await.unwrap();
+    let nodes = Nodes::running(3, &format!("{FOUR_THREADS}{extra}"))
+        .await
+        .unwrap();
+    // The number in this line is the runtime's own.
+    let has_four = |node: &Node| node.said().contains("this node is starting threads=4");
+    until("four threads", || nodes.nodes.iter().all(has_four)).await;
     let cluster = nodes.cluster().unwrap();
     let traffic = Traffic::start(&cluster, &INTERFACES, Duration::from_millis(2))
         .await

@@ -186,7 +186,7 @@ fn the_first_admins_token_is_compared_without_being_sent() {
 /// A new key needs a decision.
 #[test]
 fn every_key_is_compared_or_may_differ() {
-    const MAY_DIFFER: &str = "node_id data_dir public peer http allow_plaintext limits.memory_bytes \
+    const MAY_DIFFER: &str = "node_id data_dir public peer http allow_plaintext limits.threads limits.memory_bytes \
         limits.disk_free_bytes limits.proposal_bytes limits.cache_bytes raft.snapshot_entries raft.log_bytes \
         raft.batch_delay_ms raft.keep_entries tls.public.certificate tls.public.key tls.peer.certificate \
         tls.peer.key tls.http.certificate tls.http.key backup.archive_bytes backup.rate_bytes backup.s3.credentials_file \
