@@ -43,9 +43,12 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
     let printed = Output::new(global.output).done(&attention.text(), &attention);
     if attention.totals.is_none() {
         let cluster = &attention.cluster;
-        let why = match cluster.confirmed || cluster.unreachable_leader_id.is_some() {
-            true => "without a response from the leader",
-            false => "without a quorum",
+        let why = if cluster.is_superseded() {
+            "while the cluster is superseded"
+        } else if cluster.confirmed || cluster.unreachable_leader_id.is_some() {
+            "without a response from the leader"
+        } else {
+            "without a quorum"
         };
         bail!(Unavailable(format!(
             "{why}, the interfaces cannot be examined"
