@@ -60,6 +60,7 @@ impl NodeSetup {
             seed: Some(boot.seed),
             check_invariants: true,
             storage: Some(storage(host, boot)),
+            install_time: boot.install_time,
             repository: self.backup.as_ref().map(|(_, it)| it.clone()),
             ..Seams::default()
         }

@@ -43,6 +43,8 @@ pub struct Degraded {
     pub disk_hung_until_ms: u64,
     /// Least duration of a write.
     pub write_ms: u64,
+    /// Least duration of the installation of a snapshot, from the next start on.
+    pub install_ms: u64,
     /// Hosts at which its large packets do not arrive.
     pub loses_large_to: Vec<String>,
     /// Links of limited bandwidth, by the host at the other end.
@@ -96,7 +98,7 @@ struct State {
     hurt: bool,
     /// Makes some of the leader's proposals fail.
     wrong_proposals: bool,
-    /// Longest time for which the disk is busy before it takes the next group of writes, in milliseconds.
+    /// Longest time that a group of writes takes, in milliseconds.
     disk_busy_ms_max: u64,
     degraded: Degraded,
     /// Offset of its wall clock in milliseconds, and the parts in a thousand by which it runs fast.
@@ -130,6 +132,8 @@ pub struct Boot {
     pub memory: MemoryState,
     /// The configuration.
     pub config: Config,
+    /// Duration of the installation of a snapshot.
+    pub install_time: Duration,
 }
 
 /// Creates an empty state store, whose flushes leave something out if a bug says so.
@@ -242,7 +246,14 @@ impl SimHost {
         config.peers.clone_from(&self.peers);
         config.raft = self.timing.clone();
         config.limits.cache_bytes = 64 << 10;
+        let install_ms_max = if state.rng.random_ratio(1, 4) {
+            3_000
+        } else {
+            200
+        };
+        let install_ms = state.degraded.install_ms + state.rng.random_range(10..install_ms_max);
         Boot {
+            install_time: Duration::from_millis(install_ms),
             number: state.boots,
             seed: state.rng.random(),
             disk: state.disk.clone(),
@@ -427,7 +438,7 @@ impl SimHost {
         self.lock().fault = Some(fault);
     }
 
-    /// Sets the longest time for which the disk is busy before a group of writes, in milliseconds.
+    /// Sets the longest time that a group of writes takes, in milliseconds.
     pub fn set_disk_busy(&self, ms_max: u64) {
         self.lock().disk_busy_ms_max = ms_max;
     }
@@ -516,7 +527,7 @@ impl SimHost {
         self.lock().fault
     }
 
-    /// Draws the time for which the disk is busy before it takes the next group of writes.
+    /// Draws the time that the next group of writes takes.
     pub fn disk_delay(&self) -> Duration {
         let mut state = self.lock();
         let max = state.disk_busy_ms_max;

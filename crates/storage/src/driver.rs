@@ -5,6 +5,7 @@
 
 use std::future::Future;
 use std::thread;
+use std::time::Duration;
 
 /// Runs long work. The order in which threads run depends on no seed, so a simulation only has tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +31,13 @@ impl Driver {
             }
             Self::Tasks => drop(runtime.spawn(work)),
         }
+    }
+}
+
+/// Lets simulated work take time. Without a duration, it needs no timer.
+pub(crate) async fn pause(duration: Duration) {
+    if !duration.is_zero() {
+        tokio::time::sleep(duration).await;
     }
 }
 

@@ -151,6 +151,8 @@ pub struct MachineOptions {
     pub rules: &'static dyn Rules,
     /// Returns freed memory to the system. Called after the state was dropped, before a snapshot's is loaded.
     pub release_memory: fn(),
+    /// Time that is added to the installation of a snapshot. Simulated storage would otherwise take none.
+    pub install_time: Duration,
 }
 
 impl Default for MachineOptions {
@@ -164,6 +166,7 @@ impl Default for MachineOptions {
             steps: None,
             rules: &Production,
             release_memory: || (),
+            install_time: Duration::ZERO,
         }
     }
 }

@@ -72,6 +72,7 @@ pub(super) fn start_machine<P: Components>(
     );
     let options = MachineOptions {
         check_invariants: seams.check_invariants,
+        install_time: seams.install_time,
         steps: Some(metrics.steps()),
         rules: components.rules(),
         first_saved_at: [34, 67, 100][config.node_id as usize % 3],

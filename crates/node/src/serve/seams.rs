@@ -9,7 +9,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use std::fmt;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Returns the memory in use and the free disk space, in bytes; `None` where they can't be measured.
 pub type Measure = Arc<dyn Fn() -> (Option<u64>, Option<u64>) + Send + Sync>;
@@ -36,6 +36,8 @@ pub struct Seams {
     pub resources: Option<Measure>,
     /// Storage for log and state; the data directory by default.
     pub storage: Option<SimulatedStorage>,
+    /// Time that is added to the installation of a snapshot.
+    pub install_time: Duration,
     /// The repository of a node that has a `[backup]` section; the configured one by default.
     pub repository: Option<Repository>,
 }
@@ -58,6 +60,7 @@ impl Default for Seams {
             check_invariants: false,
             resources: None,
             storage: None,
+            install_time: Duration::ZERO,
             repository: None,
         }
     }

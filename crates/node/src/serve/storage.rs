@@ -24,7 +24,7 @@ pub struct SimulatedStorage {
     pub disk: Arc<dyn Disk>,
     /// Layout of the log.
     pub log: LogOptions,
-    /// Returns the time that the disk is busy before it takes the next group of writes.
+    /// Returns the time that the next group of writes takes, with its sync.
     pub delay: Box<dyn FnMut() -> Duration + Send>,
     /// The part of the state that survives a crash.
     pub state: Arc<dyn EngineFactory>,

@@ -1,23 +1,27 @@
 //! Runs the writer as a task, for simulations.
 //!
-//! Their clock stands still while a thread runs, so a writer on a thread would take no simulated time. Here a delay
-//! precedes each write, during which a simulated crash can lose the queued records.
+//! Their clock stands still while a thread runs, so a writer on a thread would take no simulated time. Here a write
+//! and its sync each have a duration, in which consensus goes on and a simulated crash can lose the records.
 
 use super::{LogWriter, Step};
+use crate::driver::pause;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 impl LogWriter {
-    /// Drives the writer until the log is closed or fails. `delay` is drawn before each group is written: until then
-    /// the queued work is in memory only, as it is while a real disk is busy.
+    /// Drives the writer until the log is closed or fails. `delay` is drawn for each group, whose write and sync each
+    /// take half of it.
     pub async fn run_as_task(mut self, mut delay: impl FnMut() -> Duration + Send) {
         let work = Arc::new(Notify::new());
         let wake = Arc::clone(&work);
         self.shared.set_notify(Box::new(move || wake.notify_one()));
         loop {
-            let step = self.after(delay(), Self::step).await;
+            let step = match self.begin_step() {
+                Step::Worked => self.write_group(delay()).await,
+                step => step,
+            };
             if let Some(job) = self.spare_job() {
                 let made = job.run();
                 self.spare_made(made);
@@ -33,7 +37,7 @@ impl LogWriter {
                         while let Some(after) = self.options.probe_after
                             && timeout(after, work.notified()).await.is_err()
                         {
-                            if self.after(delay(), Self::probe).await == Step::Failed {
+                            if self.probe_after(delay()).await == Step::Failed {
                                 return;
                             }
                         }
@@ -52,11 +56,26 @@ impl LogWriter {
         }
     }
 
-    async fn after(&mut self, pause: Duration, step: fn(&mut Self) -> Step) -> Step {
+    async fn write_group(&mut self, duration: Duration) -> Step {
+        let before = self.sync_counts();
         self.shared.stopwatch.start();
-        if !pause.is_zero() {
-            sleep(pause).await;
+        let written = async {
+            pause(duration / 2).await;
+            self.execute()?;
+            self.write_buffer()?;
+            pause(duration / 2).await;
+            self.sync_buffer()?;
+            self.notify_waiting();
+            Ok(())
         }
-        self.measured(step)
+        .await;
+        self.shared.stopwatch.stop(self.sync_counts() != before);
+        self.end_step(written)
+    }
+
+    async fn probe_after(&mut self, duration: Duration) -> Step {
+        self.shared.stopwatch.start();
+        pause(duration).await;
+        self.measured(Self::probe)
     }
 }

@@ -151,6 +151,17 @@ impl LogWriter {
 
     /// Writes queued work, up to the size limit of a group, with one sync.
     pub fn step(&mut self) -> Step {
+        match self.begin_step() {
+            Step::Worked => {
+                let written = self.execute().and_then(|()| self.flush());
+                self.end_step(written)
+            }
+            step => step,
+        }
+    }
+
+    /// Takes the next group from the queue. Returns [`Step::Worked`] if there is one.
+    pub(super) fn begin_step(&mut self) -> Step {
         if self.failed {
             return Step::Failed;
         }
@@ -158,7 +169,11 @@ impl LogWriter {
         if self.group.is_empty() {
             return if closed { Step::Closed } else { Step::Idle };
         }
-        match self.execute() {
+        Step::Worked
+    }
+
+    pub(super) fn end_step(&mut self, written: Result<(), LogError>) -> Step {
+        match written {
             Ok(()) => Step::Worked,
             Err(error) => self.fail(error),
         }
@@ -182,10 +197,7 @@ impl LogWriter {
         }
         let written = self.begin_batch(0).and_then(|()| self.flush());
         self.marker_due = false;
-        match written {
-            Ok(()) => Step::Worked,
-            Err(error) => self.fail(error),
-        }
+        self.end_step(written)
     }
 
     /// Writes and syncs a block of zeros where the next batch will be, which leaves the log as it is.
@@ -205,11 +217,15 @@ impl LogWriter {
 
     /// Takes a step for which the stopwatch was started.
     pub(super) fn measured(&mut self, step: fn(&mut Self) -> Step) -> Step {
-        let syncs = |it: &Self| (it.shared.syncs(), it.meta.meta.generation, it.probes);
-        let before = syncs(self);
+        let before = self.sync_counts();
         let step = step(self);
-        self.shared.stopwatch.stop(syncs(self) != before);
+        self.shared.stopwatch.stop(self.sync_counts() != before);
         step
+    }
+
+    /// Counters of which every sync raises one.
+    pub(super) fn sync_counts(&self) -> [u64; 3] {
+        [self.shared.syncs(), self.meta.meta.generation, self.probes]
     }
 
     fn take_group(&mut self) -> bool {
@@ -224,7 +240,8 @@ impl LogWriter {
         state.closed
     }
 
-    fn execute(&mut self) -> Result<(), LogError> {
+    /// Executes the group. Its last records stay in the buffer.
+    pub(super) fn execute(&mut self) -> Result<(), LogError> {
         while let Some(op) = self.group.pop_front() {
             match op {
                 Op::Append {
@@ -258,7 +275,7 @@ impl LogWriter {
                 }
             }
         }
-        self.flush()
+        Ok(())
     }
 
     fn append(&mut self, records: &[Record]) -> Result<(), LogError> {
@@ -434,6 +451,12 @@ impl LogWriter {
 
     /// Writes and syncs the buffer, and publishes the result; those who wait are notified later.
     pub(super) fn write_out(&mut self) -> Result<(), LogError> {
+        self.write_buffer()?;
+        self.sync_buffer()
+    }
+
+    /// The first half of [`Self::write_out`].
+    pub(super) fn write_buffer(&mut self) -> Result<(), LogError> {
         self.end_batch();
         if !self.buffer.is_empty() {
             let active = &self.active;
@@ -452,12 +475,20 @@ impl LogWriter {
                 .file
                 .write_at(&self.buffer, self.offset)
                 .map_err(LogError::io("write", &active.name))?;
+        }
+        Ok(())
+    }
+
+    /// The second half of [`Self::write_out`].
+    pub(super) fn sync_buffer(&mut self) -> Result<(), LogError> {
+        if !self.buffer.is_empty() {
+            let active = &self.active;
             active
                 .file
                 .sync_data()
                 .map_err(LogError::io("sync", &active.name))?;
             self.shared.count_sync(self.buffer.len());
-            self.offset = end;
+            self.offset += self.buffer.len() as u64;
             self.synced.offset = self.offset;
             self.buffer.clear();
             self.buffer.shrink_to(2 * self.options.group_bytes_max);
@@ -479,7 +510,7 @@ impl LogWriter {
         Ok(())
     }
 
-    fn notify_waiting(&mut self) {
+    pub(super) fn notify_waiting(&mut self) {
         for done in self.waiting.drain(..) {
             done(Ok(()));
         }

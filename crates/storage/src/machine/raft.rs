@@ -6,6 +6,7 @@
 
 use super::job_loop::{Committed, Job};
 use super::{Machine, MachineHandle};
+use crate::driver::pause;
 use crate::error::StoreError;
 use crate::snapshot::manifest::{Manifest, SnapshotFile};
 use crate::store::StateStore;
@@ -111,11 +112,13 @@ impl<E: Send + 'static> Machine<E> {
         // No entry is applied meanwhile, but the machine thread answers queries while the files are verified.
         let store = self.store.clone();
         let adopt = move || store.adopt(meta, &snapshot, &verified);
+        pause(self.options.install_time / 2).await;
         let adopted = self
             .store
             .backend()
             .run_blocking("ordo-install", adopt)
             .await?;
+        pause(self.options.install_time / 2).await;
         let install = |done| Job::Install(Box::new(adopted), done);
         let replaced = self.handle().ask(install).await?;
         let release = move || {
