@@ -9,6 +9,7 @@ use ordo_storage::{Entry, EntryPayload, LeaderId, LogId, Vote};
 use ordo_test_support::MemoryRows;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -24,6 +25,7 @@ const STATES_COMPARED_EVERY: u64 = 16;
 pub struct Watch {
     notes: Notes,
     inner: Arc<Mutex<Inner>>,
+    has_revert: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
@@ -147,6 +149,7 @@ impl Watch {
         Self {
             notes,
             inner: Arc::default(),
+            has_revert: Arc::default(),
         }
     }
 
@@ -155,7 +158,20 @@ impl Watch {
     }
 
     fn broken(&self, check: &str, what: impl std::fmt::Display) {
-        self.notes.violation(check, what);
+        if !self.has_revert() {
+            self.notes.violation(check, what);
+        }
+    }
+
+    /// Records that a disk was reverted. Raft guarantees nothing from then on, so these checks end.
+    pub fn reverted(&self) {
+        self.has_revert.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true if a disk was reverted.
+    #[must_use]
+    pub fn has_revert(&self) -> bool {
+        self.has_revert.load(Ordering::Relaxed)
     }
 
     /// The highest index that any node has applied.
@@ -593,6 +609,19 @@ impl Watch {
 
     /// Checks the state of consensus reported by a node; called between two steps.
     pub fn look(&self, host: &SimHost, now: RaftStatus) {
+        if let Some(context) = host.running() {
+            let metrics = context.raft.server_metrics().borrow_watched().clone();
+            let member = metrics.membership_config.get_node(&metrics.id);
+            let storage_id = context.identity.storage_id();
+            if metrics.state.is_leader()
+                && member.is_some_and(|member| member.storage_id != storage_id)
+            {
+                self.broken(
+                    "a_node_leads_as_itself",
+                    format_args!("{} leads in the place of another disk", host.name),
+                );
+            }
+        }
         let indexes = [
             now.purged,
             now.snapshot,

@@ -18,6 +18,7 @@ mod disk;
 mod drill;
 pub mod faults;
 mod instrumented;
+mod ledger;
 mod machine;
 mod network;
 mod node;

@@ -1,4 +1,4 @@
-//! A machine in a run with disasters: it serves one cluster after another, and runs restores and recoveries.
+//! A machine that serves one cluster after another, and runs restores and recoveries.
 
 use crate::checker::Watch;
 use crate::node::{self, NodeSetup};
@@ -56,6 +56,11 @@ impl Machine {
         self.0.borrow_mut().watch = watch.clone();
     }
 
+    /// Configures it with the id of another machine's node.
+    pub fn set_node_id(&self, node_id: u64) {
+        self.0.borrow_mut().setup.node_id = Some(node_id);
+    }
+
     /// Makes the next start run `command` instead of the node.
     pub fn schedule(&self, command: Offline) {
         self.0.borrow_mut().command = Some(command);
@@ -94,7 +99,6 @@ async fn execute(
 ) -> anyhow::Result<LossReport> {
     let boot = setup.boot(&host);
     let (config, seams) = (&boot.config, setup.seams(&host, &boot));
-    let (_, repository) = setup.backup.as_ref().context("there is no repository")?;
     let options = Options {
         actor: "operator".to_owned(),
         rules: &FaultyRules,
@@ -102,6 +106,7 @@ async fn execute(
     };
     match command {
         Offline::Restore(cluster_id, until) => {
+            let (_, repository) = setup.backup.as_ref().context("there is no repository")?;
             let source = Source {
                 repository,
                 reader: &repository.cluster(cluster_id).reader(Identities::default()),

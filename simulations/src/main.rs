@@ -83,8 +83,9 @@ fn run(args: &Args) -> Result<ExitCode> {
         bug,
     };
     ensure!(
-        args.history.is_none() || variant.scenario != Scenario::Disaster,
-        "the scenario disaster has no history file; --trace prints its events"
+        args.history.is_none()
+            || !matches!(variant.scenario, Scenario::Disaster | Scenario::Members),
+        "the scenarios disaster and members have no history file; --trace prints their events"
     );
     if let Some(seed) = args.seed {
         return one(args, seed, variant);

@@ -32,6 +32,8 @@ const EARLIER_CLUSTER: uuid::Uuid = uuid::uuid!("6f72646f-0000-4000-8000-0000000
 pub struct NodeSetup {
     /// The cluster that it initializes begins at feature level 2.
     pub founds_earlier: bool,
+    /// Its node id, if that is not the machine's number.
+    pub node_id: Option<u64>,
     /// Its `[access]` section.
     pub access: AccessConfig,
     /// Its `[backup]` section, and the repository that replaces the configured one.
@@ -42,6 +44,7 @@ impl NodeSetup {
     /// Begins the next start of the node of `host`.
     pub fn boot(&self, host: &SimHost) -> Boot {
         let mut boot = host.boot();
+        boot.config.node_id = self.node_id.unwrap_or(host.id);
         boot.config.access = self.access.clone();
         boot.config.backup = self.backup.as_ref().map(|(config, _)| config.clone());
         boot
@@ -59,6 +62,9 @@ impl NodeSetup {
             boot: BootClock::new(move || machine.suspended()),
             seed: Some(boot.seed),
             check_invariants: true,
+            // The hashes travel with the polls of memory and disk.
+            resources: (boot.config.raft.compare_interval_ms > 0)
+                .then(|| Arc::new(|| (None, None)) as _),
             storage: Some(storage(host, boot)),
             install_time: boot.install_time,
             repository: self.backup.as_ref().map(|(_, it)| it.clone()),
@@ -101,11 +107,15 @@ pub async fn run(host: Arc<SimHost>, watch: Watch, setup: NodeSetup) -> turmoil:
 /// Runs the node; returns the reason why it stopped.
 async fn live(host: Arc<SimHost>, watch: Watch, boot: Boot, setup: NodeSetup) -> String {
     let number = boot.number;
-    let node = match start(&host, watch, boot, &setup).await {
+    let is_excused = |error: &ServeError| {
+        let is_refused = error.exit_status() == 10 && !matches!(error, ServeError::Storage(_));
+        host.was_hurt() || host.is_dead(number) || (is_refused && watch.has_revert())
+    };
+    let node = match start(&host, watch.clone(), boot, &setup).await {
         Ok(node) => node,
         Err(error) => {
             // Nothing that a run does to a disk counts as damage: a node that comes back must start.
-            if !host.was_hurt() && !host.is_dead(number) {
+            if !is_excused(&error) {
                 host.notes.violation(
                     "a_node_comes_back",
                     format_args!("{} does not start: {error}", host.name),
@@ -124,7 +134,7 @@ async fn live(host: Arc<SimHost>, watch: Watch, boot: Boot, setup: NodeSetup) ->
         error = node.failed() => error,
         () = watch_quorum(&host) => unreachable!("it is watched for ever"),
     };
-    if !host.was_hurt() && !host.is_dead(number) {
+    if !is_excused(&error) {
         host.notes.violation(
             "a_node_goes_on",
             format_args!("{} stopped by itself: {error}", host.name),

@@ -3,7 +3,7 @@
 use crate::network::{self, PEER, PUBLIC};
 use crate::run::Notes;
 use ordo_client::{CallError, Cluster, Secret, proto};
-use ordo_model::attention::{self, Check, CheckState};
+use ordo_model::attention::{self, Check, CheckState, Severity};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -34,6 +34,8 @@ pub enum Job {
     Rejoin(u64),
     /// Ask once for a change of a node, whether or not it makes sense.
     Ask(Change, u64),
+    /// Ask once to replace a node by the one on another machine, which has the same id.
+    ReplaceBy { node_id: u64, machine: u64 },
     /// Run `ordo status --check` for the canary's interface.
     Status,
 }
@@ -62,6 +64,7 @@ pub struct Operator {
     changing: Arc<AtomicBool>,
     idle: Arc<AtomicBool>,
     saw_ok: Arc<AtomicBool>,
+    saw_two_histories: Arc<AtomicBool>,
     left: Arc<Mutex<Vec<Job>>>,
     notes: Notes,
     nodes: Vec<String>,
@@ -80,6 +83,7 @@ impl Operator {
             changing: Arc::default(),
             idle: Arc::new(AtomicBool::new(true)),
             saw_ok: Arc::default(),
+            saw_two_histories: Arc::default(),
             left: Arc::default(),
             notes,
             nodes: nodes.to_vec(),
@@ -125,6 +129,12 @@ impl Operator {
     #[must_use]
     pub fn saw_ok(&self) -> bool {
         self.saw_ok.load(Ordering::Acquire)
+    }
+
+    /// Returns true if it was critical because the nodes have two histories.
+    #[must_use]
+    pub fn saw_two_histories(&self) -> bool {
+        self.saw_two_histories.load(Ordering::Acquire)
     }
 
     /// Runs the operator on its host.
@@ -184,9 +194,21 @@ impl Operator {
                 ));
                 true
             }
+            Job::ReplaceBy { node_id, machine } => {
+                let result = admin.add_node(replacement(node_id, machine)).await;
+                self.notes.line(format_args!(
+                    "operator: {:?}",
+                    result.as_ref().map_err(short)
+                ));
+                true
+            }
             Job::Status => {
                 let status = attention::fetch(&admin, crate::canary::NAME).await;
                 let problems = status.iter().flat_map(|it| &it.problems);
+                let has_two = problems.clone().any(|problem| {
+                    problem.kind == "history_conflict" && problem.severity == Severity::Critical
+                });
+                self.saw_two_histories.store(has_two, Ordering::Release);
                 // That notice depends on the real time.
                 for problem in problems.filter(|it| it.kind != "own_clock") {
                     self.notes.line(format_args!("status: {}", problem.kind));
@@ -249,17 +271,20 @@ async fn ask(admin: &ordo_client::Admin, change: Change, node_id: u64) -> Result
     if change == Change::Remove {
         return admin.remove_node(node_id).await;
     }
-    let node = proto::AddNodeRequest {
-        node_id,
-        peer_address: format!("n{node_id}:{PEER}"),
-        public_address: format!("n{node_id}:{PUBLIC}"),
-        replace: true,
-    };
-    admin.add_node(node).await?;
+    admin.add_node(replacement(node_id, node_id)).await?;
     if change == Change::Promote {
         admin.promote_node(node_id).await?;
     }
     Ok(())
+}
+
+fn replacement(node_id: u64, machine: u64) -> proto::AddNodeRequest {
+    proto::AddNodeRequest {
+        node_id,
+        peer_address: format!("n{machine}:{PEER}"),
+        public_address: format!("n{machine}:{PUBLIC}"),
+        replace: true,
+    }
 }
 
 fn short(error: &CallError) -> String {

@@ -1,5 +1,7 @@
 //! One node's machine: everything that survives a crash of the node, and the present faults.
 
+mod image;
+
 use crate::bugs::{self, Bug};
 use crate::points::{Down, Point, Trap};
 use crate::run::Notes;

@@ -3,6 +3,7 @@
 mod convergence;
 mod disaster;
 mod injection;
+mod members;
 mod partial;
 mod progress;
 
@@ -10,9 +11,11 @@ use crate::access::Secure;
 use crate::bugs::Bug;
 use crate::checker::{RaftStatus, Watch};
 use crate::faults::Mix;
+use crate::machine::{Machine, Offline};
 use crate::network::{PEER, PUBLIC};
 use crate::node::{self, NodeSetup};
 use crate::operator::{Job, Operator};
+use crate::points::Down;
 use crate::rules;
 use crate::run::{Notes, Violation};
 use crate::shape::Shape;
@@ -20,7 +23,9 @@ use crate::sim_host::SimHost;
 use crate::workload::{Clients, Workload};
 use disaster::Disasters;
 use injection::Action;
+use members::Members;
 use ordo_node::config::{PeerConfig, RaftTiming};
+use ordo_node::restore::LossReport;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::cell::Cell;
@@ -32,6 +37,7 @@ use std::time::{Duration, SystemTime};
 use turmoil::Sim;
 
 pub(crate) use disaster::COVERAGE as DISASTER_COVERAGE;
+pub(crate) use members::COVERAGE as MEMBERS_COVERAGE;
 pub(crate) use partial::COVERAGE as PARTIAL_COVERAGE;
 pub(crate) use progress::COVERAGE as PROGRESS_COVERAGE;
 
@@ -64,6 +70,8 @@ pub enum Scenario {
     Partial,
     /// All nodes are slow, the links to clients are half broken, or an operator changes the membership at random.
     Progress,
+    /// Members are replaced, also after a restore or a recovery, and the disk of one is reverted.
+    Members,
 }
 
 /// Everything but the seed that determines a run.
@@ -201,6 +209,10 @@ pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
                 world.now_ms(),
             )
         }
+        Scenario::Members => {
+            let mut run = Members::new(seed, root, &notes);
+            (catch_panic(&notes, || run.live()), run.world.now_ms())
+        }
         Scenario::Disaster => {
             let mut run = Disasters::new(seed, interfaces, root, &notes);
             (catch_panic(&notes, || run.live()), run.world.now_ms())
@@ -335,7 +347,7 @@ impl World<'_, Workload> {
                 let setup = NodeSetup {
                     founds_earlier: founds_earlier.take(),
                     access: access.clone(),
-                    backup: None,
+                    ..NodeSetup::default()
                 };
                 node::run(Arc::clone(&on), watched.clone(), setup)
             });
@@ -487,6 +499,32 @@ impl<'a, C: Clients> World<'a, C> {
             self.step()?;
         }
         Some(())
+    }
+
+    /// Runs until the operator has done `job`.
+    fn operate(&mut self, job: Job) -> Option<()> {
+        self.operator.send(job);
+        self.run_until("everything_ends", partial::RESUMED_WITHIN_MS, |world| {
+            world.operator.is_idle()
+        })
+    }
+
+    /// Runs a command on a machine that is off. It then loses power, so that only what the command synced remains.
+    fn run_offline(
+        &mut self,
+        at: usize,
+        machine: &Machine,
+        command: Offline,
+    ) -> Option<anyhow::Result<LossReport>> {
+        self.notes
+            .line(format_args!("{} runs {command:?}", self.hosts[at].name));
+        machine.schedule(command);
+        self.switch_on(at);
+        self.run_until("restore_succeeds", disaster::WITHIN_MS, |_| {
+            machine.has_result()
+        })?;
+        self.switch_off(at, Down::PowerLost);
+        machine.take_result()
     }
 
     /// Runs for `ms`.

@@ -32,7 +32,7 @@ const VOTERS: usize = 3;
 /// Old nodes that keep their disks. Two voters are a quorum of the old cluster.
 const OLD_NODES_MAX: usize = 2;
 /// Time limit for everything that a run waits for without faults.
-const WITHIN_MS: u64 = 150_000;
+pub(super) const WITHIN_MS: u64 = 150_000;
 /// Pause between two listings of the bucket.
 const LIST_MS: u64 = 250;
 

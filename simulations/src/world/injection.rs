@@ -147,7 +147,7 @@ impl<C: Clients> World<'_, C> {
         self.later(ms, Action::Links(pairs));
     }
 
-    fn pick(&mut self, who: Who) -> usize {
+    pub(super) fn pick(&mut self, who: Who) -> usize {
         let (members, leader) = (self.members(), self.leader());
         let any = members[self.rng.random_range(0..members.len())];
         match (who, leader) {

@@ -195,11 +195,4 @@ impl World<'_, Workload> {
             .line(format_args!("{check}: after {} ms", self.now_ms() - begun));
         self.step()
     }
-
-    fn operate(&mut self, job: Job) -> Option<()> {
-        self.operator.send(job);
-        self.run_until("everything_ends", RESUMED_WITHIN_MS, |world| {
-            world.operator.is_idle()
-        })
-    }
 }

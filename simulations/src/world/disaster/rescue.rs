@@ -130,12 +130,12 @@ impl Disasters<'_> {
             self.bucket.degrade();
         }
         self.world.hosts[at].wipe();
-        let mut result = self.run_offline(at, command)?;
+        let mut result = self.world.run_offline(at, &self.machines[at], command)?;
         self.bucket.heal();
         if result.is_err() && self.bucket.failures() > failures {
             notes.count("restores repeated after an error of the bucket");
             self.world.hosts[at].wipe();
-            result = self.run_offline(at, command)?;
+            result = self.world.run_offline(at, &self.machines[at], command)?;
         }
         let failed = |error| notes.violation("restore_succeeds", format_args!("{error:#}"));
         let report = result.map_err(failed).ok()?;
@@ -165,7 +165,8 @@ impl Disasters<'_> {
         let (_, at) = surveyed.map_err(failed).ok()?.into_iter().max()?;
         let kept_index = self.world.watch.committed_on(&self.world.hosts[at]);
         let report = self
-            .run_offline(at, Offline::Recover)?
+            .world
+            .run_offline(at, &self.machines[at], Offline::Recover)?
             .map_err(failed)
             .ok()?;
         if report.restored_index < kept_index {
@@ -184,18 +185,5 @@ impl Disasters<'_> {
             report,
             kept_index,
         })
-    }
-
-    /// Runs a command on a machine that is off. It then loses power, so that only what the command synced remains.
-    fn run_offline(&mut self, at: usize, command: Offline) -> Option<anyhow::Result<LossReport>> {
-        let (machine, name) = (self.machines[at].clone(), &self.world.hosts[at].name);
-        self.world
-            .notes
-            .line(format_args!("{name} runs {command:?}"));
-        machine.schedule(command);
-        self.world.switch_on(at);
-        self.wait_for("restore_succeeds", |_| machine.has_result())?;
-        self.world.switch_off(at, Down::PowerLost);
-        machine.take_result()
     }
 }

@@ -1,0 +1,116 @@
+//! One node is reverted. A second one may lag, and the third, which is the witness, may be away at that moment.
+
+use super::{Members, VOTERS};
+use crate::faults::{Way, Who};
+use crate::ledger::label;
+use crate::operator::Job;
+use crate::points::Down;
+use rand::RngExt;
+
+pub(super) const REFUSED: &str = "reverted nodes refused";
+pub(super) const TWO_HISTORIES: &str = "reverts that gave two histories";
+/// Time after the end of all faults in which the nodes must have noticed a revert.
+const NOTICED_WITHIN_MS: u64 = 20_000;
+const FOR_EVER_MS: u64 = 3_600_000;
+
+impl Members<'_> {
+    pub(super) fn revert(&mut self) -> Option<()> {
+        // A message that has arrived would not be missed.
+        self.restart_client(false);
+        self.settle()?;
+        let reverted = self.world.pick(Who::Any);
+        let lagging = (reverted + self.world.rng.random_range(1..VOTERS)) % VOTERS;
+        let witness = VOTERS - reverted - lagging;
+        let image = self.world.hosts[reverted].image();
+        if self.world.rng.random() {
+            self.pass(0..2_000)?;
+        }
+        if self.world.rng.random_ratio(3, 4) {
+            self.world.switch_off(lagging, Down::Killed);
+        }
+        self.pass(100..4_000)?;
+        for _ in 0..self.world.rng.random_range(0..5_u32).saturating_sub(2) {
+            self.world.operate(Job::Transfer)?;
+            self.pass(100..1_000)?;
+        }
+        match self.world.rng.random_range(0..5) {
+            0 => {}
+            1 | 2 => self.world.cut_off(witness, Way::Both, true, FOR_EVER_MS),
+            _ => {
+                // A crash would take the only evidence that the last moment's entries were committed.
+                self.world.workload.is_paused.set(true);
+                self.world.pass(5_000)?;
+                self.world.switch_off(witness, Down::PowerLost);
+                self.world.workload.is_paused.set(false);
+            }
+        }
+        let world = &mut self.world;
+        world.notes.line(format_args!(
+            "FAULT {} is reverted",
+            world.hosts[reverted].name
+        ));
+        world.switch_off(reverted, Down::PowerLost);
+        world.hosts[reverted].revert(image);
+        world.watch.reverted();
+        world.switch_on(reverted);
+        world.switch_on(lagging);
+        self.pass(500..12_000)?;
+        if self.world.rng.random_ratio(1, 3) {
+            self.world.operate(Job::Transfer)?;
+        }
+        if self.world.rng.random() {
+            self.purge_log()?;
+        }
+        self.world.switch_on(witness);
+        self.world.heal();
+        self.world.pass(NOTICED_WITHIN_MS)?;
+        self.judge(reverted)
+    }
+
+    fn judge(&mut self, reverted: usize) -> Option<()> {
+        self.world.operate(Job::Status)?;
+        if self.world.operator.saw_two_histories() {
+            return self.check_two_histories();
+        }
+        if self.world.hosts[reverted].running().is_none() {
+            self.world.notes.count(REFUSED);
+            self.wipe(reverted);
+            self.world
+                .operator
+                .send(Job::Rejoin(self.world.hosts[reverted].id));
+        }
+        self.restart_client(true);
+        self.settle()?;
+        self.deliver_all()
+    }
+
+    /// Even after a restart of all nodes, the status is critical, and each message is on some node.
+    fn check_two_histories(&mut self) -> Option<()> {
+        let world = &mut self.world;
+        world.notes.count(TWO_HISTORIES);
+        world.workload.is_paused.set(true);
+        for at in 0..VOTERS {
+            world.take_down(&world.hosts[at].clone(), Down::PowerLost, 100);
+        }
+        world.pass(NOTICED_WITHIN_MS / 2)?;
+        world.operate(Job::Status)?;
+        world.require(
+            "two_histories_stay_critical",
+            world.operator.saw_two_histories(),
+        )?;
+        let mut missing = world.workload.missing();
+        for host in &world.hosts[..VOTERS] {
+            match host.contents() {
+                Ok(contents) => missing.retain(|number| !contents.contains(&label(*number))),
+                Err(error) => world.notes.violation("acknowledged_is_kept", error),
+            }
+        }
+        if !missing.is_empty() {
+            world.notes.violation(
+                "acknowledged_is_kept",
+                format_args!("no node has {missing:?}"),
+            );
+        }
+        world.step()
+    }
+}
