@@ -3,6 +3,7 @@
 mod ask_resources;
 mod batching;
 mod calls;
+mod candidacy;
 mod confirmations;
 mod consensus;
 mod convert;
@@ -80,6 +81,8 @@ pub(crate) fn settings(node_id: u64, timing: &RaftTiming, archives: bool) -> Arc
         // Longest time without progress in a transfer or an installation; neither has a limit of its own.
         install_snapshot_timeout: 120_000,
         removed_leader_step_down: StepDownPolicy::After(timing.heartbeat_ms),
+        // See `candidacy.rs`.
+        enable_elect: false,
         enable_pre_vote: Some(true),
         // A leader without a quorum pauses its heartbeats. Otherwise a follower that still receives them would refuse
         // its vote to the others for ever. The pause covers that follower's lease and its time-out, with a margin.

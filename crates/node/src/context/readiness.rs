@@ -2,6 +2,7 @@
 
 use super::Context;
 use crate::membership::NOT_A_MEMBER;
+use crate::raft::NodeName;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use ordo_storage::TypeConfig;
@@ -68,7 +69,8 @@ impl Context {
             .borrow_watched()
             .membership_config
             .clone();
-        if membership.voter_ids().any(|voter| voter == id) {
+        let is_member = NodeName::of(&self.identity).is_in(membership.membership());
+        if is_member && membership.voter_ids().any(|voter| voter == id) {
             return Ok(());
         }
         Err(format!(

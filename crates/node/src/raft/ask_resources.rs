@@ -16,10 +16,7 @@ pub(crate) async fn ask_resources(
     node_id: u64,
     member: &Member,
 ) -> Result<proto::GetRoomResponse, Status> {
-    let to = NodeName {
-        node_id,
-        storage_id: member.storage_id,
-    };
+    let to = NodeName::of_member(node_id, member);
     let mut client = peers.client(node_id, &member.peer, Purpose::Poll)?;
     // All nodes are asked in one round, so a deadline that grows when it is missed would let a dead node delay the others.
     let delay = peers

@@ -1,6 +1,7 @@
 //! Channels to the other nodes: one for each purpose, kept over changes of term.
 
 use super::batching::Batching;
+use super::candidacy::Candidacy;
 use super::confirmations::Confirmations;
 use super::convert;
 use super::deadlines::{Deadline, Deadlines, within};
@@ -63,6 +64,7 @@ pub(crate) struct Peers {
     pub(crate) identity: Arc<Identity>,
     /// Log positions that the other nodes have shown.
     pub(crate) fences: Fences,
+    pub(crate) candidacy: Arc<Candidacy>,
     pub(crate) confirmations: Confirmations,
     pub(crate) batching: Batching,
     pub(crate) levels: Levels,
@@ -97,6 +99,7 @@ impl Peers {
             rebuilding: Arc::new(Rebuilding::new(Arc::clone(&identity))),
             checks: Arc::new(Checks::new(identity.node_id())),
             liveness: Arc::new(Liveness::new(identity.node_id())),
+            candidacy: Arc::new(Candidacy::new(NodeName::of(&identity))),
             identity,
             fences: Fences::default(),
             confirmations: Confirmations::default(),

@@ -77,12 +77,10 @@ impl Replicate for RaftConsensus {
         // openraft accepts proposals for the longest election time-out after a quorum's acknowledgement.
         let lease = Duration::from_millis(self.raft.config().election_timeout_max);
         let age = move || {
-            let single_voter = server
-                .borrow_watched()
-                .membership_config
-                .voter_ids()
-                .count()
-                == 1;
+            let single_voter = {
+                let server = server.borrow_watched();
+                server.membership_config.voter_ids().eq([server.id])
+            };
             let acked = || {
                 data.borrow_watched()
                     .last_quorum_acked

@@ -5,7 +5,7 @@ use super::levels::{Levels, check_level};
 use crate::config::TlsConfig;
 use crate::identity::Identity;
 use crate::level::{BASE, SUPPORTED};
-use ordo_storage::{StoredMembership, Vote};
+use ordo_storage::{Member, Membership, StoredMembership, Vote};
 use ordo_tls::{Certificate, Mode};
 use std::fmt;
 use std::str::FromStr;
@@ -26,7 +26,7 @@ pub(super) const HEARTBEAT: &str = "ordo-heartbeat";
 pub(super) const ARRIVALS: &str = "ordo-arrivals";
 
 /// Identifies a node in the membership: its number and the id of its data directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NodeName {
     pub(crate) node_id: u64,
     pub(crate) storage_id: Uuid,
@@ -56,6 +56,19 @@ impl NodeName {
             node_id: identity.node_id(),
             storage_id: identity.storage_id(),
         }
+    }
+
+    pub(crate) fn of_member(node_id: u64, member: &Member) -> Self {
+        Self {
+            node_id,
+            storage_id: member.storage_id,
+        }
+    }
+
+    /// Returns true if the membership has this node id with this storage id.
+    pub(crate) fn is_in(self, membership: &Membership) -> bool {
+        let member = membership.get_node(&self.node_id);
+        member.is_some_and(|member| member.storage_id == self.storage_id)
     }
 }
 

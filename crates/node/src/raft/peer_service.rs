@@ -1,11 +1,13 @@
 //! Answers calls from the other nodes.
 
+mod append;
+
+use super::candidacy::may_stand;
 use super::fence::Fences;
 use super::forward::Forwarder;
 use super::handle::Raft;
 use super::handshake::{
-    self, ARRIVALS, NodeName, check, check_caller_level, check_candidate, check_certificate,
-    check_vote,
+    self, NodeName, check, check_caller_level, check_candidate, check_certificate, check_vote,
 };
 use super::levels::Levels;
 use super::succession::Succession;
@@ -20,13 +22,12 @@ use crate::resources::cluster::ClusterResources;
 use crate::transport::keep_alive::Arrivals;
 use crate::transport::net::Remote;
 use futures_util::future::BoxFuture;
-use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use futures_util::{Stream, TryStreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderError;
 use ordo_storage::{Snapshot, StateStore, Vote};
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::status::Failure;
-use prost::Message;
 use proto::install_snapshot_request::Part;
 use proto::peer_service_server::PeerServiceServer;
 use std::pin::Pin;
@@ -36,12 +37,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
-
-/// Pause before a stream of appends is ended for lack of disk space: the leader opens the next one at once.
-const FULL_PAUSE: Duration = Duration::from_millis(500);
-
-/// Time after which a node whose disk hangs takes no more appends: each would wait in its memory.
-const HUNG_REFUSES_AFTER: Duration = Duration::from_secs(60);
 
 /// Time that the successor in a transfer has to store the leader's entries.
 const TRANSFER_STORED_WITHIN: Duration = Duration::from_secs(30);
@@ -160,6 +155,7 @@ impl PeerService {
         let (vote, meta) = convert::snapshot_meta(head)?;
         check_vote(from, &vote)?;
         let raft = self.raft.clone();
+        let peers = self.forwarder.peers.clone();
         let install = move |snapshot: Snapshot| async move {
             if snapshot.meta != meta {
                 return Err(Status::invalid_argument(
@@ -168,6 +164,12 @@ impl PeerService {
             }
             let log_index = meta.last_log_id.map(|id| id.index);
             tracing::info!(log_index, "received a snapshot");
+            let members = &meta.last_membership;
+            if let Some(set_by) = members.log_id() {
+                peers
+                    .candidacy
+                    .receives(&raft, set_by.index, members.membership());
+            }
             let installed = raft.install_full_snapshot(vote, snapshot).await;
             let voted = installed.map_err(stopped)?.vote;
             match voted == vote {
@@ -211,78 +213,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<Streaming<proto::AppendRequest>>,
     ) -> Result<Response<AppendStream>, Status> {
-        let from = self.check(&request)?;
-        self.resources.was_led();
-        if self.forwarder.peers.liveness.write_wait() >= HUNG_REFUSES_AFTER {
-            return Err(Status::unavailable("its disk does not respond"));
-        }
-        let arrivals = request
-            .metadata()
-            .contains_key(ARRIVALS)
-            .then(|| arrivals_of(&request));
-        let fence = self.fences.of(from.node_id, from.storage_id);
-        let requests = (
-            request.into_inner(),
-            fence,
-            self.succession.appends_from(from.node_id),
-            Arc::clone(&self.resources),
-            Some(self.raft.metrics().borrow_watched().last_log_index),
-        );
-        // A broken or malformed request ends the stream that openraft reads; requests taken before are still answered.
-        let requests = stream::unfold(requests, move |state| async move {
-            // The end of the log is known for the stream's first request only.
-            let (mut requests, fence, mut appends, resources, log_end) = state;
-            let mut request = match requests.message().await {
-                Ok(request) => request?,
-                Err(status) => {
-                    tracing::debug!(%status, "a leader's stream ended");
-                    return None;
-                }
-            };
-            // A follower falls behind rather than fill its disk.
-            let bytes: usize = request.entries.iter().map(Message::encoded_len).sum();
-            if !resources.disk.takes_entries(bytes as u64) {
-                if log_end.is_none_or(|last| request.previous.map(|id| id.index) <= last) {
-                    tokio::time::sleep(FULL_PAUSE).await;
-                    return None;
-                }
-                // Entries beyond the end of the log get a conflict, from which a new leader learns that this node
-                // needs a snapshot. If the log has grown meanwhile, the leader sends them again after its deadline.
-                request.entries.clear();
-            }
-            let synced = request.leader_synced;
-            let request = convert::append(request).map_err(Status::from);
-            match request.and_then(|request| check_vote(from, &request.vote).map(|()| request)) {
-                Ok(request) => {
-                    fence.has(request.vote.leader_id, synced);
-                    appends.received();
-                    Some((request, (requests, fence, appends, resources, None)))
-                }
-                Err(error) => {
-                    tracing::warn!(error = error.message(), "a leader sent a malformed request");
-                    None
-                }
-            }
-        });
-        let answers = self.raft.stream_append(requests);
-        let answers = answers.map(|answer| match answer {
-            Ok(result) => Ok(convert::appended_to_proto(&result)),
-            Err(fatal) => Err(stopped(fatal)),
-        });
-        let Some(arrivals) = arrivals else {
-            return Ok(Response::new(Box::pin(answers)));
-        };
-        let liveness = Arc::clone(&self.forwarder.peers.liveness);
-        let report = move || {
-            liveness.append_arrives();
-            Ok(proto::AppendResponse {
-                result: Some(proto::append_response::Result::Arriving(true)),
-                conflict_hint: Vec::new(),
-            })
-        };
-        Ok(Response::new(Box::pin(
-            arrivals.reported_in(answers, report),
-        )))
+        Ok(Response::new(self.follow(request)?))
     }
 
     async fn vote(
@@ -347,6 +278,11 @@ impl proto::peer_service_server::PeerService for PeerService {
                 .divergence
                 .check(self.identity.node_id());
             may_lead.map_err(Status::failed_precondition)?;
+            if !may_stand(&self.raft) {
+                return Err(Status::failed_precondition(
+                    "this node has not received the membership that names it",
+                ));
+            }
         }
         let liveness = &self.forwarder.peers.liveness;
         liveness.transfer_begins(&request);

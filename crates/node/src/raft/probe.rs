@@ -41,10 +41,7 @@ pub(crate) async fn probe(
             &[][..],
         ),
     };
-    let to = NodeName {
-        node_id,
-        storage_id: member.storage_id,
-    };
+    let to = NodeName::of_member(node_id, member);
     let padding = Bytes::from_static(padding);
     let request = addressed(ProbeRequest { padding }, &peers.identity, to)?;
     let mut client = peers.client(node_id, &member.peer, purpose)?;

@@ -41,10 +41,7 @@ pub(crate) async fn recall(
 }
 
 async fn ask(peers: &Peers, node_id: u64, member: &Member) -> Result<LogPosition, Status> {
-    let to = NodeName {
-        node_id,
-        storage_id: member.storage_id,
-    };
+    let to = NodeName::of_member(node_id, member);
     let request = addressed(proto::RecallRequest {}, &peers.identity, to)?;
     let mut client = peers.client(node_id, &member.peer, Purpose::Heartbeat)?;
     let shown = client.recall(request).await?.into_inner();

@@ -2,6 +2,7 @@
 //!
 //! Without this, followers wait for an election time-out besides the lease that every leader has.
 
+use super::candidacy::may_stand;
 use super::handle::Raft;
 use super::liveness::Liveness;
 use openraft::async_runtime::WatchReceiver;
@@ -81,6 +82,7 @@ impl Succession {
             // Unless another one stands already.
             if this.planned.load(Ordering::Acquire) == planned
                 && this.place_behind(leader, None).is_some()
+                && may_stand(&this.raft)
             {
                 // Fails only if consensus has stopped.
                 let _ = this.raft.trigger().elect(true).await;

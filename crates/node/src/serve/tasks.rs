@@ -65,8 +65,8 @@ pub(super) fn spawn(
     if access::is_needed(context) {
         tasks.spawn(access::run(Arc::clone(context), closing.clone()).map(Ok));
     }
-    let batching = context.peers.batching.clone();
-    tasks.spawn(watch_raft(context.raft.clone(), batching, closing.clone()));
+    let peers = context.peers.clone();
+    tasks.spawn(watch_raft(context.raft.clone(), peers, closing.clone()));
     if context.security.has_files() {
         let watch = tls::run(Arc::clone(context));
         tasks.spawn(

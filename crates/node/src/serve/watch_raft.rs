@@ -1,16 +1,16 @@
 //! Watches consensus from beside it.
 
 use crate::error::ServeError;
-use crate::raft::{Batching, Raft};
+use crate::raft::{Peers, Raft};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use ordo_storage::TypeConfig;
 use tokio_util::sync::CancellationToken;
 
-/// Logs changes of leadership, tells `batching` the voters, and returns an error when consensus stops by itself.
+/// Logs changes of leadership, tells `peers` the members, and returns an error when consensus stops by itself.
 pub(super) async fn watch_raft(
     raft: Raft,
-    batching: Batching,
+    peers: Peers,
     closing: CancellationToken,
 ) -> Result<(), ServeError> {
     let mut metrics = raft.server_metrics();
@@ -23,7 +23,12 @@ pub(super) async fn watch_raft(
             let members = &metrics.membership_config;
             let is_settled = *members == metrics.committed_membership_config
                 && members.membership().get_joint_config().len() == 1;
-            batching.set_voters(members.voter_ids().filter(|_| is_settled).collect());
+            peers
+                .candidacy
+                .update(&raft, members, &metrics.committed_membership_config);
+            peers
+                .batching
+                .set_voters(members.voter_ids().filter(|_| is_settled).collect());
             (metrics.current_leader, metrics.vote.leader_id.term)
         };
         if last != Some((leader, term)) {

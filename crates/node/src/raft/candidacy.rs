@@ -1,0 +1,64 @@
+//! Lets a node stand for election only as the member that it is.
+//!
+//! openraft knows members by their node ids alone. Suppose that node 1 was the only voter at index 10, lost its disk, and
+//! was added again at index 50. While the new node 1 catches up, it passes the membership of index 10, under which it
+//! would elect itself without asking anybody. Elections are therefore off at the start, and are turned off before
+//! consensus sees a membership that has another storage id under this node's id. A later one that names this storage id
+//! turns them on.
+
+use super::handle::Raft;
+use super::handshake::NodeName;
+use ordo_storage::{Membership, StoredMembership};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The switch for this node's elections.
+pub(crate) struct Candidacy {
+    own: NodeName,
+    /// The index of the last membership that a leader has sent, and that has another storage id under this node's id.
+    foreign_index: Mutex<Option<u64>>,
+}
+
+impl Candidacy {
+    pub(super) fn new(own: NodeName) -> Self {
+        Self {
+            own,
+            foreign_index: Mutex::default(),
+        }
+    }
+
+    /// Takes a membership that consensus is about to get from a leader.
+    pub(super) fn receives(&self, raft: &Raft, index: u64, membership: &Membership) {
+        if membership.get_node(&self.own.node_id).is_some() && !self.own.is_in(membership) {
+            let mut foreign_index = self.lock();
+            *foreign_index = foreign_index.max(Some(index));
+            raft.runtime_config().elect(false);
+        }
+    }
+
+    /// Takes the memberships that consensus has now. A voter may stand until its removal is committed, because it may
+    /// have the longest log.
+    pub(crate) fn update(
+        &self,
+        raft: &Raft,
+        effective: &StoredMembership,
+        committed: &StoredMembership,
+    ) {
+        let is_listed = effective.get_node(&self.own.node_id).is_some();
+        let deciding = if is_listed { effective } else { committed };
+        let foreign_index = self.lock();
+        let is_later = deciding.log_id().map(|id| id.index) > *foreign_index;
+        raft.runtime_config()
+            .elect(is_later && self.own.is_in(deciding.membership()));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<u64>> {
+        self.foreign_index
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns true if this node may stand. openraft checks that only for the elections that its timer begins.
+pub(super) fn may_stand(raft: &Raft) -> bool {
+    raft.runtime_config().is_elect_enabled()
+}

@@ -1,0 +1,127 @@
+//! Passes a leader's stream of appends to consensus.
+
+use super::{AppendStream, PeerService, arrivals_of, stopped};
+use crate::raft::fence::Fence;
+use crate::raft::handshake::{ARRIVALS, NodeName, check_vote};
+use crate::raft::succession::AppendsFrom;
+use crate::raft::{Peers, Raft, convert};
+use crate::resources::cluster::ClusterResources;
+use futures_util::{StreamExt, stream};
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::AppendEntriesRequest;
+use ordo_storage::{EntryPayload, TypeConfig};
+use ordo_wire::internal::v1 as proto;
+use prost::Message;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Request, Status, Streaming};
+
+/// Pause before a stream of appends is ended for lack of disk space: the leader opens the next one at once.
+const FULL_PAUSE: Duration = Duration::from_millis(500);
+
+/// Time after which a node whose disk hangs takes no more appends: each would wait in its memory.
+const HUNG_REFUSES_AFTER: Duration = Duration::from_secs(60);
+
+impl PeerService {
+    pub(super) fn follow(
+        &self,
+        request: Request<Streaming<proto::AppendRequest>>,
+    ) -> Result<AppendStream, Status> {
+        let from = self.check(&request)?;
+        let peers = &self.forwarder.peers;
+        self.resources.was_led();
+        if peers.liveness.write_wait() >= HUNG_REFUSES_AFTER {
+            return Err(Status::unavailable("its disk does not respond"));
+        }
+        let arrivals = request
+            .metadata()
+            .contains_key(ARRIVALS)
+            .then(|| arrivals_of(&request));
+        let appends = Appends {
+            from,
+            raft: self.raft.clone(),
+            peers: peers.clone(),
+            fence: self.fences.of(from.node_id, from.storage_id),
+            watched: self.succession.appends_from(from.node_id),
+            resources: Arc::clone(&self.resources),
+            log_end: Some(self.raft.metrics().borrow_watched().last_log_index),
+            requests: request.into_inner(),
+        };
+        let requests = stream::unfold(Box::new(appends), |mut appends| async move {
+            Some((appends.next().await?, appends))
+        });
+        let answers = self.raft.stream_append(requests);
+        let answers = answers.map(|answer| match answer {
+            Ok(result) => Ok(convert::appended_to_proto(&result)),
+            Err(fatal) => Err(stopped(fatal)),
+        });
+        let Some(arrivals) = arrivals else {
+            return Ok(Box::pin(answers));
+        };
+        let liveness = Arc::clone(&peers.liveness);
+        let report = move || {
+            liveness.append_arrives();
+            Ok(proto::AppendResponse {
+                result: Some(proto::append_response::Result::Arriving(true)),
+                conflict_hint: Vec::new(),
+            })
+        };
+        Ok(Box::pin(arrivals.reported_in(answers, report)))
+    }
+}
+
+/// The requests of one stream.
+struct Appends {
+    from: NodeName,
+    raft: Raft,
+    peers: Peers,
+    fence: Arc<Fence>,
+    watched: AppendsFrom,
+    resources: Arc<ClusterResources>,
+    /// The end of the log, which is known for the stream's first request only.
+    log_end: Option<Option<u64>>,
+    requests: Streaming<proto::AppendRequest>,
+}
+
+impl Appends {
+    /// The next request for consensus. A broken or refused one ends the stream; those before it are still answered.
+    async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
+        let mut request = match self.requests.message().await {
+            Ok(request) => request?,
+            Err(status) => {
+                tracing::debug!(%status, "a leader's stream ended");
+                return None;
+            }
+        };
+        // A follower falls behind rather than fill its disk.
+        let log_end = self.log_end.take();
+        let bytes: usize = request.entries.iter().map(Message::encoded_len).sum();
+        if !self.resources.disk.takes_entries(bytes as u64) {
+            if log_end.is_none_or(|last| request.previous.map(|id| id.index) <= last) {
+                tokio::time::sleep(FULL_PAUSE).await;
+                return None;
+            }
+            // Entries beyond the end of the log get a conflict, from which a new leader learns that this node
+            // needs a snapshot. If the log has grown meanwhile, the leader sends them again after its deadline.
+            request.entries.clear();
+        }
+        let synced = request.leader_synced;
+        let request = convert::append(request)
+            .map_err(Status::from)
+            .and_then(|request| check_vote(self.from, &request.vote).map(|()| request))
+            .inspect_err(|error| {
+                tracing::warn!(error = error.message(), "a leader sent a malformed request");
+            })
+            .ok()?;
+        for entry in &request.entries {
+            if let EntryPayload::Membership(membership) = &entry.payload {
+                self.peers
+                    .candidacy
+                    .receives(&self.raft, entry.log_id.index, membership);
+            }
+        }
+        self.fence.has(request.vote.leader_id, synced);
+        self.watched.received();
+        Some(request)
+    }
+}
