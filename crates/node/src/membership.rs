@@ -108,6 +108,14 @@ impl Membership {
         let _alone = self.changing.lock().await;
         let metrics = self.settled().await?;
         let found = self.identify(&node).await?;
+        // Consensus would take this leader's own log for that of the new node.
+        if node.node_id == self.own_id() && found.name.storage_id != self.identity.storage_id() {
+            return Err(refused(format!(
+                "node {} is running with another data directory, and is the leader: stop that process, or run `ordo \
+                 cluster transfer`, before you replace it",
+                node.node_id
+            )));
+        }
         let known = metrics.membership_config.get_node(&node.node_id);
         let replaced = match known {
             None => false,

@@ -3,7 +3,7 @@
 use super::{Membership, matched};
 use crate::checks::cut_off_clients::LiveLeader;
 use crate::level::SUPPORTED;
-use crate::raft::bytes_of;
+use crate::raft::{NodeName, bytes_of};
 use crate::resources::cluster::NodeResources;
 use openraft::{RaftMetrics, ServerState};
 use ordo_storage::TypeConfig;
@@ -65,12 +65,13 @@ impl Membership {
         problems.extend(cut_off.problems(self.live_leader()));
         problems.extend(self.security.problems((self.wall)()));
         problems.extend(self.peers.dialer.problems(self.own_id()));
-        let silent_for = |node_id| {
+        let silent_for = |node_id, member| {
             if !leads {
                 return liveness.silent_for(node_id);
             }
             let confirmations = &self.peers.confirmations;
-            let sent = confirmations.latest_of(node_id, metrics.vote.leader_id);
+            let sent = confirmations
+                .latest_of(NodeName::of_member(node_id, member), metrics.vote.leader_id);
             sent.map(|sent| sent.elapsed())
         };
         let is_joint = metrics
@@ -90,9 +91,12 @@ impl Membership {
             } else {
                 v1::NodeRole::Follower
             };
-            let known = match *node_id == self.own_id() {
-                true => self.log.last_synced_index(),
-                false => matched(&metrics, *node_id).filter(|_| leads),
+            let known = if NodeName::of_member(*node_id, member) == NodeName::of(&self.identity) {
+                self.log.last_synced_index()
+            } else if leads {
+                matched(&metrics, *node_id)
+            } else {
+                None
             };
             let report = liveness.report_of(*node_id).unwrap_or_default();
             v1::Node {
@@ -107,7 +111,7 @@ impl Membership {
                 matched_index: known.unwrap_or(0),
                 diverged_index: self.peers.divergence.diverged_index(*node_id).unwrap_or(0),
                 room: self.resources.of(*node_id).map(NodeResources::to_proto),
-                silent_ms: silent_for(*node_id).map(|time| time.as_millis() as u64),
+                silent_ms: silent_for(*node_id, member).map(|time| time.as_millis() as u64),
                 feature_level_max: match *node_id == self.own_id() {
                     true => SUPPORTED,
                     false => levels.supported(*node_id).unwrap_or(0),

@@ -6,8 +6,9 @@
 //! other leader was elected before it.
 
 use super::handle::Raft;
+use super::handshake::NodeName;
 use openraft::async_runtime::WatchReceiver;
-use ordo_storage::LeaderId;
+use ordo_storage::{LeaderId, Membership};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -22,23 +23,23 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Confirmations {
     /// For each node the latest request that it acknowledged: as which leader this node sent it, and when.
-    latest: watch::Sender<BTreeMap<u64, (LeaderId, Instant)>>,
+    latest: watch::Sender<BTreeMap<NodeName, (LeaderId, Instant)>>,
     /// When a heartbeat was last sent for the purpose. One serves all who wait.
     asked: watch::Sender<Option<Instant>>,
 }
 
 impl Confirmations {
     /// Records that a node acknowledged a request that `leader` sent at `sent`.
-    pub(super) fn record(&self, node_id: u64, leader: LeaderId, sent: Instant) {
+    pub(super) fn record(&self, node: NodeName, leader: LeaderId, sent: Instant) {
         self.latest.send_modify(|latest| {
-            let latest = latest.entry(node_id).or_insert((leader, sent));
+            let latest = latest.entry(node).or_insert((leader, sent));
             *latest = (*latest).max((leader, sent));
         });
     }
 
     /// When the latest request of `leader` that a node has acknowledged was sent.
-    pub(crate) fn latest_of(&self, node_id: u64, leader: LeaderId) -> Option<Instant> {
-        let (sender, sent) = *self.latest.borrow().get(&node_id)?;
+    pub(crate) fn latest_of(&self, node: NodeName, leader: LeaderId) -> Option<Instant> {
+        let (sender, sent) = *self.latest.borrow().get(&node)?;
         (sender == leader).then_some(sent)
     }
 
@@ -46,8 +47,8 @@ impl Confirmations {
     pub(crate) fn reach(&self, raft: &Raft, at: Instant) -> bool {
         let metrics = raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        let voters = metrics.membership_config.membership().get_joint_config();
-        metrics.state.is_leader() && self.form_quorums(metrics.vote.leader_id, voters, at)
+        let members = metrics.membership_config.membership();
+        metrics.state.is_leader() && self.form_quorums(metrics.vote.leader_id, members, at)
     }
 
     /// Waits until [`Self::reach`] is true. That is never on a node that no longer leads. Cancel safe.
@@ -68,15 +69,17 @@ impl Confirmations {
         }
     }
 
-    fn form_quorums(&self, leader: LeaderId, voters: &[BTreeSet<u64>], at: Instant) -> bool {
+    fn form_quorums(&self, leader: LeaderId, members: &Membership, at: Instant) -> bool {
         let latest = self.latest.borrow();
         let confirms = |node_id: &&u64| {
-            let latest = latest.get(node_id);
+            let member = members.get_node(node_id);
+            let latest =
+                member.and_then(|member| latest.get(&NodeName::of_member(**node_id, member)));
             **node_id == leader.node_id
                 || latest.is_some_and(|(sender, sent)| *sender == leader && *sent >= at)
         };
         let is_quorum = |set: &BTreeSet<u64>| set.iter().filter(confirms).count() > set.len() / 2;
-        voters.iter().all(is_quorum)
+        members.get_joint_config().iter().all(is_quorum)
     }
 }
 
@@ -84,6 +87,7 @@ impl Confirmations {
 mod tests {
     use super::*;
     use openraft::vote::RaftLeaderId;
+    use ordo_storage::Member;
 
     #[test]
     fn only_requests_of_this_leader_that_were_sent_late_enough_count_in_every_set_of_voters() {
@@ -93,19 +97,30 @@ mod tests {
         let old = [BTreeSet::from([1, 2, 3])];
         let joint = [BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 3, 4])];
         let confirmations = Confirmations::default();
-        let confirmed = |voters: &[_]| confirmations.form_quorums(leader, voters, at);
+        let confirmed = |voters: &[_]| {
+            let nodes: BTreeMap<_, _> = (1..=5).map(|id| (id, Member::default())).collect();
+            let members = Membership::new(voters.to_vec(), nodes).expect("all voters are nodes");
+            confirmations.form_quorums(leader, &members, at)
+        };
+        let node = |node_id| NodeName::of_member(node_id, &Member::default());
         assert!(confirmed(&[BTreeSet::from([1])]));
 
-        confirmations.record(2, leader, before);
-        confirmations.record(3, earlier_leader, at);
-        confirmations.record(5, leader, at);
+        confirmations.record(node(2), leader, before);
+        confirmations.record(node(3), earlier_leader, at);
+        confirmations.record(node(5), leader, at);
         assert!(!confirmed(&old), "too early, an earlier term, a learner");
+        let replaced = NodeName {
+            node_id: 2,
+            storage_id: uuid::Uuid::max(),
+        };
+        confirmations.record(replaced, leader, at);
+        assert!(!confirmed(&old), "another data directory");
 
-        confirmations.record(2, leader, at);
+        confirmations.record(node(2), leader, at);
         // A late answer on another connection takes nothing back.
-        confirmations.record(2, leader, before);
+        confirmations.record(node(2), leader, before);
         assert!(confirmed(&old) && !confirmed(&joint));
-        confirmations.record(4, leader, at);
+        confirmations.record(node(4), leader, at);
         assert!(confirmed(&joint));
     }
 }

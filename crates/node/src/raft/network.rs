@@ -507,7 +507,7 @@ impl Session {
                     self.matched = Some(matched.index);
                 }
                 if let (Ok((sent, is_large)), true) = (sent, follows && result.is_ok()) {
-                    self.confirmations.record(self.to.node_id, self.vote, sent);
+                    self.confirmations.record(self.to, self.vote, sent);
                     if is_large {
                         self.liveness.sent_large(self.to.node_id, true);
                     }
