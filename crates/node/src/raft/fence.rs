@@ -74,13 +74,14 @@ impl fmt::Display for LogPosition {
 /// A peer that lost acknowledged entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "node {node_id} lost entries: it acknowledged index {acknowledged} in term {term} and now has nothing that \
-     matches at {found}; nothing is replicated to it any more. Move its data directory aside and add the node again \
-     with `ordo cluster add --replace`"
+    "node {node_id} lost entries: it acknowledged index {acknowledged} in term {} and now has nothing that \
+     matches at {found}; this leader replicates nothing to it. Move its data directory aside and add the node again \
+     with `ordo cluster add --replace`",
+    leader.term
 )]
 pub(crate) struct Lost {
     node_id: u64,
-    term: u64,
+    leader: LeaderId,
     acknowledged: u64,
     found: u64,
 }
@@ -102,9 +103,13 @@ impl Fences {
 }
 
 impl Fence {
-    /// Returns an error if nothing may be replicated to the peer any more.
-    pub(crate) fn check(&self) -> Result<(), Lost> {
-        self.state().closed.map_or(Ok(()), Err)
+    /// Returns an error if the leader named by `vote` may replicate nothing to the peer any more. A later leader counts
+    /// none of the lost acknowledgments, even if it is the same node.
+    pub(crate) fn check(&self, vote: LeaderId) -> Result<(), Lost> {
+        let closed = self.state().closed;
+        closed
+            .filter(|lost| lost.leader == vote)
+            .map_or(Ok(()), Err)
     }
 
     /// Notes that the peer gave `vote`, and has everything through `index` under it.
@@ -124,10 +129,8 @@ impl Fence {
     /// # Errors
     /// When the peer had acknowledged that very entry; logged once.
     pub(crate) fn conflict(&self, vote: LeaderId, index: u64) -> Result<(), Lost> {
+        self.check(vote)?;
         let mut state = self.state();
-        if let Some(lost) = state.closed {
-            return Err(lost);
-        }
         // Under another vote the acknowledgements were to another leader, whose entries may have been replaced.
         // Index 0 stands for a vote alone, which a new cluster's nodes give with an empty log.
         if vote != state.shown.vote || state.shown.index == 0 || index > state.shown.index {
@@ -135,7 +138,7 @@ impl Fence {
         }
         let lost = Lost {
             node_id: self.node_id,
-            term: vote.term,
+            leader: vote,
             acknowledged: state.shown.index,
             found: index,
         };
@@ -163,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_lost_acknowledged_entries_is_closed_for_good() {
+    fn a_peer_that_lost_acknowledged_entries_is_closed_for_that_leader_only() {
         let fences = Fences::default();
         let fence = fences.of(2, Uuid::from_u128(1));
         fence.has(leader(3), 10);
@@ -175,13 +178,15 @@ mod tests {
         );
         let lost = fence.conflict(leader(3), 10);
         assert!(lost.is_err());
-        assert!(fences.of(2, Uuid::from_u128(1)).check().is_err());
-        assert_eq!(fence.conflict(leader(4), 20), lost);
+        assert!(fences.of(2, Uuid::from_u128(1)).check(leader(3)).is_err());
+        assert_eq!(fence.conflict(leader(3), 20), lost);
+        assert_eq!(fence.conflict(leader(4), 20), Ok(()));
+        assert_eq!(fence.check(leader(4)), Ok(()));
         assert!(
-            fences.of(2, Uuid::from_u128(5)).check().is_ok(),
+            fences.of(2, Uuid::from_u128(5)).check(leader(3)).is_ok(),
             "another storage is another node"
         );
-        assert!(fences.of(1, Uuid::from_u128(1)).check().is_ok());
+        assert!(fences.of(1, Uuid::from_u128(1)).check(leader(3)).is_ok());
     }
 
     #[test]

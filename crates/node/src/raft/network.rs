@@ -254,7 +254,7 @@ impl PeerLink {
             return Ok(Box::pin(stream::empty()));
         };
         self.fence
-            .check()
+            .check(first.vote.leader_id)
             .map_err(|lost| RPCError::Unreachable(Unreachable::new(&lost)))?;
         // Nothing reads the log for this follower from here on. openraft cuts it then, and sends a snapshot.
         if self.peers.cut.has(&first) {
@@ -646,7 +646,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         self.fence
-            .check()
+            .check(vote.leader_id)
             .map_err(|lost| StreamingError::Unreachable(Unreachable::new(&lost)))?;
         self.check_own_state()?;
         let mut client = self.client(self.purpose)?;
