@@ -322,8 +322,9 @@ impl proto::peer_service_server::PeerService for PeerService {
         let arrivals = arrivals_of(&request);
         let answers = self.receive(from, request.into_inner()).await;
         let answers = ReceiverStream::new(answers.inspect_err(&report)?);
-        let answers =
-            arrivals.reported_in(answers, || Ok(proto::InstallSnapshotResponse::default()));
+        let answers = arrivals.reported_in(answers, |_| {
+            Some(Ok(proto::InstallSnapshotResponse::default()))
+        });
         Ok(Response::new(Box::pin(answers.inspect_err(report))))
     }
 

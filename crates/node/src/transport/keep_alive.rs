@@ -36,20 +36,24 @@ impl Arrivals {
     }
 
     /// Adds a `report` to `responses` whenever there has been none for a while, although bytes have arrived.
+    /// It gets the time at which that while began, and may find nothing to report.
     pub(crate) fn reported_in<T>(
         self,
         responses: impl Stream<Item = T>,
-        report: impl Fn() -> T,
+        report: impl Fn(Instant) -> Option<T>,
     ) -> impl Stream<Item = T> {
         stream::unfold(
             (self, Box::pin(responses), report),
             |(arrivals, mut responses, report)| async move {
                 let response = loop {
                     let before = arrivals.bytes();
+                    let began = Instant::now();
                     match timeout(REPORT_AFTER, responses.next()).await {
                         Ok(response) => break response?,
                         Err(_) if arrivals.bytes() - before >= REPORTED_BYTES_MIN => {
-                            break report();
+                            if let Some(report) = report(began) {
+                                break report;
+                            }
                         }
                         Err(_) => {}
                     }

@@ -14,6 +14,8 @@ use ordo_wire::internal::v1 as proto;
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
 use tonic::{Request, Status, Streaming};
 
 /// Pause before a stream of appends is ended for lack of disk space: the leader opens the next one at once.
@@ -37,7 +39,9 @@ impl PeerService {
             .metadata()
             .contains_key(ARRIVALS)
             .then(|| arrivals_of(&request));
+        let (reading, reading_since) = watch::channel(None);
         let appends = Appends {
+            reading,
             from,
             raft: self.raft.clone(),
             peers: peers.clone(),
@@ -59,12 +63,16 @@ impl PeerService {
             return Ok(Box::pin(answers));
         };
         let liveness = Arc::clone(&peers.liveness);
-        let report = move || {
+        let report = move |silent_since| {
+            // If a whole request has come meanwhile, or none is being read, the delay is the disk's and not the link's.
+            if (*reading_since.borrow())? > silent_since {
+                return None;
+            }
             liveness.append_arrives();
-            Ok(proto::AppendResponse {
+            Some(Ok(proto::AppendResponse {
                 result: Some(proto::append_response::Result::Arriving(true)),
                 conflict_hint: Vec::new(),
-            })
+            }))
         };
         Ok(Box::pin(arrivals.reported_in(answers, report)))
     }
@@ -72,6 +80,8 @@ impl PeerService {
 
 /// The requests of one stream.
 struct Appends {
+    /// When the wait for the next request began, while it lasts.
+    reading: watch::Sender<Option<Instant>>,
     from: NodeName,
     raft: Raft,
     peers: Peers,
@@ -86,7 +96,10 @@ struct Appends {
 impl Appends {
     /// The next request for consensus. A broken or refused one ends the stream; those before it are still answered.
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
-        let mut request = match self.requests.message().await {
+        self.reading.send_replace(Some(Instant::now()));
+        let received = self.requests.message().await;
+        self.reading.send_replace(None);
+        let mut request = match received {
             Ok(request) => request?,
             Err(status) => {
                 tracing::debug!(%status, "a leader's stream ended");
