@@ -2,7 +2,7 @@
 
 use super::{AppendStream, PeerService, arrivals_of, stopped};
 use crate::raft::fence::Fence;
-use crate::raft::handshake::{ARRIVALS, NodeName, check_vote};
+use crate::raft::handshake::{ARRIVALS, HEARTBEAT, NodeName, check_vote};
 use crate::raft::succession::AppendsFrom;
 use crate::raft::{Peers, Raft, convert};
 use crate::resources::cluster::ClusterResources;
@@ -39,6 +39,7 @@ impl PeerService {
             .metadata()
             .contains_key(ARRIVALS)
             .then(|| arrivals_of(&request));
+        let is_heartbeat = request.metadata().contains_key(HEARTBEAT);
         let (reading, reading_since) = watch::channel(None);
         let appends = Appends {
             reading,
@@ -51,6 +52,9 @@ impl PeerService {
             log_end: Some(self.raft.metrics().borrow_watched().last_log_index),
             requests: request.into_inner(),
         };
+        if is_heartbeat && self.store.is_receiving_snapshot() {
+            return Ok(Box::pin(stream::once(appends.answer_during_snapshot())));
+        }
         let requests = stream::unfold(Box::new(appends), |mut appends| async move {
             Some((appends.next().await?, appends))
         });
@@ -94,6 +98,25 @@ struct Appends {
 }
 
 impl Appends {
+    /// Answers a heartbeat. Consensus takes it at once, but would hold its answer back until the snapshot is installed.
+    /// A leader that needs this node would lose its quorum meanwhile, and cancel the transfer.
+    async fn answer_during_snapshot(mut self) -> Result<proto::AppendResponse, Status> {
+        let request = self.next().await;
+        let request = request.ok_or_else(|| Status::aborted("the heartbeat was not accepted"))?;
+        let vote = request.vote;
+        let is_saved = self.raft.server_metrics().borrow_watched().vote == vote;
+        let still_follows = self
+            .raft
+            .with_raft_state(move |state| *state.vote_ref() == vote);
+        let result = tokio::select! {
+            biased;
+            answer = self.raft.append_entries(request) => answer.map_err(stopped)?,
+            // This confirms the leader, and acknowledges no entry.
+            Ok(true) = still_follows, if is_saved => Ok(None),
+        };
+        Ok(convert::appended_to_proto(&result))
+    }
+
     /// The next request for consensus. A broken or refused one ends the stream; those before it are still answered.
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
         self.reading.send_replace(Some(Instant::now()));
