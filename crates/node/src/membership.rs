@@ -2,6 +2,7 @@
 
 mod cluster_status;
 mod initialize;
+mod public_address;
 mod quorum_check;
 mod raise;
 mod rebuild;
@@ -103,8 +104,8 @@ impl Membership {
     }
 
     /// Adds a running node that has no cluster yet, as a learner. Where a member of that number has another data
-    /// directory, `replace` removes that member first.
-    pub async fn add(&self, node: PeerConfig, replace: bool) -> Result<(), Failure> {
+    /// directory, `replace` removes that member first. May return a warning about its public address.
+    pub async fn add(&self, node: PeerConfig, replace: bool) -> Result<Option<String>, Failure> {
         let _alone = self.changing.lock().await;
         let metrics = self.settled().await?;
         let found = self.identify(&node).await?;
@@ -123,7 +124,7 @@ impl Membership {
             Some(known) if known.storage_id == found.name.storage_id => {
                 let public = node.public.is_empty() || known.public == node.public;
                 return match known.peer == node.peer && public {
-                    true => self.agreed(&metrics).await,
+                    true => self.agreed(&metrics).await.map(|()| None),
                     false => Err(refused(format!(
                         "node {} is already a member, at {}, with the same data directory: if it was moved, run `ordo \
                          cluster move {} --peer {} --public {}`",
@@ -162,6 +163,7 @@ impl Membership {
             public,
             storage_id: found.name.storage_id,
         };
+        let warning = self.check_public(node.node_id, &member).await?;
         self.adopt(node.node_id, &member, own).await?;
         self.check_adopted(node.node_id, &member).await?;
         if replaced {
@@ -173,14 +175,15 @@ impl Membership {
         )
         .await
         {
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(_)) => Ok(warning),
             Ok(Err(error)) => Err(self.change_failed(error)),
             Err(_) => Err(slow()),
         }
     }
 
-    /// Changes the address of a member that now runs elsewhere with its own data directory.
-    pub async fn move_node(&self, node: PeerConfig) -> Result<(), Failure> {
+    /// Changes the address of a member that now runs elsewhere with its own data directory. May return a warning about
+    /// its public address.
+    pub async fn move_node(&self, node: PeerConfig) -> Result<Option<String>, Failure> {
         let _alone = self.changing.lock().await;
         let metrics = self.settled().await?;
         let node_id = node.node_id;
@@ -204,25 +207,20 @@ impl Membership {
             true => found.public,
             false => node.public,
         };
-        let taken = membership
-            .nodes()
-            .find(|(other, member)| **other != node_id && member.public == public);
-        if let Some((other, _)) = taken {
-            return Err(refused(format!(
-                "{public} is already the public address of node {other}"
-            )));
-        }
         let member = Member {
             peer: node.peer,
             public,
             storage_id: known.storage_id,
         };
+        let warning = self.check_public(node_id, &member).await?;
         // Repeating the call after an answer was lost is fine.
         if member == *known {
-            return self.agreed(&metrics).await;
+            self.agreed(&metrics).await?;
+        } else {
+            self.change(ChangeMembers::SetNodes(BTreeMap::from([(node_id, member)])))
+                .await?;
         }
-        self.change(ChangeMembers::SetNodes(BTreeMap::from([(node_id, member)])))
-            .await
+        Ok(warning)
     }
 
     /// Makes a learner that has caught up a voter.

@@ -183,7 +183,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 public_address: public,
                 replace,
             };
-            admin.add_node(request).await?;
+            warn(&admin.add_node_with_warning(request).await?);
             let members = admin
                 .cluster_status()
                 .await
@@ -219,7 +219,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 peer_address: peer,
                 public_address: public,
             };
-            admin.move_node(request).await?;
+            warn(&admin.move_node_with_warning(request).await?);
             output.done(&sentence, &json!({ "node_id": node_id, "moved": true }))
         }
         Command::Rebuild(args) => rebuild::run(&admin, args, global.call_timeout(), output).await,
@@ -250,6 +250,12 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             let admin = admin.timeout(global.call_timeout().max(RECLAIM_WITHIN));
             reclaim(&admin, &status, node, output).await
         }
+    }
+}
+
+fn warn(warning: &str) {
+    if !warning.is_empty() {
+        note(&format!("warning: {warning}"));
     }
 }
 

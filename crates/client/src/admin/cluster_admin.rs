@@ -81,8 +81,15 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn add_node(&self, node: AddNodeRequest) -> Result<(), CallError> {
-        self.call(Kind::Change, node).await?;
-        Ok(())
+        self.add_node_with_warning(node).await.map(drop)
+    }
+
+    /// Like [`Self::add_node`], but returns the leader's warning about the node's public address, which may be empty.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn add_node_with_warning(&self, node: AddNodeRequest) -> Result<String, CallError> {
+        Ok(self.call(Kind::Change, node).await?.warning)
     }
 
     /// Makes a learner a voter.
@@ -100,8 +107,15 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn move_node(&self, node: MoveNodeRequest) -> Result<(), CallError> {
-        self.call(Kind::Change, node).await?;
-        Ok(())
+        self.move_node_with_warning(node).await.map(drop)
+    }
+
+    /// Like [`Self::move_node`], but returns the leader's warning about the node's public address, which may be empty.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn move_node_with_warning(&self, node: MoveNodeRequest) -> Result<String, CallError> {
+        Ok(self.call(Kind::Change, node).await?.warning)
     }
 
     /// Takes the next step of replacing a node's data with a copy from the leader. Call it again with `continue_only` and

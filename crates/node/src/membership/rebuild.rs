@@ -216,7 +216,7 @@ impl Membership {
                 public: record.public,
                 ..node.clone()
             };
-            return self.add(node, true).await;
+            return self.add(node, true).await.map(drop);
         }
         // It must have the entry that added it, however short the log is.
         let added = metrics.membership_config.log_id().map_or(0, |id| id.index);

@@ -73,6 +73,8 @@ pub(crate) struct Peers {
     pub(crate) checks: Arc<Checks>,
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) cut: LogCut,
+    /// The connections that this node's port for clients has accepted: see `membership/public_address.rs`.
+    pub(crate) public_connections: Arc<AtomicU64>,
     pub(super) deadlines: Arc<Deadlines>,
     channels: Arc<Mutex<BTreeMap<ChannelKey, Channel>>>,
     /// Current addresses of the nodes, from the membership.
@@ -105,6 +107,7 @@ impl Peers {
             confirmations: Confirmations::default(),
             batching,
             cut: LogCut::default(),
+            public_connections: Arc::default(),
             deadlines: Arc::default(),
             channels: Arc::default(),
             places: Arc::default(),
@@ -315,6 +318,7 @@ pub(crate) async fn identify(
         initialized: response.initialized,
         rebuild: response.rebuild.map(convert::rebuild_record).transpose()?,
         public: response.public_address,
+        public_connections: response.public_connections,
         level_max: response.feature_level_max.max(BASE),
     })
 }
@@ -345,6 +349,7 @@ pub(crate) struct Identified {
     /// Present while it is being rebuilt.
     pub(crate) rebuild: Option<RebuildRecord>,
     pub(crate) public: String,
+    pub(crate) public_connections: Option<u64>,
     /// The highest feature level that it supports. The first release is taken for level 2: it can't be distinguished
     /// here.
     pub(crate) level_max: u32,

@@ -31,6 +31,7 @@ use ordo_wire::status::Failure;
 use proto::install_snapshot_request::Part;
 use proto::peer_service_server::PeerServiceServer;
 use std::pin::Pin;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -348,6 +349,12 @@ impl proto::peer_service_server::PeerService for PeerService {
                 .record()
                 .map(convert::rebuild_record_to_proto),
             public_address: self.public.clone(),
+            public_connections: Some(
+                self.forwarder
+                    .peers
+                    .public_connections
+                    .load(Ordering::Relaxed),
+            ),
             feature_level_max: SUPPORTED,
         }))
     }

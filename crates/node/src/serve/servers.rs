@@ -15,6 +15,7 @@ use futures_util::{FutureExt, TryStreamExt};
 use ordo_storage::log::Log;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -156,7 +157,7 @@ pub(super) fn spawn(context: &Arc<Context>, listeners: Listeners, log: &Log) -> 
 /// Starts the server for clients.
 fn serve_clients(
     readiness: Readiness,
-    listening: Listening,
+    mut listening: Listening,
     closing: &CancellationToken,
     tasks: &mut Tasks,
 ) -> ConnectionTracker {
@@ -184,6 +185,10 @@ fn serve_clients(
         .add_service(reflection().build_v1().expect(OWN_DESCRIPTORS))
         .add_service(reflection().build_v1alpha().expect(OWN_DESCRIPTORS));
     let security = context.security.port(Port::Public);
+    let accepted = Arc::clone(&context.peers.public_connections);
+    listening.incoming = Box::pin(listening.incoming.inspect_ok(move |_| {
+        accepted.fetch_add(1, Ordering::Relaxed);
+    }));
     let (incoming, open) = listening.bounded(connections, HTTP2_HELLO_BYTES, security);
     let closed = closing.clone().cancelled_owned();
     tasks.spawn(async move {

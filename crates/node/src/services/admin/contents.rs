@@ -140,10 +140,10 @@ classify! {
         caller
     }
     ClusterProblem { kind text unreachable_node_id }
-    AddNodeResponse {}
+    AddNodeResponse { warning }
     PromoteNodeResponse {}
     RemoveNodeResponse {}
-    MoveNodeResponse {}
+    MoveNodeResponse { warning }
     RebuildNodeResponse { step peer_address voter }
     TransferLeadershipResponse { leader_id }
     RaiseFeatureLevelResponse { previous_level level }

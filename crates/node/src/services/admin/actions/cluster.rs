@@ -31,12 +31,15 @@ impl Operator {
         )?;
         let detail = format!("node {} at {}", node.node_id, node.peer);
         self.record("add", detail).await?;
-        self.reader
+        let warning = self
+            .reader
             .context
             .cluster
             .add(node, request.replace)
             .await?;
-        Ok(v1::AddNodeResponse {})
+        Ok(v1::AddNodeResponse {
+            warning: warning.unwrap_or_default(),
+        })
     }
 
     pub(crate) async fn move_node(
@@ -50,8 +53,10 @@ impl Operator {
         )?;
         let detail = format!("node {} to {}", node.node_id, node.peer);
         self.record("move", detail).await?;
-        self.reader.context.cluster.move_node(node).await?;
-        Ok(v1::MoveNodeResponse {})
+        let warning = self.reader.context.cluster.move_node(node).await?;
+        Ok(v1::MoveNodeResponse {
+            warning: warning.unwrap_or_default(),
+        })
     }
 
     pub(crate) async fn rebuild_node(
