@@ -129,6 +129,9 @@ pub struct Member {
     pub cause: Option<Cause>,
     /// True if it is known to have `raft.avoid_leadership`.
     pub avoids_leadership: bool,
+    /// True if it reaches voters that do not reach each other.
+    #[serde(skip)]
+    pub joins_split_voters: bool,
     /// `None` if it did not answer, runs version 0.1, or does not show this to the caller.
     pub security: Option<NodeSecurity>,
 }
@@ -417,6 +420,7 @@ impl Member {
             unhealthy: None,
             cause: None,
             avoids_leadership: node.avoids_leadership,
+            joins_split_voters: node.joins_split_voters,
             security,
         }
     }

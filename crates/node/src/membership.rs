@@ -307,11 +307,14 @@ impl Membership {
                         "the disk of node {node_id} hangs or is very slow"
                     )));
                 }
-                if self.peers.liveness.avoids_leadership(node_id)
+                let report = self.peers.liveness.report_of(node_id).unwrap_or_default();
+                if report.avoids_leadership
+                    && !report.joins_split_voters
                     && !self.config.raft.avoid_leadership
                 {
                     return Err(refused(format!(
-                        "node {node_id} has raft.avoid_leadership, and would hand leadership back"
+                        "node {node_id} has raft.avoid_leadership, and would hand leadership back; it keeps it only \
+                         while other voters cannot reach each other"
                     )));
                 }
                 if let Some(lacks) = self.resources.lacks(node_id) {

@@ -241,13 +241,21 @@ fn unreachable_from_here(status: &Status) -> Option<Problem> {
     problem.advice =
         "Check the node's public address and the network from here. Clients may be affected too."
             .to_owned();
-    if status.unreachable_leader_id.is_some() {
+    if status.unreachable_leader_id.is_some() || is_split(status) {
         problem.commands.extend(transfers(status));
     }
     Some(problem)
 }
 
-/// A transfer to each healthy voter that this machine and all cut-off clients reach.
+/// Returns true if some voters do not reach each other, and a voter that reaches them could lead but does not.
+fn is_split(status: &Status) -> bool {
+    let leader_id = status.unreachable_leader_id.unwrap_or(status.leader_id);
+    let joining = || status.nodes.iter().filter(|node| node.joins_split_voters);
+    joining().next().is_some() && joining().all(|node| node.node_id != leader_id)
+}
+
+/// A transfer to each healthy voter that this machine and all cut-off clients reach. While voters are split, it must
+/// reach both sides, and may be a tie-breaker.
 fn transfers(status: &Status) -> impl Iterator<Item = Remedy> {
     let is_reached = |node: &&Member| {
         let reported = status.typed_problems.iter();
@@ -255,8 +263,13 @@ fn transfers(status: &Status) -> impl Iterator<Item = Remedy> {
         let own = node.own.as_ref();
         own.is_some_and(|own| cut_off.all(|it| own.cut_off_clients.contains(&it.text)))
     };
-    let healthy = (status.nodes.iter())
-        .filter(|it| it.is_voter() && it.cause.is_none() && !it.avoids_leadership);
+    let healthy = status.nodes.iter().filter(|node| {
+        if is_split(status) {
+            node.joins_split_voters && matches!(node.cause, None | Some(Cause::Link))
+        } else {
+            node.is_voter() && node.cause.is_none() && !node.avoids_leadership
+        }
+    });
     healthy.filter(is_reached).map(|node| {
         let id = node.node_id;
         Remedy::new(
@@ -316,7 +329,7 @@ fn problem(
 
 fn commands(kind: Kind, status: &Status) -> Vec<Remedy> {
     let mut commands = vec![Remedy::new("See all nodes", "ordo cluster status")];
-    if kind == Kind::ClientsCutOff {
+    if kind == Kind::ClientsCutOff || (kind == Kind::PeerConnection && is_split(status)) {
         commands.extend(transfers(status));
     }
     for node in &status.nodes {

@@ -103,6 +103,7 @@ impl Membership {
                 faults: report.faults,
                 unreached_node_ids: report.unreached_node_ids,
                 avoids_leadership: report.avoids_leadership,
+                joins_split_voters: report.joins_split_voters,
                 node_id: *node_id,
                 public_address: member.public.clone(),
                 peer_address: member.peer.clone(),

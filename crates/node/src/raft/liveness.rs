@@ -88,6 +88,8 @@ struct State {
     transferred: Option<Vote>,
     election: Option<elections::Election>,
     awaits_leader_until: Option<Instant>,
+    /// Pairs of other voters of which the first does not reach the second, although this node has reached both.
+    splits: BTreeSet<(u64, u64)>,
     /// What the scrub has found.
     damage: Option<String>,
 }
@@ -194,6 +196,7 @@ impl Liveness {
         state.writes.add(seen.writes.last);
         state.committed_in(seen.committed_term);
         state.own = seen;
+        state.splits = state.find_splits();
     }
 
     /// Takes the bytes that flushes of the state have written, and whether more wait.
@@ -297,6 +300,34 @@ impl Liveness {
 }
 
 impl State {
+    /// A leader keeps a pair while one of the two is down, because that does not show that their link works again.
+    fn find_splits(&self) -> BTreeSet<(u64, u64)> {
+        let voters = self
+            .own
+            .voters
+            .last()
+            .filter(|voters| voters.contains(&self.node_id));
+        let others = voters
+            .into_iter()
+            .flatten()
+            .filter(|id| **id != self.node_id);
+        let report = |node_id: &u64| {
+            let link = self.links.get(node_id)?;
+            if link.small_failures > 0 || link.is_broken() {
+                return None;
+            }
+            link.report()
+        };
+        let is_split = |(from, to): &(u64, u64)| match (report(from), report(to)) {
+            (Some(report), Some(_)) => report.unreached_node_ids.contains(to),
+            _ => self.own.leads && self.splits.contains(&(*from, *to)),
+        };
+        let pairs = others
+            .clone()
+            .flat_map(|from| others.clone().map(move |to| (*from, *to)));
+        pairs.filter(is_split).collect()
+    }
+
     /// The doublings of the backoff, while it lasts.
     fn backoff(&self) -> Option<u32> {
         let (at, doublings) = self.gave_way?;

@@ -141,7 +141,13 @@ impl Liveness {
                 .filter(|it| !report.unreached_node_ids.contains(it))
                 .count();
             let stored = link.replication.position;
+            // The clients beside the other voter of such a pair may not reach it either.
+            let is_split = state
+                .splits
+                .iter()
+                .any(|(from, to)| from == node_id || to == node_id);
             let is_healthy = is_flawless(report)
+                && !is_split
                 && report.disk() == DiskState::Fast
                 && reached > voters.len() / 2;
             (is_healthy && stored >= due_index).then_some((reached, stored, *node_id))
@@ -193,6 +199,7 @@ impl State {
             cannot_commit: self.stalled_commits().is_some(),
             write_ms: self.own.writes.last.as_millis() as u64,
             avoids_leadership: self.own.avoids_leadership,
+            joins_split_voters: !self.splits.is_empty(),
         }
     }
 
