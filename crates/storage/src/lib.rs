@@ -45,6 +45,7 @@ pub use store::directory::{disk_bytes, disk_free_bytes};
 pub use store::engine::{CompactionPause, RangeEstimate};
 pub use store::hash::{StateHash, StateHasher};
 pub use store::keys::{KeyError, decode as decode_key, encode as encode_key};
+pub use store::lineage::{Lineage, exclude_each_other};
 pub use store::meta::Applied;
 pub use store::queries::TermLookup;
 pub use store::rocks::wait_until_closed;

@@ -13,6 +13,7 @@ pub(crate) mod engine;
 pub(crate) mod hash;
 mod kept_headers;
 pub(crate) mod keys;
+pub(crate) mod lineage;
 pub(crate) mod load;
 pub(crate) mod meta;
 pub(crate) mod queries;
@@ -195,6 +196,12 @@ impl StateStore {
     #[must_use]
     pub fn applied(&self) -> Applied {
         lock(&self.inner.applied).clone()
+    }
+
+    /// The last applied log id alone.
+    #[must_use]
+    pub fn last_applied(&self) -> Option<LogId> {
+        lock(&self.inner.applied).last_log_id
     }
 
     /// The last applied index that survives a crash; 0 before the first. The log must not be purged beyond it, and

@@ -269,12 +269,12 @@ impl<O: Observer> MachineLoop<O> {
                 self.check_order(previous, index)?;
                 previous = Some(index);
                 self.unsaved_bytes += entry_bytes(&entry);
+                applied.advance(&entry);
                 let replies = self.apply_entry(entry, &mut applied.membership, &mut effects)?;
                 self.replies.push((responder, EntryReply(replies)));
             }
             self.check(last_log_id.index)
         })?;
-        applied.last_log_id = Some(last_log_id);
         let commands: usize = self.replies.iter().map(|(_, reply)| reply.0.len()).sum();
         span.record("commands", commands);
         self.unsaved_commands += commands;

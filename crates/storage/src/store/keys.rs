@@ -61,6 +61,8 @@ use uuid::Uuid;
 pub(crate) const APPLIED: &[u8] = &[0x00];
 /// The last applied membership.
 pub(crate) const MEMBERSHIP: &[u8] = &[0x01];
+/// The leaders of the applied entries, from feature level 7 on. Replicas may differ in how far it reaches back.
+pub(crate) const LINEAGE: &[u8] = &[0x02];
 /// First byte of the state's own rows.
 pub const STATE_FROM: &[u8] = &[0x10];
 /// End of the state's rows, exclusive.

@@ -1,15 +1,18 @@
-//! Raft's own rows in the state store: the last applied entry and membership.
+//! Raft's own rows in the state store: the last applied entry, the membership and the lineage.
 //!
 //! They are flushed in the same atomic batch as the state, so after a crash they name exactly the entry after which the
 //! log must be replayed. Their stored forms are our own, so that a new openraft cannot change the meaning of old data.
 
 use super::engine::Engine;
 use super::keys;
+use super::lineage::Lineage;
 use super::rows::{decode_fields, encode_fields};
 use crate::error::StoreError;
 use crate::types::{LeaderId, LogId, Member, Membership, SnapshotMeta, StoredMembership};
+use ordo_core::FeatureLevel;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The last applied entry and membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -18,6 +21,8 @@ pub struct Applied {
     pub last_log_id: Option<LogId>,
     /// The last membership.
     pub membership: StoredMembership,
+    /// The leaders of the entries.
+    pub lineage: Lineage,
 }
 
 impl Applied {
@@ -41,7 +46,7 @@ impl Applied {
 }
 
 /// The stored form of a log id, which is permanent.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LogIdRow {
     term: u64,
     node_id: u64,
@@ -108,7 +113,11 @@ impl MembershipRow {
 }
 
 /// Rows to write so that a store with `before` holds `after`.
-pub(crate) fn rows(before: &Applied, after: &Applied) -> Vec<(&'static [u8], Vec<u8>)> {
+pub(crate) fn rows(
+    before: &Applied,
+    after: &Applied,
+    level: FeatureLevel,
+) -> Vec<(&'static [u8], Vec<u8>)> {
     assert!(
         after.index() >= before.index(),
         "the state is at log index {} and can't go back to {}",
@@ -119,7 +128,7 @@ pub(crate) fn rows(before: &Applied, after: &Applied) -> Vec<(&'static [u8], Vec
         after.membership_index() <= after.index(),
         "the membership is that of an applied entry"
     );
-    let mut rows = Vec::with_capacity(2);
+    let mut rows = Vec::with_capacity(3);
     let mut put = |key, encode: &dyn Fn(&mut Vec<u8>)| {
         let mut row = Vec::with_capacity(32);
         encode(&mut row);
@@ -132,6 +141,10 @@ pub(crate) fn rows(before: &Applied, after: &Applied) -> Vec<(&'static [u8], Vec
         put(keys::MEMBERSHIP, &|row| {
             encode_fields(&MembershipRow::from(&after.membership), row)
         });
+    }
+    // An earlier version would go on applying entries without updating the row.
+    if level >= FeatureLevel::V7 {
+        put(keys::LINEAGE, &|row| encode_fields(&*after.lineage.0, row));
     }
     rows
 }
@@ -154,6 +167,10 @@ pub(crate) fn read(engine: &dyn Engine, directory: &str) -> Result<Applied, Stor
         applied.membership = row
             .membership()
             .map_err(|error| damage(format!("membership: {error}")))?;
+    }
+    if let Some(row) = engine.get(keys::LINEAGE)? {
+        let tenures = decode_fields(&row).map_err(|error| damage(format!("lineage: {error}")))?;
+        applied.lineage = Lineage(Arc::new(tenures));
     }
     let (last, membership) = (applied.index(), applied.membership_index());
     if membership > last {
@@ -181,6 +198,7 @@ mod tests {
         Applied {
             last_log_id: log_id(index),
             membership: StoredMembership::new(log_id(membership_set_by), Membership::default()),
+            lineage: Lineage::default(),
         }
     }
 
@@ -194,10 +212,14 @@ mod tests {
                 .write(&mut |batch| rows.iter().for_each(|row| put(row, batch)))
                 .unwrap();
         };
-        write(rows(&Applied::default(), &applied(7, 7)));
+        write(rows(
+            &Applied::default(),
+            &applied(7, 7),
+            FeatureLevel::LATEST,
+        ));
         assert_eq!(read(&engine, "state").unwrap(), applied(7, 7));
         // Only the last entry's row, as of an earlier batch.
-        write(rows(&Applied::default(), &applied(6, 6))[..1].to_vec());
+        write(rows(&Applied::default(), &applied(6, 6), FeatureLevel::LATEST)[..1].to_vec());
         let error = read(&engine, "state").unwrap_err().to_string();
         assert!(
             error.contains("the last entry is 6, but the membership is that of 7"),
@@ -208,6 +230,6 @@ mod tests {
     #[test]
     #[should_panic(expected = "the state is at log index 7 and can't go back to 6")]
     fn the_applied_index_never_goes_back() {
-        rows(&applied(7, 1), &applied(6, 1));
+        rows(&applied(7, 1), &applied(6, 1), FeatureLevel::LATEST);
     }
 }

@@ -57,7 +57,7 @@ impl StateStore {
     pub(crate) fn save(&self, state: &mut State) -> Result<(), StoreError> {
         let applied = self.applied();
         let mut saved = lock(&self.inner.saved);
-        let meta = meta::rows(&saved, &applied);
+        let meta = meta::rows(&saved, &applied, state.level());
         self.checked(|| {
             let engine = self.engine();
             // Readers wait while a part is written. Nothing is flushed before the last one.

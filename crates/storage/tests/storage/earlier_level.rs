@@ -62,7 +62,11 @@ async fn the_log_of_a_release_gives_the_state_that_it_gave_then() {
         replayed.apply(rest).await.unwrap();
 
         let stored = Running::open(directory.path()).unwrap();
-        assert_eq!(stored.store.applied(), replayed.store.applied());
+        assert_eq!(stored.store.last_applied(), replayed.store.last_applied());
+        assert_eq!(
+            stored.store.applied().membership,
+            replayed.store.applied().membership
+        );
         assert_eq!(stored.hash().await, replayed.hash().await);
         let state = stored.handle.query(|view| view.state.clone());
         let state = state.await.unwrap();

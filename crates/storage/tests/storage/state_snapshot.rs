@@ -126,7 +126,11 @@ async fn a_snapshot_sent_to_another_node_is_the_same_state_and_goes_on() {
     assert_eq!(received.meta, snapshot.meta);
     install(&mut follower, received).await;
     assert_same(&follower, &script).await;
-    assert_eq!(follower.store.applied(), leader.store.applied());
+    assert_eq!(follower.store.last_applied(), leader.store.last_applied());
+    assert_eq!(
+        follower.store.applied().membership,
+        leader.store.applied().membership
+    );
     assert_eq!(newest(&mut follower).await.meta, snapshot.meta);
 
     let more = script.take(100);

@@ -229,16 +229,16 @@ async fn the_level_is_raised_once_all_members_confirm_it_and_the_data_of_aa2ba34
         admin.raise_feature_level().await.ok()
     })
     .await;
-    assert_eq!((raised.previous_level, raised.level), (2, 6));
+    assert_eq!((raised.previous_level, raised.level), (2, 7));
     let again = ordo(&nodes, "cluster level raise").await;
-    assert_eq!(again[0]["previous_level"], 6);
+    assert_eq!(again[0]["previous_level"], 7);
     let rows = admin.audit_rows(ListAuditRowsRequest::default());
     let rows = rows.await.unwrap().rows;
     assert_eq!(rows.iter().filter(|row| row.action == "raise").count(), 1);
 
     restart(&mut nodes).await;
     go_on_after_aa2ba34(&nodes).await;
-    assert_eq!(nodes.wait_status(0).await.feature_level, 6);
+    assert_eq!(nodes.wait_status(0).await.feature_level, 7);
     nodes.agree().await;
 }
 

@@ -417,7 +417,7 @@ async fn an_earlier_member_keeps_a_new_cluster_at_its_level_and_none_joins_after
         "{refused}"
     );
     succeeds(&nodes, "cluster remove 3").await;
-    assert_eq!(admin.raise_feature_level().await.unwrap().level, 6);
+    assert_eq!(admin.raise_feature_level().await.unwrap().level, 7);
     fails(&nodes, &add(&nodes, 3), "upgrade node 4").await;
     assert!(nodes.wait_status(3).await.cluster_id.is_empty());
 }
@@ -449,7 +449,7 @@ async fn a_member_that_missed_the_raise_and_was_rolled_back_is_refused_until_it_
     let leader = nodes.leader().await;
     start(&mut nodes, 2, Aa2ba34).await;
 
-    let refusal = "node 3 supports feature levels up to 2, and level 6 is needed: upgrade node 3";
+    let refusal = "node 3 supports feature levels up to 2, and level 7 is needed: upgrade node 3";
     says(&nodes, leader, refusal).await;
     eventually("the status to say so", async || {
         let status = succeeds(&nodes, "cluster status").await;
