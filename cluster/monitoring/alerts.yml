@@ -240,6 +240,14 @@ groups:
           summary: "Nodes of a superseded cluster are running, and refuse all clients."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#the-cluster-is-superseded
 
+      - alert: OrdoHistoryConflict
+        expr: max by (job) (ordo_history_conflict) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The nodes have two histories, so acknowledged messages may be missing."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#nodes-have-two-histories
+
       - alert: OrdoBackupOld
         expr: min by (job) (ordo_backup_age_seconds) > 36 * 3600
         for: 5m

@@ -50,6 +50,7 @@ const CASES = {
   OrdoBackupHasOtherKey: [flag("ordo_backup_other_key")],
   OrdoNodesReverted: [flag("ordo_backup_history_forked")],
   OrdoClusterSuperseded: [flag("ordo_superseded")],
+  OrdoHistoryConflict: [flag("ordo_history_conflict")],
   OrdoBackupOld: [["ordo_backup_age_seconds", "86000x30", "140000x30"]],
   OrdoQuarantine: [kind("quarantined")],
   OrdoReceiverUnreachable: [kind("destination_unreachable")],

@@ -2,7 +2,7 @@
 
 use crate::config::ConfigErrors;
 use crate::identity::IdentityError;
-use crate::raft::LogPosition;
+use crate::raft::Exclusion;
 use std::io;
 use std::net::SocketAddr;
 
@@ -42,21 +42,13 @@ pub enum ServeError {
         /// The last index that is gone from the log.
         purged: u64,
     },
-    /// The data directory is an older copy of itself: it lacks entries or a vote that the other nodes count on.
-    #[error(
-        "{directory} is an older copy: its log ends at {found}, but node {witness} knows that this node had {shown} on \
-         its disk. The node cannot rejoin with this copy. Move its data directory aside and add the node again with \
-         `ordo cluster add --replace`"
-    )]
-    OlderCopy {
+    /// The node may not take part with its data directory, because that or another one was reverted.
+    #[error("{directory} {reason}")]
+    Excluded {
         /// The data directory.
         directory: String,
-        /// Extent of the directory's log.
-        found: LogPosition,
-        /// Extent that another node remembers.
-        shown: LogPosition,
-        /// The node that remembers.
-        witness: u64,
+        /// What was found.
+        reason: Exclusion,
     },
     /// Consensus has stopped.
     #[error("consensus stopped: {0}")]
@@ -84,7 +76,7 @@ impl ServeError {
             )
             | Self::Storage(_)
             | Self::StateBehindLog { .. }
-            | Self::OlderCopy { .. } => 10,
+            | Self::Excluded { .. } => 10,
             Self::Config(_) => 2,
             Self::Identity(_) | Self::Listen { .. } => 1,
             Self::Raft(_) | Self::Server { .. } => 11,

@@ -104,6 +104,8 @@ pub struct Identity {
     node_id: u64,
     storage_id: Uuid,
     cluster_id: Mutex<Option<Uuid>>,
+    /// Drawn at each start of a node, so that its peers can tell this process from earlier ones.
+    pub(crate) process_id: u64,
     _lock: DirectoryLock,
 }
 
@@ -148,6 +150,7 @@ impl Identity {
                 node_id: config.node_id,
                 storage_id: fresh(),
                 cluster_id: Mutex::new(None),
+                process_id: 0,
                 _lock: lock,
             };
             identity.store(None)?;
@@ -174,6 +177,7 @@ impl Identity {
             node_id,
             storage_id,
             cluster_id: Mutex::new(cluster_id),
+            process_id: 0,
             _lock: lock,
         })
     }

@@ -139,7 +139,13 @@ impl Membership {
                     node.node_id, known.peer, known.storage_id
                 )));
             }
-            Some(_) => true,
+            Some(_) => {
+                self.peers
+                    .histories
+                    .check_dispensable(node.node_id)
+                    .map_err(refused)?;
+                true
+            }
         };
         let own = self
             .identity

@@ -12,6 +12,7 @@ mod fence;
 mod forward;
 mod handle;
 mod handshake;
+mod histories;
 mod levels;
 mod liveness;
 mod network;
@@ -31,6 +32,8 @@ pub use fence::LogPosition;
 pub(crate) use forward::Forwarder;
 pub use handle::Raft;
 pub(crate) use handshake::NodeName;
+pub use histories::Exclusion;
+pub(crate) use histories::Findings;
 pub(crate) use levels::{Unsupported, check_level};
 pub(crate) use liveness::{
     LARGE_PROBE_EVERY, Observation, SMALL_PROBE_EVERY, is_flawless, is_storing,

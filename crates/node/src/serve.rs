@@ -9,6 +9,7 @@ mod consensus;
 mod descriptors;
 mod hand_over;
 mod health;
+mod histories;
 mod http;
 mod liveness;
 mod machine;
@@ -167,7 +168,7 @@ pub async fn start_with<P: Components>(
     let level = Arc::clone(&peers.levels.cluster);
     let metrics = Arc::clone(&basis.metrics);
     let mut started = start_machine(&config, &seams, &components, level, metrics, &mut storage)?;
-    refuse_rollback(&config, &peers, &mut storage, &mut started.machine).await?;
+    refuse_rollback(&peers, &mut storage, &mut started.machine).await?;
     let (log, store) = (storage.log, storage.store);
     let network = PeerNetwork::new(peers, log.clone(), store.clone(), &config.raft);
     let raft_log = components.log(storage.raft_log);
@@ -219,7 +220,9 @@ impl Basis {
     fn new(config: Config, files: TlsFiles, seams: &Seams) -> Result<Self, ServeError> {
         let rng = Arc::new(Mutex::new(seams.rng()));
         drop_data_if_due(&config)?;
-        let identity = Arc::new(Identity::open(&config, || draw_uuid(&rng))?);
+        let mut identity = Identity::open(&config, || draw_uuid(&rng))?;
+        identity.process_id = draw_uuid(&rng).as_u64_pair().1;
+        let identity = Arc::new(identity);
         let (config, metrics) = (Arc::new(config), Arc::new(Metrics::default()));
         let dialer = PeerDialer::new(
             Arc::clone(&seams.dial),

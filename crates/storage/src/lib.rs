@@ -31,7 +31,7 @@ pub use machine::requested_hash::RequestedHash;
 pub use machine::{
     ApplyBatch, Machine, MachineHandle, MachineOptions, Observer, Step, StepWatch, Stopped, View,
 };
-pub use raft_log::{APPEND_BYTES, LogEntries, RaftLog, decode_record};
+pub use raft_log::{APPEND_BYTES, LogEntries, RaftLog, decode_record, last_of};
 pub use runtime::OrdoRuntime;
 pub use scrub::Scrub;
 pub use snapshot::Sending;

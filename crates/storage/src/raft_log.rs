@@ -120,7 +120,10 @@ impl RaftLog {
 }
 
 /// The id of the last entry, even if it was purged.
-pub(crate) fn last_of(log: &Log) -> Result<Option<LogId>, LogError> {
+///
+/// # Errors
+/// If its record can't be read.
+pub fn last_of(log: &Log) -> Result<Option<LogId>, LogError> {
     let bounds = log.bounds();
     match bounds.last() {
         Some(index) => log_id_at(log, index),

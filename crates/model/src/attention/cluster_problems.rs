@@ -97,6 +97,11 @@ const fn describe(kind: Kind) -> (Severity, &'static str, &'static str) {
             "the nodes were reverted to an earlier state or cloned, so sequences may have been used twice",
             "the-nodes-were-reverted-or-cloned",
         ),
+        Kind::HistoryConflict => (
+            Critical,
+            "the nodes have two histories, so acknowledged messages may be missing",
+            "nodes-have-two-histories",
+        ),
         Kind::ErasureOverdue => (
             Warning,
             "a node keeps dropped contents for longer than configured",
@@ -189,6 +194,9 @@ const fn advice(kind: Kind) -> &'static str {
         }
         Kind::ClientsCutOff => {
             "Check the network, the firewall and DNS between these clients and the leader."
+        }
+        Kind::HistoryConflict => {
+            "Stop the senders, keep every data directory, and follow the procedure for one reverted node in the manual."
         }
         Kind::HistoryForked => {
             "Stop the senders and any clone, then follow the procedure for reverted machines in the manual."

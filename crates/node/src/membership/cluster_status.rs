@@ -59,6 +59,7 @@ impl Membership {
         problems.extend(no_leader.map(|text| Kind::PeerConnection.problem(text)));
         problems.extend(liveness.problems());
         problems.extend(self.peers.divergence.problems());
+        problems.extend(self.peers.histories.problems());
         problems.extend(self.peers.rebuilding.problem());
         problems.extend(self.peers.checks.problems());
         let cut_off = &self.peers.checks.cut_off_clients;

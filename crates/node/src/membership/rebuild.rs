@@ -169,6 +169,10 @@ impl Membership {
     /// Refuses unless the healthy voters other than `node_id` that agree with this leader are a majority of all voters.
     async fn check_other_copies(&self, metrics: &Metrics, node_id: u64) -> Result<(), Failure> {
         self.ask_members(metrics).await;
+        self.peers
+            .histories
+            .check_dispensable(node_id)
+            .map_err(refused)?;
         let divergence = &self.peers.divergence;
         divergence.check(self.own_id()).map_err(refused)?;
         let voters = metrics.membership_config.voter_ids();

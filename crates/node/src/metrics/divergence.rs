@@ -20,6 +20,9 @@ ordo_server::metrics! {
         #[metric("state_agreed_age_seconds",
             "Time since the last comparison in which this node's state hash was that of a majority, in seconds; 0 if there was none since the node started")]
         agreed_age_seconds: Gauge,
+        #[metric("history_conflict",
+            "1 if this node knows that members have two histories because a reverted node took part in a quorum, otherwise 0")]
+        pub(crate) history_conflict: Gauge,
     }
 }
 

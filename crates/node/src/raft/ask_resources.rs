@@ -1,4 +1,4 @@
-//! Asks another node about its memory and disk, and the feature levels that it supports.
+//! Asks another node about its memory and disk, its history, and the feature levels that it supports.
 
 use super::calls::{Peers, Purpose};
 use super::deadlines::within;
@@ -36,7 +36,8 @@ pub(super) async fn ask_over(
     peers: &Peers,
     to: NodeName,
 ) -> Result<proto::GetRoomResponse, Status> {
-    let request = addressed(proto::GetRoomRequest {}, &peers.identity, to)?;
+    let history = peers.histories.account();
+    let request = addressed(proto::GetRoomRequest { history }, &peers.identity, to)?;
     let mut answer = match client.get_room(request).await {
         Ok(answer) => answer.into_inner(),
         Err(status) if status.code() == Code::Unimplemented => proto::GetRoomResponse::default(),
@@ -49,5 +50,6 @@ pub(super) async fn ask_over(
     peers.levels.learn(to.node_id, answer.rules);
     let hashes = answer.state_hashes.take();
     peers.divergence.learn(to.node_id, to.storage_id, hashes);
+    peers.histories.take_answer(to, &answer);
     Ok(answer)
 }

@@ -7,6 +7,7 @@ use super::convert;
 use super::deadlines::{Deadline, Deadlines, within};
 use super::fence::Fences;
 use super::handshake::NodeName;
+use super::histories::Histories;
 use super::levels::Levels;
 use super::liveness::Liveness;
 use crate::checks::Checks;
@@ -64,6 +65,7 @@ pub(crate) struct Peers {
     pub(crate) identity: Arc<Identity>,
     /// Log positions that the other nodes have shown.
     pub(crate) fences: Fences,
+    pub(crate) histories: Arc<Histories>,
     pub(crate) candidacy: Arc<Candidacy>,
     pub(crate) confirmations: Confirmations,
     pub(crate) batching: Batching,
@@ -93,6 +95,7 @@ impl Peers {
         let configured = configured
             .iter()
             .map(|peer| (peer.node_id, peer.peer.clone()));
+        let fences = Fences::default();
         Self {
             configured: Arc::new(configured.collect()),
             dialer,
@@ -102,8 +105,9 @@ impl Peers {
             checks: Arc::new(Checks::new(identity.node_id())),
             liveness: Arc::new(Liveness::new(identity.node_id())),
             candidacy: Arc::new(Candidacy::new(NodeName::of(&identity))),
+            histories: Arc::new(Histories::new(Arc::clone(&identity), fences.clone())),
             identity,
-            fences: Fences::default(),
+            fences,
             confirmations: Confirmations::default(),
             batching,
             cut: LogCut::default(),

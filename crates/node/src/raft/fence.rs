@@ -6,19 +6,24 @@
 //! node keeps in memory, for every other node, the highest vote that it showed and the highest index that it had on its
 //! disk under that vote. This knowledge has two uses:
 //!
-//! - A node that starts asks the others (see `recall.rs`), and stops when it has less than they remember.
+//! - A node asks the others when it starts (`recall.rs`) and with every poll (`histories.rs`), and stops when it has
+//!   less than they remember. Positions are kept by process, so that a late answer leaves out what the node has got since.
 //! - A leader stops replicating to a follower that lacks entries which it acknowledged to this very leader: the disk
 //!   below a running process lost them, or nobody could be asked at the start.
 //!
-//! A loss goes unnoticed when every node that remembers the old position has been restarted since, or is away at that
-//! moment. A directory that was set back is a failure of that node, and a cluster of three survives one.
+//! A loss goes unnoticed here when every node that remembers the old position has been restarted since.
 
 use openraft::vote::RaftLeaderId;
 use ordo_storage::LeaderId;
+use ordo_wire::internal::v1::RecallResponse;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex};
 use uuid::Uuid;
+
+/// Processes of a peer that are kept apart.
+const PROCESSES_MAX: usize = 4;
 
 /// Log positions that all peers have shown.
 #[derive(Clone, Debug, Default)]
@@ -35,12 +40,34 @@ pub(crate) struct Fence {
 
 #[derive(Debug, Default)]
 struct State {
-    shown: LogPosition,
+    /// What each process has shown, in the order in which they made contact. The first includes all before it.
+    shown: Vec<(u64, LogPosition)>,
     closed: Option<Lost>,
 }
 
+impl State {
+    /// The place of a process in `shown`, to which a new one is added.
+    fn place_of(&mut self, process_id: u64) -> usize {
+        if let Some(place) = self.shown.iter().position(|(id, _)| *id == process_id) {
+            return place;
+        }
+        if self.shown.len() == PROCESSES_MAX {
+            self.shown[1].1 = highest(&self.shown[..2]);
+            self.shown.remove(0);
+        }
+        self.shown.push((process_id, LogPosition::default()));
+        self.shown.len() - 1
+    }
+}
+
+fn highest(shown: &[(u64, LogPosition)]) -> LogPosition {
+    let positions = shown.iter().map(|(_, position)| *position);
+    positions.max().unwrap_or_default()
+}
+
 /// Extent of a node's log: an index, and the vote under which the node got there. Under one vote it never shrinks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "[u64; 3]", into = "[u64; 3]")]
 pub struct LogPosition {
     /// The vote.
     pub vote: LeaderId,
@@ -54,6 +81,36 @@ impl Default for LogPosition {
         Self {
             vote: LeaderId::new(0, 0),
             index: 0,
+        }
+    }
+}
+
+impl From<[u64; 3]> for LogPosition {
+    fn from([term, node_id, index]: [u64; 3]) -> Self {
+        let vote = LeaderId::new(term, node_id);
+        Self { vote, index }
+    }
+}
+
+impl From<LogPosition> for [u64; 3] {
+    fn from(LogPosition { vote, index }: LogPosition) -> Self {
+        [vote.term, vote.node_id, index]
+    }
+}
+
+impl From<RecallResponse> for LogPosition {
+    fn from(wire: RecallResponse) -> Self {
+        [wire.term, wire.node_id, wire.index].into()
+    }
+}
+
+impl From<LogPosition> for RecallResponse {
+    fn from(position: LogPosition) -> Self {
+        let [term, node_id, index] = position.into();
+        Self {
+            term,
+            node_id,
+            index,
         }
     }
 }
@@ -112,16 +169,25 @@ impl Fence {
             .map_or(Ok(()), Err)
     }
 
-    /// Notes that the peer gave `vote`, and has everything through `index` under it.
-    pub(crate) fn has(&self, vote: LeaderId, index: u64) {
+    /// Notes that a process of the peer gave `vote`, and has everything through `index` under it.
+    pub(crate) fn has(&self, process_id: u64, vote: LeaderId, index: u64) {
         let mut state = self.state();
+        let place = state.place_of(process_id);
+        let (_, shown) = &mut state.shown[place];
         // A higher vote starts afresh: logs may have been truncated for it.
-        state.shown = state.shown.max(LogPosition { vote, index });
+        *shown = LogPosition { vote, index }.max(*shown);
     }
 
     /// The highest position that the peer ever showed.
     pub(crate) fn shown(&self) -> LogPosition {
-        self.state().shown
+        highest(&self.state().shown)
+    }
+
+    /// The highest position that the peer's processes before this one showed.
+    pub(crate) fn shown_before(&self, process_id: u64) -> LogPosition {
+        let mut state = self.state();
+        let place = state.place_of(process_id);
+        highest(&state.shown[..place])
     }
 
     /// Notes that the peer reported to the leader named by `vote` that its entry at `index` is not the leader's.
@@ -131,15 +197,16 @@ impl Fence {
     pub(crate) fn conflict(&self, vote: LeaderId, index: u64) -> Result<(), Lost> {
         self.check(vote)?;
         let mut state = self.state();
+        let shown = highest(&state.shown);
         // Under another vote the acknowledgements were to another leader, whose entries may have been replaced.
         // Index 0 stands for a vote alone, which a new cluster's nodes give with an empty log.
-        if vote != state.shown.vote || state.shown.index == 0 || index > state.shown.index {
+        if vote != shown.vote || shown.index == 0 || index > shown.index {
             return Ok(());
         }
         let lost = Lost {
             node_id: self.node_id,
             leader: vote,
-            acknowledged: state.shown.index,
+            acknowledged: shown.index,
             found: index,
         };
         state.closed = Some(lost);
@@ -169,8 +236,8 @@ mod tests {
     fn a_peer_that_lost_acknowledged_entries_is_closed_for_that_leader_only() {
         let fences = Fences::default();
         let fence = fences.of(2, Uuid::from_u128(1));
-        fence.has(leader(3), 10);
-        fence.has(leader(3), 8);
+        fence.has(1, leader(3), 10);
+        fence.has(1, leader(3), 8);
         assert_eq!(
             fence.conflict(leader(3), 11),
             Ok(()),
@@ -192,21 +259,35 @@ mod tests {
     #[test]
     fn acknowledgements_to_an_earlier_leader_do_not_count() {
         let fence = Fences::default().of(2, Uuid::from_u128(1));
-        fence.has(leader(3), 10);
+        fence.has(1, leader(3), 10);
         assert_eq!(fence.conflict(leader(4), 5), Ok(()));
-        fence.has(leader(4), 0);
+        fence.has(1, leader(4), 0);
         assert_eq!(fence.conflict(leader(4), 0), Ok(()), "it has only voted");
-        fence.has(leader(4), 6);
-        fence.has(leader(3), 100);
+        fence.has(1, leader(4), 6);
+        fence.has(1, leader(3), 100);
         assert_eq!(fence.conflict(leader(4), 7), Ok(()));
         assert!(fence.conflict(leader(4), 6).is_err());
     }
 
     #[test]
+    fn a_late_answer_has_what_earlier_processes_showed_and_nothing_else() {
+        let fence = Fences::default().of(2, Uuid::from_u128(1));
+        fence.has(1, leader(3), 10);
+        fence.has(2, leader(4), 50);
+        // A response of the first process was still on its way.
+        fence.has(1, leader(3), 11);
+        assert_eq!(fence.shown_before(1), LogPosition::default());
+        assert_eq!(fence.shown_before(2), [3, 1, 11].into());
+        for process_id in 3..20 {
+            assert_eq!(fence.shown_before(process_id), [4, 1, 50].into());
+        }
+    }
+
+    #[test]
     fn of_two_leaders_of_one_term_the_later_one_counts() {
         let fence = Fences::default().of(2, Uuid::from_u128(1));
-        fence.has(LeaderId::new(3, 1), 10);
-        fence.has(LeaderId::new(3, 3), 7);
+        fence.has(1, LeaderId::new(3, 1), 10);
+        fence.has(1, LeaderId::new(3, 3), 7);
         let shown = LogPosition {
             vote: LeaderId::new(3, 3),
             index: 7,

@@ -7,10 +7,11 @@ use crate::identity::Identity;
 use crate::level::{BASE, SUPPORTED};
 use ordo_storage::{Member, Membership, StoredMembership, Vote};
 use ordo_tls::{Certificate, Mode};
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
 const CLUSTER: &str = "ordo-cluster";
@@ -18,6 +19,8 @@ const FROM: &str = "ordo-from";
 const TO: &str = "ordo-to";
 /// The highest feature level that the caller supports; version 0.1.0 does not send it.
 const LEVEL_MAX: &str = "ordo-level-max";
+/// The process id of the sender of a call or a response. Versions before 0.6 do not send it.
+const PROCESS: &str = "ordo-process";
 /// In a candidate's call: its own membership, by which it counts the votes, names it with its storage.
 const MEMBER: &str = "ordo-member";
 /// In a stream of appends: it has one heartbeat. Without this, version 0.4.0 responds only once its disk has synced.
@@ -26,7 +29,7 @@ pub(super) const HEARTBEAT: &str = "ordo-heartbeat";
 pub(super) const ARRIVALS: &str = "ordo-arrivals";
 
 /// Identifies a node in the membership: its number and the id of its data directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct NodeName {
     pub(crate) node_id: u64,
     pub(crate) storage_id: Uuid,
@@ -87,12 +90,30 @@ pub(crate) fn addressed<T>(
         (FROM, NodeName::of(identity).to_string()),
         (TO, to.to_string()),
         (LEVEL_MAX, SUPPORTED.to_string()),
+        (PROCESS, identity.process_id.to_string()),
     ] {
         let value: MetadataValue<Ascii> =
             text.parse().expect("numbers, UUIDs and a slash are ASCII");
         metadata.insert(key, value);
     }
     Ok(request)
+}
+
+/// A response that names this process, for one that shows what is on this node's disk.
+pub(super) fn signed<T>(message: T, identity: &Identity) -> Response<T> {
+    let mut response = Response::new(message);
+    response
+        .metadata_mut()
+        .insert(PROCESS, identity.process_id.into());
+    response
+}
+
+/// The process that sent a call or a response; 0 if it does not say.
+pub(super) fn process_of(metadata: &MetadataMap) -> u64 {
+    let value = metadata.get(PROCESS);
+    value
+        .and_then(|value| value.to_str().ok()?.parse().ok())
+        .unwrap_or(0)
 }
 
 /// Adds to a candidate's call that its own membership names it.

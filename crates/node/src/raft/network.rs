@@ -7,7 +7,7 @@ use super::confirmations::Confirmations;
 use super::convert;
 use super::deadlines::{Call, Deadline};
 use super::fence::Fence;
-use super::handshake::{ARRIVALS, HEARTBEAT, NodeName, addressed, as_member, flagged};
+use super::handshake::{ARRIVALS, HEARTBEAT, NodeName, addressed, as_member, flagged, process_of};
 use super::levels::Unsupported;
 use super::liveness::{LARGE_BYTES, Liveness, STALLED_AFTER};
 use super::snapshot;
@@ -166,6 +166,10 @@ impl PeerLink {
     }
 
     fn request<T>(&self, message: T) -> Result<tonic::Request<T>, RPCError<TypeConfig>> {
+        self.peers
+            .histories
+            .check(self.to)
+            .map_err(|status| self.failed(&status))?;
         addressed(message, &self.peers.identity, self.to).map_err(|status| self.failed(&status))
     }
 
@@ -306,11 +310,11 @@ impl PeerLink {
             .deadline(Call::Open)
             .run(client.append(flagged(request, flag)))
             .await
-            .map_err(|status| self.lost(&status))?
-            .into_inner();
+            .map_err(|status| self.lost(&status))?;
         let session = Session {
             deadline: self.deadline(call),
-            answers,
+            process_id: process_of(answers.metadata()),
+            answers: answers.into_inner(),
             unanswered,
             follower,
             log: (call == Call::Append).then(|| self.log.clone()),
@@ -425,6 +429,7 @@ where
 /// One stream of appends and what came back so far.
 struct Session {
     deadline: Deadline,
+    process_id: u64,
     answers: Streaming<proto::AppendResponse>,
     /// When each unanswered request was sent, and true for a large one. They are answered in order.
     unanswered: mpsc::UnboundedReceiver<(Instant, bool)>,
@@ -521,7 +526,7 @@ impl Session {
     /// Notes what the follower acknowledged, and ends the stream if it has lost some of that.
     fn fenced(&self, result: AppendResult<TypeConfig>) -> Appended {
         match &result {
-            Ok(Some(LogId { index, .. })) => self.fence.has(self.vote, *index),
+            Ok(Some(LogId { index, .. })) => self.fence.has(self.process_id, self.vote, *index),
             Err(AppendError::Conflict { log_id: at, .. }) => {
                 self.fence
                     .conflict(self.vote, at.index)
@@ -576,10 +581,11 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             .run(client.vote(request))
             .await
             .map_err(|status| self.failed(&status))?;
+        let process_id = process_of(answer.metadata());
         let answer = convert::vote_response(answer.into_inner())
             .map_err(|error| self.failed(&error.into()))?;
         if answer.vote_granted {
-            self.fence.has(rpc.vote.leader_id, 0);
+            self.fence.has(process_id, rpc.vote.leader_id, 0);
         }
         Ok(answer)
     }
@@ -658,13 +664,16 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         let request = self.request(parts)?;
         // Not a limit on the whole transfer, only on the time without progress.
         let silence = option.hard_ttl();
+        let mut process_id = 0;
         let call = async {
             let opened = tokio::time::timeout(silence, client.install_snapshot(request));
             let opened = opened
                 .await
                 .map_err(|_| snapshot::silent("receiver", silence));
             let (liveness, node_id) = (&self.peers.liveness, self.to.node_id);
-            let answers = opened??.into_inner().inspect(|answer| {
+            let opened = opened??;
+            process_id = process_of(opened.metadata());
+            let answers = opened.into_inner().inspect(|answer| {
                 if answer.as_ref().is_ok_and(|it| it.held.is_none()) {
                     liveness.transfer_advanced(node_id);
                 }
@@ -679,11 +688,13 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             answer = call => answer,
         };
         let answer = answer.map_err(|status| StreamingError::from(self.failed(&status)))?;
-        if let Some(last) = &snapshot.meta.last_log_id {
-            self.fence.has(vote.leader_id, last.index);
+        let voted = convert::vote(Some(answer)).map_err(|error| self.failed(&error.into()))?;
+        if let Some(last) = &snapshot.meta.last_log_id
+            && voted == vote
+        {
+            self.fence.has(process_id, vote.leader_id, last.index);
         }
-        let vote = convert::vote(Some(answer)).map_err(|error| self.failed(&error.into()))?;
-        Ok(SnapshotResponse::new(vote))
+        Ok(SnapshotResponse::new(voted))
     }
 }
 

@@ -8,7 +8,9 @@ use super::forward::Forwarder;
 use super::handle::Raft;
 use super::handshake::{
     self, NodeName, check, check_caller_level, check_candidate, check_certificate, check_vote,
+    process_of, signed,
 };
+use super::histories::check_leader;
 use super::levels::Levels;
 use super::succession::Succession;
 use super::{convert, rebuild, snapshot};
@@ -123,6 +125,7 @@ impl PeerService {
     /// them only cluster and addressee are checked, since a node that missed a membership change can't know better.
     fn candidate<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
         let from = self.check(request)?;
+        self.forwarder.peers.histories.check(from)?;
         let membership = handshake::membership(&self.raft);
         check_candidate(from, request.metadata(), &membership).inspect_err(|status| {
             tracing::warn!(
@@ -165,6 +168,9 @@ impl PeerService {
             }
             let log_index = meta.last_log_id.map(|id| id.index);
             tracing::info!(log_index, "received a snapshot");
+            // A snapshot does not show which entries it replaces.
+            let ids = meta.last_log_id.as_slice();
+            check_leader(&peers, &raft, from, vote, ids, true).await?;
             let members = &meta.last_membership;
             if let Some(set_by) = members.log_id() {
                 peers
@@ -214,7 +220,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<Streaming<proto::AppendRequest>>,
     ) -> Result<Response<AppendStream>, Status> {
-        Ok(Response::new(self.follow(request)?))
+        Ok(signed(self.follow(request)?, &self.identity))
     }
 
     async fn vote(
@@ -222,11 +228,12 @@ impl proto::peer_service_server::PeerService for PeerService {
         request: Request<proto::VoteRequest>,
     ) -> Result<Response<proto::VoteResponse>, Status> {
         let from = self.candidate(&request)?;
+        let process_id = process_of(request.metadata());
         let request = convert::vote_request(request.into_inner(), self.own_vote())?;
         check_vote(from, &request.vote)?;
         // A candidate saves its vote for itself before it asks for others.
         let fence = self.fences.of(from.node_id, from.storage_id);
-        fence.has(request.vote.leader_id, 0);
+        fence.has(process_id, request.vote.leader_id, 0);
         let answer = self.raft.vote(request).await.map_err(stopped)?;
         if answer.vote_granted {
             self.forwarder
@@ -234,7 +241,10 @@ impl proto::peer_service_server::PeerService for PeerService {
                 .liveness
                 .election_begins(answer.vote.leader_id);
         }
-        Ok(Response::new(convert::vote_response_to_proto(&answer)))
+        Ok(signed(
+            convert::vote_response_to_proto(&answer),
+            &self.identity,
+        ))
     }
 
     async fn pre_vote(
@@ -326,7 +336,10 @@ impl proto::peer_service_server::PeerService for PeerService {
         let answers = arrivals.reported_in(answers, |_| {
             Some(Ok(proto::InstallSnapshotResponse::default()))
         });
-        Ok(Response::new(Box::pin(answers.inspect_err(report))))
+        Ok(signed(
+            Box::pin(answers.inspect_err(report)),
+            &self.identity,
+        ))
     }
 
     async fn identify(
@@ -407,11 +420,7 @@ impl proto::peer_service_server::PeerService for PeerService {
     ) -> Result<Response<proto::RecallResponse>, Status> {
         let from = self.check(&request)?;
         let shown = self.fences.of(from.node_id, from.storage_id).shown();
-        Ok(Response::new(proto::RecallResponse {
-            term: shown.vote.term,
-            node_id: shown.vote.node_id,
-            index: shown.index,
-        }))
+        Ok(Response::new(shown.into()))
     }
 
     async fn forward(
@@ -449,8 +458,15 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<proto::GetRoomRequest>,
     ) -> Result<Response<proto::GetRoomResponse>, Status> {
-        self.check(&request)?;
+        let from = self.check(&request)?;
+        let process_id = process_of(request.metadata());
+        let fence = self.fences.of(from.node_id, from.storage_id);
+        let histories = &self.forwarder.peers.histories;
+        let history = request.into_inner().history;
         Ok(Response::new(proto::GetRoomResponse {
+            history: history.and_then(|history| histories.answer(from, &history)),
+            shown_earlier: Some(fence.shown_before(process_id).into()),
+            shown: Some(fence.shown().into()),
             backup: self.backups.as_ref().map(|backups| backups.report()),
             room: Some(self.resources.own().to_proto()),
             state_hashes: self.forwarder.peers.divergence.report(),

@@ -5,14 +5,13 @@ use super::deadlines::within;
 use super::fence::LogPosition;
 use super::handshake::{NodeName, addressed};
 use futures_util::future::join_all;
-use openraft::vote::RaftLeaderId;
-use ordo_storage::{LeaderId, Member, StoredMembership};
+use ordo_storage::{Member, StoredMembership};
 use ordo_wire::internal::v1 as proto;
 use std::time::Duration;
 use tonic::Status;
 
 /// Time that another node has to answer. One that is away can't warn, and doesn't keep this node from starting: after a
-/// power loss the first node that is back would otherwise wait for the others for ever.
+/// power loss the first node that is back would otherwise wait for the others for ever. The polls go on asking.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// The highest log position that another member remembers of this node, and that member's number. Asked before this
@@ -44,9 +43,5 @@ async fn ask(peers: &Peers, node_id: u64, member: &Member) -> Result<LogPosition
     let to = NodeName::of_member(node_id, member);
     let request = addressed(proto::RecallRequest {}, &peers.identity, to)?;
     let mut client = peers.client(node_id, &member.peer, Purpose::Heartbeat)?;
-    let shown = client.recall(request).await?.into_inner();
-    Ok(LogPosition {
-        vote: LeaderId::new(shown.term, shown.node_id),
-        index: shown.index,
-    })
+    Ok(client.recall(request).await?.into_inner().into())
 }

@@ -216,7 +216,7 @@ impl<'a> Recovery<'a> {
             backup: None,
             committed_index: Some(node.committed_index),
             shared: None,
-            has_forked,
+            has_forked: has_forked || node.history_conflict,
         };
         watch.enter(Phase::Loading)?;
         let building = directory.begin(RECOVERING)?;

@@ -3,6 +3,7 @@
 use super::error::RestoreError;
 use crate::identity::markers::{Diverged, Marker, RebuildRecord};
 use crate::identity::{self, IDENTITY, IdentityError};
+use crate::raft::Findings;
 use crate::serve::SimulatedStorage;
 use ordo_storage::{LogId, Membership, StoppedStorage};
 use serde::Serialize;
@@ -14,7 +15,7 @@ use uuid::Uuid;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Survey {
     /// The readable directory whose log ends last, by term and then by index. One that has diverged or was being
-    /// rebuilt comes after all others. `None` if there is none, or if the directories belong to different clusters.
+    /// rebuilt comes after all others. `None` if there is none, or if there are two clusters or histories.
     pub most_advanced: Option<String>,
     /// The directories, in the order given.
     pub directories: Vec<SurveyedDirectory>,
@@ -57,6 +58,8 @@ pub struct StoppedNode {
     pub diverged_index: Option<u64>,
     /// True if a rebuild was about to delete its data.
     pub rebuilding: bool,
+    /// True if it knew that the members have two histories.
+    pub history_conflict: bool,
     /// Orders logs as an election does: by leader, of which a term may have several, and then by index.
     #[serde(skip)]
     last: LogId,
@@ -110,8 +113,16 @@ pub fn survey(directories: &[PathBuf]) -> Survey {
     let mut problems: Vec<_> = problems.collect();
     let nodes = || directories.iter().filter_map(|it| Some((it, it.node?)));
     let clusters: BTreeSet<_> = nodes().map(|(_, it)| it.cluster_id.to_string()).collect();
-    let is_comparable = clusters.len() <= 1;
-    if !is_comparable {
+    let has_conflict = nodes().any(|(_, node)| node.history_conflict);
+    if has_conflict {
+        problems.push(
+            "the cluster has two histories, so the longest log may lack acknowledged messages; follow \"After the revert \
+             of one node\" in the manual's page Restore"
+                .to_owned(),
+        );
+    }
+    let is_comparable = clusters.len() <= 1 && !has_conflict;
+    if clusters.len() > 1 {
         problems.push(format!(
             "the directories belong to different clusters ({}), whose logs cannot be compared; name only those of one \
              cluster",
@@ -174,6 +185,7 @@ pub(super) fn open(
     let ids = (cluster_id, storage_id);
     let diverged = Diverged::read(path)?.filter(|it| (it.cluster_id, it.storage_id) == ids);
     let rebuild = RebuildRecord::read(path)?.filter(|it| (it.cluster_id, it.storage_id) == ids);
+    let findings = Findings::load(path, storage_id)?;
     let node = StoppedNode {
         node_id,
         cluster_id,
@@ -185,6 +197,7 @@ pub(super) fn open(
         applied_index: storage.applied().map_or(0, |applied| applied.index),
         diverged_index: diverged.map(|it| it.index),
         rebuilding: rebuild.is_some(),
+        history_conflict: findings.has_conflicts(),
         last,
     };
     Ok(Opened {

@@ -90,6 +90,12 @@ impl Pages {
         self.look_at_liveness();
         let divergence = &self.context.peers.divergence;
         self.context.metrics.divergence.show(divergence);
+        let has_conflict = !self.context.peers.histories.problems().is_empty();
+        self.context
+            .metrics
+            .divergence
+            .history_conflict
+            .set(has_conflict.into());
         let checks = &self.context.peers.checks;
         let leader = self.context.cluster.live_leader();
         self.context.metrics.checks.show(checks, leader);

@@ -4,8 +4,8 @@ use super::hand_over::{self, Cause};
 use super::servers::{Servers, Tasks};
 use super::watch_raft::watch_raft;
 use super::{
-    Measure, access, activity, checks, compact, compare, liveness, reclaim, resource_exchange,
-    scrub, tls, write_backpressure,
+    Measure, access, activity, checks, compact, compare, histories, liveness, reclaim,
+    resource_exchange, scrub, tls, write_backpressure,
 };
 use crate::context::Context;
 use crate::leader::{Timers, forget_old_records};
@@ -51,6 +51,7 @@ pub(super) fn spawn(
     }
     tasks.spawn(activity::run(Arc::clone(context), closing.clone()).map(Ok));
     tasks.spawn(liveness::run(Arc::clone(context), closing.clone()).map(Ok));
+    tasks.spawn(histories::run(Arc::clone(context), closing.clone()));
     watch_resources(context, log, measure, closing, tasks);
     tasks.spawn(compact::watch(Arc::clone(context), log.clone(), closing.clone()).map(Ok));
     tasks.spawn(reclaim::run(Arc::clone(context), log.clone(), closing.clone()).map(Ok));

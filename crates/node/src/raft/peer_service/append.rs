@@ -2,14 +2,15 @@
 
 use super::{AppendStream, PeerService, arrivals_of, stopped};
 use crate::raft::fence::Fence;
-use crate::raft::handshake::{ARRIVALS, HEARTBEAT, NodeName, check_vote};
+use crate::raft::handshake::{ARRIVALS, HEARTBEAT, NodeName, check_vote, process_of};
+use crate::raft::histories::check_leader;
 use crate::raft::succession::AppendsFrom;
 use crate::raft::{Peers, Raft, convert};
 use crate::resources::cluster::ClusterResources;
 use futures_util::{StreamExt, stream};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
-use ordo_storage::{EntryPayload, TypeConfig};
+use ordo_storage::{EntryPayload, TypeConfig, exclude_each_other};
 use ordo_wire::internal::v1 as proto;
 use prost::Message;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ impl PeerService {
     ) -> Result<AppendStream, Status> {
         let from = self.check(&request)?;
         let peers = &self.forwarder.peers;
+        peers.histories.check(from)?;
         self.resources.was_led();
         if peers.liveness.write_wait() >= HUNG_REFUSES_AFTER {
             return Err(Status::unavailable("its disk does not respond"));
@@ -44,6 +46,7 @@ impl PeerService {
         let appends = Appends {
             reading,
             from,
+            process_id: process_of(request.metadata()),
             raft: self.raft.clone(),
             peers: peers.clone(),
             fence: self.fences.of(from.node_id, from.storage_id),
@@ -87,6 +90,7 @@ struct Appends {
     /// When the wait for the next request began, while it lasts.
     reading: watch::Sender<Option<Instant>>,
     from: NodeName,
+    process_id: u64,
     raft: Raft,
     peers: Peers,
     fence: Arc<Fence>,
@@ -149,6 +153,24 @@ impl Appends {
                 tracing::warn!(error = error.message(), "a leader sent a malformed request");
             })
             .ok()?;
+        let entries = request.entries.iter().map(|entry| entry.log_id);
+        let ids: Vec<_> = entries
+            .chain(request.prev_log_id)
+            .chain(request.leader_commit)
+            .collect();
+        let last = self.raft.data_metrics().borrow_watched().last_log;
+        let may_truncate = !request.entries.is_empty()
+            && last.is_some_and(|last| ids.iter().any(|id| exclude_each_other(*id, last)));
+        check_leader(
+            &self.peers,
+            &self.raft,
+            self.from,
+            request.vote,
+            &ids,
+            may_truncate,
+        )
+        .await
+        .ok()?;
         for entry in &request.entries {
             if let EntryPayload::Membership(membership) = &entry.payload {
                 self.peers
@@ -156,7 +178,8 @@ impl Appends {
                     .receives(&self.raft, entry.log_id.index, membership);
             }
         }
-        self.fence.has(request.vote.leader_id, synced);
+        self.fence
+            .has(self.process_id, request.vote.leader_id, synced);
         self.watched.received();
         Some(request)
     }

@@ -1,0 +1,323 @@
+//! Notices that the cluster has two histories, and keeps either from overwriting the other.
+//!
+//! Nodes 1 and 3 commit entries 90 to 95 while node 2 is down. Node 3 is then reverted to entry 89, and starts beside node 2
+//! while node 1 does not answer. That looks like an ordinary restart, so the two elect a leader, which writes other
+//! entries from 90 on. Raft assumes that this cannot happen, and node 1 would follow that leader.
+//!
+//! Every poll therefore carries each side's last applied entry, which the other compares with its
+//! [lineage](ordo_storage::Lineage). A leader polls before each stream or snapshot, and a follower also checks each request.
+//! Two nodes that *conflict* take no part in consensus with each other, and tell all others. Once one of the two leads a
+//! quorum, the other stops. So a single node that returns cannot stop a working cluster, and some node is left to report.
+
+mod findings;
+mod following;
+
+pub use findings::Exclusion;
+pub(crate) use findings::Findings;
+pub(super) use following::check_leader;
+
+use super::convert;
+use super::fence::{Fences, LogPosition};
+use super::handshake::NodeName;
+use crate::identity::markers::Marker;
+use crate::identity::{Identity, IdentityError};
+use findings::{Conflict, OlderCopy};
+use ordo_storage::log::Log;
+use ordo_storage::{LogId, StateStore, last_of};
+use ordo_wire::internal::v1 as proto;
+use ordo_wire::v1::{ClusterProblem, ClusterProblemKind as Kind};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use tokio::time::Instant;
+use tonic::Status;
+
+/// What this node knows about its own past and that of the others.
+pub(crate) struct Histories {
+    identity: Arc<Identity>,
+    fences: Fences,
+    disk: OnceLock<Disk>,
+    state: Mutex<State>,
+}
+
+struct Disk {
+    log: Log,
+    store: StateStore,
+    started_at: LogPosition,
+}
+
+#[derive(Default)]
+struct State {
+    findings: Findings,
+    /// What the file has.
+    stored: Findings,
+    /// When the last conflict was added.
+    noticed_at: Option<Instant>,
+    /// The nodes that have run with less than they once showed to this one.
+    reverted: BTreeSet<u64>,
+    /// The end of the log that a leader wanted to replace, and when, until the node that wrote it has answered.
+    doubted: Option<(LogId, Instant)>,
+}
+
+/// What a node has on its disk. The vote is read last, because the log shrinks only under a higher one.
+fn position(log: &Log, store: &StateStore) -> LogPosition {
+    // After a snapshot the log may begin behind the state, and a crash may come before it does.
+    let applied = store.last_applied().map(|id| id.index);
+    let index = log.last_synced_index().max(applied).unwrap_or(0);
+    let vote = log.vote();
+    vote.map_or([0, 0, index], |vote| [vote.term, vote.node_id, index])
+        .into()
+}
+
+impl Histories {
+    pub(super) fn new(identity: Arc<Identity>, fences: Fences) -> Self {
+        Self {
+            identity,
+            fences,
+            disk: OnceLock::new(),
+            state: Mutex::default(),
+        }
+    }
+
+    /// Takes the storage before consensus starts, with the highest position that a witness has `recalled` of it.
+    pub(crate) fn open(
+        &self,
+        log: Log,
+        store: StateStore,
+        recalled: Option<(u64, LogPosition)>,
+    ) -> Result<(), IdentityError> {
+        let found = position(&log, &store);
+        self.disk.get_or_init(|| Disk {
+            log,
+            store,
+            started_at: found,
+        });
+        let mut state = self.lock();
+        state.stored = Findings::load(self.identity.data_dir(), self.identity.storage_id())?;
+        state.findings = state.stored.clone();
+        state.noticed_at = Some(Instant::now());
+        let recalled = recalled.map(|(witness, shown)| OlderCopy {
+            found,
+            shown,
+            witness,
+            has_run: false,
+        });
+        let mut evidence = state.stored.older_copy.into_iter().chain(recalled);
+        state.findings.older_copy = evidence.find(|copy| copy.has_run || copy.shown > found);
+        Ok(())
+    }
+
+    /// Refuses to take part in consensus with a node of another history, or with any if this one has to stop.
+    pub(super) fn check(&self, other: NodeName) -> Result<(), Status> {
+        let own = NodeName::of(&self.identity);
+        let findings = &self.lock().findings;
+        let pair = Conflict::new([own, other], 0).nodes;
+        let separates =
+            |conflict: &Conflict| conflict.nodes == pair || conflict.stopped == Some(other);
+        if findings.conflicts.iter().any(separates) || findings.exclusion().is_some() {
+            return Err(refusal(own, other));
+        }
+        Ok(())
+    }
+
+    /// What this node tells the others.
+    pub(super) fn account(&self) -> Option<proto::History> {
+        let disk = self.disk.get()?;
+        let kept = self.kept(disk);
+        let lineage = disk.store.applied().lineage;
+        Some(proto::History {
+            kept: kept.as_ref().map(convert::log_id_to_proto),
+            fingerprint: kept.and_then(|kept| lineage.fingerprint(kept.leader_id)),
+            process_id: self.identity.process_id,
+            started_at: Some(disk.started_at.into()),
+            conflicts: self
+                .lock()
+                .findings
+                .conflicts
+                .iter()
+                .copied()
+                .map(Conflict::to_proto)
+                .collect(),
+        })
+    }
+
+    /// Takes a caller's account, and returns this node's.
+    pub(super) fn answer(
+        &self,
+        from: NodeName,
+        history: &proto::History,
+    ) -> Option<proto::History> {
+        let found = self.learn(from, history);
+        let mut account = self.account()?;
+        // A conflict is not kept if the caller became a member only in the other history.
+        account.conflicts.extend(found.map(Conflict::to_proto));
+        Some(account)
+    }
+
+    /// Takes the answer to a poll. One from before version 0.6 says nothing about histories.
+    pub(super) fn take_answer(&self, from: NodeName, answer: &proto::GetRoomResponse) {
+        let (Some(history), Some(disk)) = (&answer.history, self.disk.get()) else {
+            return;
+        };
+        self.learn(from, history);
+        // The second is for a machine that was reverted with its memory, and so has not started again.
+        let comparisons = [
+            (disk.started_at, answer.shown_earlier),
+            (position(&disk.log, &disk.store), answer.shown),
+        ];
+        let findings = &mut self.lock().findings;
+        // It is too late to keep this node out of a history that it has begun, and that history may need it.
+        if findings
+            .conflicts
+            .iter()
+            .any(|conflict| conflict.nodes.contains(&from))
+        {
+            return;
+        }
+        for (found, shown) in comparisons {
+            let shown = shown.unwrap_or_default().into();
+            if found < shown {
+                findings.older_copy.get_or_insert(OlderCopy {
+                    found,
+                    shown,
+                    witness: from.node_id,
+                    has_run: true,
+                });
+            }
+        }
+    }
+
+    /// Takes another node's account. Returns the conflict between the two, if that shows one.
+    fn learn(&self, from: NodeName, history: &proto::History) -> Option<Conflict> {
+        let disk = self.disk.get()?;
+        let shown = self
+            .fences
+            .of(from.node_id, from.storage_id)
+            .shown_before(history.process_id);
+        let mut state = self.lock();
+        if shown > history.started_at.unwrap_or_default().into() {
+            state.reverted.insert(from.node_id);
+        } else {
+            state.reverted.remove(&from.node_id);
+            state
+                .doubted
+                .take_if(|(last, _)| last.leader_id.node_id == from.node_id);
+        }
+        drop(state);
+        let kept = history.kept.map(convert::log_id);
+        let found = kept
+            .filter(|kept| disk.store.applied().contradicts(*kept, history.fingerprint))
+            .map(|kept| Conflict::new([NodeName::of(&self.identity), from], kept.index));
+        for conflict in history
+            .conflicts
+            .iter()
+            .filter_map(Conflict::from_proto)
+            .chain(found)
+        {
+            self.add(disk, conflict);
+        }
+        found
+    }
+
+    fn add(&self, disk: &Disk, conflict: Conflict) {
+        let members = disk.store.applied().membership;
+        if !conflict.is_open(NodeName::of(&self.identity), members.membership()) {
+            return;
+        }
+        let mut state = self.lock();
+        let before = state.findings.conflicts.len();
+        state.findings.add(conflict);
+        if state.findings.conflicts.len() > before {
+            state.noticed_at = Some(Instant::now());
+        }
+    }
+
+    /// The last entry that no leader may replace. That is the last applied one, unless the log ends with entries of a
+    /// leader that was reverted since: it may have acknowledged them before it could tell this node of their commit.
+    fn kept(&self, disk: &Disk) -> Option<LogId> {
+        let applied = disk.store.last_applied();
+        let state = self.lock();
+        if state.reverted.is_empty() {
+            return applied;
+        }
+        let last = last_of(&disk.log).ok().flatten().max(applied);
+        let mut ends = state.doubted.map(|(last, _)| last).into_iter().chain(last);
+        ends.find(|end| state.reverted.contains(&end.leader_id.node_id))
+            .or(applied)
+    }
+
+    /// Forgets the conflicts that an operator has decided. If this node `leads_since` it knows of its own, the other
+    /// nodes in those have to stop.
+    pub(crate) fn review(&self, leads_since: impl FnOnce(Instant) -> bool) {
+        let own = NodeName::of(&self.identity);
+        let Some(disk) = self.disk.get() else {
+            return;
+        };
+        let state = &mut *self.lock();
+        if !state.findings.has_conflicts() {
+            return;
+        }
+        let members = disk.store.applied().membership;
+        let leads = state.noticed_at.is_some_and(leads_since);
+        state.findings.conflicts.retain_mut(|conflict| {
+            if leads && conflict.stopped.is_none() && conflict.nodes.contains(&own) {
+                conflict.stopped = conflict.nodes.into_iter().find(|node| *node != own);
+            }
+            conflict.is_open(own, members.membership())
+        });
+    }
+
+    /// Writes and logs the findings if they have changed.
+    pub(crate) fn store(&self) -> Result<(), IdentityError> {
+        let findings = self.lock().findings.clone();
+        if findings == self.lock().stored {
+            return Ok(());
+        }
+        findings.write(self.identity.data_dir())?;
+        let sentences = findings.sentences();
+        let logged = std::mem::replace(&mut self.lock().stored, findings).sentences();
+        for sentence in sentences.difference(&logged) {
+            tracing::error!("{sentence}");
+        }
+        Ok(())
+    }
+
+    /// Why this node has to stop, if it does.
+    pub(crate) fn exclusion(&self) -> Option<Exclusion> {
+        self.lock().findings.exclusion()
+    }
+
+    /// Refuses to give up a member's data as a side effect while it may have the only copy of a history.
+    pub(crate) fn check_dispensable(&self, node_id: u64) -> Result<(), String> {
+        let findings = &self.lock().findings;
+        let mut at_stake = findings
+            .conflicts
+            .iter()
+            .flat_map(|conflict| findings.at_stake(conflict));
+        if at_stake.any(|node| node.node_id == node_id) {
+            return Err(format!(
+                "node {node_id} has another history, and may have the only copy of acknowledged messages; see `ordo \
+                 status`. To give those up, run `ordo cluster remove {node_id}` first"
+            ));
+        }
+        Ok(())
+    }
+
+    /// What an operator has to decide.
+    pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
+        let sentences = self.lock().findings.sentences().into_iter();
+        sentences
+            .map(|text| Kind::HistoryConflict.problem(text))
+            .collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn refusal(own: NodeName, other: NodeName) -> Status {
+    Status::unavailable(format!(
+        "node {} does not replicate with node {}, because a disk was reverted",
+        own.node_id, other.node_id
+    ))
+}

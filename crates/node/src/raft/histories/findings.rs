@@ -1,0 +1,169 @@
+//! What a node has found out about reverted disks. It keeps that in the file CONFLICTS, so that a restart changes nothing.
+
+use crate::identity::IdentityError;
+use crate::identity::markers::Marker;
+use crate::raft::{LogPosition, NodeName};
+use ordo_storage::Membership;
+use ordo_wire::internal::v1 as proto;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::path::Path;
+use uuid::Uuid;
+
+const PROCEDURE: &str = "follow \"After the revert of one node\" in the manual's page Restore";
+
+/// The reason why a node may not take part with its data directory.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Exclusion {
+    /// It lacks entries or a vote that the other nodes count on.
+    #[error(
+        "is an older copy: its log ended at {}, but node {} knows that this node had {} on its disk. The node cannot \
+         rejoin with this copy. Move its data directory aside and add the node again with `ordo cluster add --replace`",
+        .0.found, .0.witness, .0.shown
+    )]
+    OlderCopy(OlderCopy),
+    /// It has entries that contradict the log of a leader with a quorum.
+    #[error(
+        "has another history than the running cluster: their logs conflict at index {0}, because a reverted node took \
+         part in a quorum. It may have the only copy of acknowledged messages. Keep this data directory, and {PROCEDURE}"
+    )]
+    OtherHistory(u64),
+}
+
+/// The evidence that this node's disk was reverted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OlderCopy {
+    pub(super) found: LogPosition,
+    pub(super) shown: LogPosition,
+    pub(super) witness: u64,
+    /// The node has run with this copy, so a higher position no longer shows that the right files are back.
+    pub(super) has_run: bool,
+}
+
+/// Two nodes whose logs contradict each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Conflict {
+    /// In ascending order.
+    pub(super) nodes: [NodeName; 2],
+    /// An index at which they differ.
+    pub(super) index: u64,
+    /// The one that has to stop, because the other leads a quorum.
+    pub(super) stopped: Option<NodeName>,
+}
+
+impl Conflict {
+    pub(super) fn new(mut nodes: [NodeName; 2], index: u64) -> Self {
+        nodes.sort();
+        Self {
+            nodes,
+            index,
+            stopped: None,
+        }
+    }
+
+    /// Returns false once an operator has decided, by removing the node that stopped, or either one if none did.
+    pub(super) fn is_open(&self, own: NodeName, members: &Membership) -> bool {
+        let counts = |node: NodeName| node == own || node.is_in(members);
+        self.stopped
+            .map_or_else(|| self.nodes.into_iter().all(counts), counts)
+    }
+
+    pub(super) fn to_proto(self) -> proto::HistoryConflict {
+        proto::HistoryConflict {
+            nodes: self.nodes.iter().map(NodeName::to_string).collect(),
+            index: self.index,
+            stopped_node_id: self.stopped.map_or(0, |node| node.node_id),
+        }
+    }
+
+    pub(super) fn from_proto(wire: &proto::HistoryConflict) -> Option<Self> {
+        let [one, other] = wire.nodes.as_slice() else {
+            return None;
+        };
+        let nodes: [NodeName; 2] = [one.parse().ok()?, other.parse().ok()?];
+        Some(Self {
+            stopped: nodes
+                .into_iter()
+                .find(|node| node.node_id == wire.stopped_node_id),
+            ..Self::new(nodes, wire.index)
+        })
+    }
+}
+
+/// The contents of the file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Findings {
+    /// The data that they are about. A recovery or a rebuild gives the directory another id.
+    storage_id: Uuid,
+    pub(super) older_copy: Option<OlderCopy>,
+    /// At most one for each pair of members.
+    pub(super) conflicts: Vec<Conflict>,
+}
+
+impl Marker for Findings {
+    const FILE: &'static str = "CONFLICTS";
+}
+
+impl Findings {
+    pub(crate) fn load(directory: &Path, storage_id: Uuid) -> Result<Self, IdentityError> {
+        let stored = Self::read(directory)?.filter(|stored| stored.storage_id == storage_id);
+        Ok(stored.unwrap_or(Self {
+            storage_id,
+            ..Self::default()
+        }))
+    }
+
+    /// Returns true if the cluster is known to have two histories.
+    pub(crate) fn has_conflicts(&self) -> bool {
+        !self.conflicts.is_empty()
+    }
+
+    /// Why the node may not take part. The advice for an older copy would destroy a history, so it comes second.
+    pub(crate) fn exclusion(&self) -> Option<Exclusion> {
+        let is_own = |node: NodeName| node.storage_id == self.storage_id;
+        let lost = self
+            .conflicts
+            .iter()
+            .find(|conflict| conflict.stopped.is_some_and(is_own));
+        let lost = lost.map(|conflict| Exclusion::OtherHistory(conflict.index));
+        lost.or(self.older_copy.map(Exclusion::OlderCopy))
+    }
+
+    /// Adds a conflict. Of two accounts of the same one, all nodes keep the same.
+    pub(super) fn add(&mut self, new: Conflict) {
+        match self
+            .conflicts
+            .iter_mut()
+            .find(|known| known.nodes == new.nodes)
+        {
+            Some(known) => {
+                known.index = known.index.min(new.index);
+                known.stopped = known.stopped.max(new.stopped);
+            }
+            None => self.conflicts.push(new),
+        }
+    }
+
+    /// The nodes of a conflict whose data an operator has to decide about: the one that has stopped, or else both.
+    pub(super) fn at_stake(&self, conflict: &Conflict) -> Vec<NodeName> {
+        let mut stopped = self.conflicts.iter().filter_map(|known| known.stopped);
+        let stopped = stopped.find(|node| conflict.nodes.contains(node));
+        stopped.map_or(conflict.nodes.to_vec(), |node| vec![node])
+    }
+
+    /// All nodes use the same words, so that the status shows them once.
+    pub(super) fn sentences(&self) -> BTreeSet<String> {
+        let sentence = |conflict: &Conflict| match self.at_stake(conflict)[..] {
+            [NodeName { node_id, .. }] => format!(
+                "node {node_id} has stopped because its log conflicts with the cluster's, and may have the only copy of \
+                 acknowledged messages; keep its data directory, and {PROCEDURE}"
+            ),
+            _ => format!(
+                "the logs of nodes {} and {} conflict at index {}, and each may have acknowledged messages that the \
+                 other lacks; keep both data directories, and {PROCEDURE}",
+                conflict.nodes[0].node_id, conflict.nodes[1].node_id, conflict.index
+            ),
+        };
+        self.conflicts.iter().map(sentence).collect()
+    }
+}

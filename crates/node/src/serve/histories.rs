@@ -1,0 +1,39 @@
+//! Stores what the node finds out about reverted disks, and stops it if it may not take part: see `raft/histories.rs`.
+
+use crate::context::Context;
+use crate::error::ServeError;
+use crate::log_throttle::LogThrottle;
+use crate::raft::Peers;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+const TICK: Duration = Duration::from_millis(250);
+
+/// Runs until `stop` is canceled, or the node is excluded.
+pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) -> Result<(), ServeError> {
+    let peers = &context.peers;
+    let mut throttle = LogThrottle::default();
+    while !stop.is_cancelled() {
+        stop.run_until_cancelled(context.tick(TICK)).await;
+        peers
+            .histories
+            .review(|since| peers.confirmations.reach(&context.raft, since));
+        enforce(peers, &mut throttle)?;
+    }
+    Ok(())
+}
+
+/// Stores the findings, and returns an error if they exclude this node.
+pub(super) fn enforce(peers: &Peers, throttle: &mut LogThrottle) -> Result<(), ServeError> {
+    let exclusion = peers.histories.exclusion();
+    if let Err(error) = peers.histories.store()
+        && throttle.may_log()
+    {
+        tracing::error!("{error}");
+    }
+    exclusion.map_or(Ok(()), |reason| {
+        let directory = peers.identity.data_dir().display().to_string();
+        Err(ServeError::Excluded { directory, reason })
+    })
+}
