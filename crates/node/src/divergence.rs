@@ -36,10 +36,24 @@ struct State {
     own: Replica,
     /// True if the disk has `own.diverged_index`.
     is_stored: bool,
-    is_hashing: bool,
+    activity: Activity,
+    /// True if a comparison is due before the interval has passed.
+    wants_comparison: bool,
     others: BTreeMap<u64, Other>,
     /// The last index at which this node agreed with a majority, and when that was found.
     agreed: Option<(u64, Instant)>,
+}
+
+/// What a node does about the requests for a hash in its log.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Activity {
+    /// Its configuration has turned comparisons off.
+    #[default]
+    Off,
+    /// It passes over them for now.
+    Paused,
+    Waiting,
+    Hashing,
 }
 
 #[derive(Default)]
@@ -53,6 +67,9 @@ struct Replica {
 struct Other {
     storage_id: Uuid,
     replica: Replica,
+    hashes_on_request: bool,
+    /// True if its last report asked for a comparison, and none was requested since.
+    wants_comparison: bool,
     /// Time of its last report, if it was hashing then.
     hashing_at: Option<Instant>,
     /// The last index that both nodes hashed, if their hashes differed.
@@ -103,8 +120,59 @@ impl Divergence {
         Ok(())
     }
 
-    pub(crate) fn set_hashing(&self, is_hashing: bool) {
-        self.lock().is_hashing = is_hashing;
+    pub(crate) fn set_activity(&self, activity: Activity) {
+        let mut state = self.lock();
+        state.activity = activity;
+        if activity == Activity::Hashing {
+            state.wants_comparison = false;
+        }
+    }
+
+    /// Asks for a comparison as soon as this node can take part in one.
+    pub(crate) fn want_comparison(&self) {
+        self.lock().wants_comparison = true;
+    }
+
+    /// Returns true if a member has asked for a comparison since the last call.
+    pub(crate) fn take_wishes(&self) -> bool {
+        let state = &mut *self.lock();
+        let mut is_wanted = std::mem::take(&mut state.wants_comparison);
+        for other in state.others.values_mut() {
+            is_wanted |= std::mem::take(&mut other.wants_comparison);
+        }
+        is_wanted
+    }
+
+    /// Returns true if a learner's state agrees with a voter's, or if one of the two nodes makes no comparisons.
+    ///
+    /// # Errors
+    /// If it differs from this node's.
+    pub(crate) fn may_promote(
+        &self,
+        node_id: u64,
+        membership: &Membership,
+    ) -> Result<bool, String> {
+        self.compare(membership);
+        self.check(node_id)?;
+        let state = self.lock();
+        let Some(learner) = state.others.get(&node_id) else {
+            return Ok(false);
+        };
+        if let Some(index) = learner.differs_at {
+            return Err(differ(self.identity.node_id(), node_id, index));
+        }
+        if state.activity == Activity::Off || !learner.hashes_on_request {
+            return Ok(true);
+        }
+        let others = membership
+            .voter_ids()
+            .filter_map(|id| state.others.get(&id));
+        let mut voters = others.map(|other| &other.replica).chain([&state.own]);
+        Ok(learner.replica.hashes.last().is_some_and(|last| {
+            voters.any(|voter| {
+                voter.diverged_index.is_none() && voter.at(last.index) == Some(last.hash)
+            })
+        }))
     }
 
     /// Adds a hash of this node's state.
@@ -127,7 +195,9 @@ impl Divergence {
         let report = proto::StateHashes {
             hashes: hashes.collect(),
             diverged_index: state.own.diverged_index.unwrap_or(0),
-            is_hashing: state.is_hashing,
+            is_hashing: state.activity == Activity::Hashing,
+            hashes_on_request: state.activity != Activity::Off,
+            wants_comparison: state.wants_comparison && state.activity == Activity::Waiting,
         };
         (report != proto::StateHashes::default()).then_some(report)
     }
@@ -156,6 +226,8 @@ impl Divergence {
             hashes: hashes.collect(),
             diverged_index,
         };
+        other.hashes_on_request = report.hashes_on_request;
+        other.wants_comparison = report.wants_comparison;
         other.hashing_at = report.is_hashing.then(Instant::now);
     }
 
@@ -224,7 +296,7 @@ impl Divergence {
     pub(crate) fn is_any_hashing(&self) -> bool {
         let state = self.lock();
         let mut others = state.others.values().filter_map(|other| other.hashing_at);
-        state.is_hashing || others.any(|at| at.elapsed() < RESOURCES_OLD)
+        state.activity == Activity::Hashing || others.any(|at| at.elapsed() < RESOURCES_OLD)
     }
 
     /// The last comparison in which this node agreed with a majority.

@@ -2,6 +2,7 @@
 
 mod cluster_status;
 mod initialize;
+mod promote;
 mod public_address;
 mod quorum_check;
 mod raise;
@@ -227,45 +228,6 @@ impl Membership {
                 .await?;
         }
         Ok(warning)
-    }
-
-    /// Makes a learner that has caught up a voter.
-    pub async fn promote(&self, node_id: u64) -> Result<(), Failure> {
-        let _alone = self.changing.lock().await;
-        let metrics = self.settled().await?;
-        let Some(member) = metrics.membership_config.get_node(&node_id).cloned() else {
-            self.agreed(&metrics).await?;
-            return Err(unknown(node_id));
-        };
-        let found = self.peers.identify(node_id, &member.peer).await;
-        if let Ok(found) = &found
-            && found.name.node_id == node_id
-            && found.name.storage_id != member.storage_id
-        {
-            return Err(refused(replaced(node_id, &member)));
-        }
-        if votes(&metrics, node_id) {
-            self.agreed(&metrics).await?;
-            return Err(refused(format!("node {node_id} votes already")));
-        }
-        if let Err(status) = found {
-            return Err(unreachable(node_id, &member.peer, &status));
-        }
-        self.peers.levels.check(node_id).map_err(unsupported)?;
-        self.peers.divergence.check(node_id).map_err(refused)?;
-        let (has, last) = (
-            matched(&metrics, node_id).unwrap_or(0),
-            metrics.last_log_index.unwrap_or(0),
-        );
-        if has + CAUGHT_UP_ENTRIES < last {
-            return Err(refused(format!(
-                "node {node_id} has not caught up: it has {has} of {last} log entries"
-            )));
-        }
-        self.check_quorum(Change::Promote(node_id), &Answers::new())
-            .await?;
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node_id])))
-            .await
     }
 
     /// Removes a node.

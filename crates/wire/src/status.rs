@@ -7,6 +7,9 @@ use std::time::Duration;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
+/// The beginning of the text with which a promotion is refused while it waits for the state hashes.
+pub const STATE_NOT_COMPARED: &str = "the states are not compared yet";
+
 /// The domain of every `google.rpc.ErrorInfo`.
 pub const DOMAIN: &str = "ordo";
 /// The metadata key of `google.rpc.ErrorInfo` for the leader's public address, if it is known.

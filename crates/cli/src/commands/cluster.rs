@@ -11,6 +11,7 @@ use anyhow::{Error, Result, anyhow};
 use ordo_client::proto::{AddNodeRequest, MoveNodeRequest, NodeRole};
 use ordo_client::{Admin, CallError, Uuid};
 use ordo_model::cluster::status;
+use ordo_wire::status::STATE_NOT_COMPARED;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
@@ -24,6 +25,8 @@ use crate::views::{Reclaimed, Status};
 const AGAIN: Duration = Duration::from_millis(200);
 /// Time that a node has to reclaim its disk space, unless --timeout is longer: it may rewrite its whole state.
 const RECLAIM_WITHIN: Duration = Duration::from_secs(3_600);
+/// Time that a promotion waits for the state hashes, unless --timeout is longer.
+const COMPARED_WITHIN: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -42,6 +45,9 @@ pub enum Command {
     /// Add a node as a learner, which replicates the data but does not vote.
     Add(Add),
     /// Promote a learner that has caught up to a voter.
+    ///
+    /// Its state hash must be that of a voter. The command waits up to one hour for the hashes, or for --timeout if that is
+    /// longer.
     Promote(Node),
     /// Update the addresses of a node that was restarted elsewhere with its data directory.
     Move(Move),
@@ -201,7 +207,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             output.done(&sentence, &json!({ "node_id": node_id, "role": "learner" }))
         }
         Command::Promote(Node { node_id }) => {
-            admin.promote_node(node_id).await?;
+            promote(&admin, node_id, global.call_timeout().max(COMPARED_WITHIN)).await?;
             output.done(
                 &format!("node {node_id} is now a voter"),
                 &json!({ "node_id": node_id, "role": "voter" }),
@@ -249,6 +255,22 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             let status = initialized(&admin, &addresses).await?;
             let admin = admin.timeout(global.call_timeout().max(RECLAIM_WITHIN));
             reclaim(&admin, &status, node, output).await
+        }
+    }
+}
+
+async fn promote(admin: &Admin, node_id: u64, time_max: Duration) -> Result<(), CallError> {
+    let began = Instant::now();
+    let mut waiting = Waiting::default();
+    loop {
+        match admin.promote_node(node_id).await {
+            Err(error)
+                if error.refusal().text.starts_with(STATE_NOT_COMPARED)
+                    && began.elapsed() < time_max =>
+            {
+                waiting.pause(error.refusal().text.clone()).await;
+            }
+            result => return result,
         }
     }
 }

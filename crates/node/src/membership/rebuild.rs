@@ -17,7 +17,7 @@ use crate::raft::{ask_resources, send_rebuild_record};
 use futures_util::future::join_all;
 use openraft::{ChangeMembers, RaftMetrics};
 use ordo_storage::TypeConfig;
-use ordo_wire::status::Failure;
+use ordo_wire::status::{Failure, STATE_NOT_COMPARED};
 use ordo_wire::tolerance::{Answers, Change};
 use ordo_wire::v1::{ClusterProblemKind, RebuildNodeRequest, RebuildNodeResponse, RebuildStep};
 use std::collections::BTreeSet;
@@ -233,6 +233,10 @@ impl Membership {
         self.peers.divergence.check(node.node_id).map_err(refused)?;
         // Under load it may have fallen behind again by now.
         let promoted = self.promote(node.node_id).await;
-        promoted.map_err(|failure| failure.retry_after(super::REACH_AGAIN))
+        match promoted {
+            // With a large state, this takes longer than a caller repeats a call that fails.
+            Err(failure) if failure.text.starts_with(STATE_NOT_COMPARED) => Ok(()),
+            result => result.map_err(|failure| failure.retry_after(super::REACH_AGAIN)),
+        }
     }
 }

@@ -179,6 +179,7 @@ impl PeerService {
             }
             let installed = raft.install_full_snapshot(vote, snapshot).await;
             let voted = installed.map_err(stopped)?.vote;
+            peers.divergence.want_comparison();
             match voted == vote {
                 true => tracing::info!(log_index, "the snapshot is installed"),
                 false => {

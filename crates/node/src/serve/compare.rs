@@ -2,19 +2,21 @@
 
 use super::hand_over::{self, Cause};
 use crate::context::Context;
+use crate::divergence::Activity;
 use crate::log_throttle::LogThrottle;
 use futures_util::future::{join, join3};
 use openraft::async_runtime::WatchReceiver;
 use ordo_core::{Command, FeatureLevel, HashState};
 use ordo_storage::{RequestedHash, StateHash};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 const TICK: Duration = Duration::from_millis(250);
-/// Longest pause after a start or a hash. It keeps a node that replays old requests from hashing again and again.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Least time between two comparisons that members have asked for.
+const WANTED_EVERY: Duration = Duration::from_secs(1);
 /// Intervals after which the leader no longer waits for a member that is still hashing.
 const INTERVALS_MAX: u32 = 4;
 
@@ -24,8 +26,7 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
     let interval = Duration::from_millis(context.config.raft.compare_interval_ms);
     let hashing = async {
         if !interval.is_zero() {
-            let pause = PAUSE_MAX.min(interval / 2);
-            join(request_hashes(context, interval), hash(context, pause)).await;
+            join(request_hashes(context, interval), hash(context)).await;
         }
     };
     let handing_over = hand_over::run(context, Cause::Divergence);
@@ -33,7 +34,7 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
     stop.run_until_cancelled(all).await;
 }
 
-/// Requests a hash from all members once in each `interval`, while this node leads.
+/// Requests a hash from all members once in each `interval` and when one asks for it, while this node leads.
 async fn request_hashes(context: &Context, interval: Duration) {
     let mut requested = Instant::now();
     loop {
@@ -44,7 +45,12 @@ async fn request_hashes(context: &Context, interval: Duration) {
         let since = requested.elapsed().min(agreed);
         // A member that is still hashing would skip the request, and might never hash at the same index as the others.
         let waits = since < interval * INTERVALS_MAX && context.peers.divergence.is_any_hashing();
-        if since >= interval && !waits && may_request(context) && request(context).await.is_some() {
+        if waits || !may_request(context) {
+            continue;
+        }
+        let is_wanted =
+            requested.elapsed() >= WANTED_EVERY && context.peers.divergence.take_wishes();
+        if (is_wanted || since >= interval) && request(context).await.is_some() {
             requested = Instant::now();
         }
     }
@@ -72,11 +78,17 @@ async fn request(context: &Context) -> Option<()> {
     propose(false).await.ok().map(drop)
 }
 
-/// Hashes the state when the log requests it, with a `pause` before each time.
-async fn hash(context: &Context, pause: Duration) {
+/// Hashes the state when the log requests it. A node that catches up passes over the old requests.
+async fn hash(context: &Context) {
     let divergence = &context.peers.divergence;
+    if context.store.last_applied().is_some() {
+        divergence.want_comparison();
+    }
     loop {
-        sleep(pause).await;
+        divergence.set_activity(Activity::Paused);
+        while !context.has_caught_up.load(Ordering::Relaxed) || is_disk_short(context) {
+            context.tick(TICK).await;
+        }
         // A hash needs a flush, and keeps table files that compactions have replaced.
         let disk_short = async {
             while !is_disk_short(context) {
@@ -86,9 +98,11 @@ async fn hash(context: &Context, pause: Duration) {
         tokio::select! {
             biased;
             () = disk_short => tracing::debug!("the state is not hashed while disk space is short"),
-            hash = next_hash(context) => hash.into_iter().for_each(|hash| divergence.hashed(hash)),
+            hash = next_hash(context) => match hash {
+                Some(hash) => divergence.hashed(hash),
+                None => return,
+            },
         }
-        divergence.set_hashing(false);
     }
 }
 
@@ -99,6 +113,7 @@ async fn next_hash(context: &Context) -> Option<StateHash> {
         mut begun,
         hash,
     } = context.machine.next_requested_hash();
+    context.peers.divergence.set_activity(Activity::Waiting);
     loop {
         tokio::select! {
             biased;
@@ -106,7 +121,7 @@ async fn next_hash(context: &Context) -> Option<StateHash> {
             Some(()) = announced.recv() => context.machine.save().await.ok()?,
         }
     }
-    context.peers.divergence.set_hashing(true);
+    context.peers.divergence.set_activity(Activity::Hashing);
     hash.await.ok()?.ok()
 }
 

@@ -1,0 +1,99 @@
+//! Makes a learner a voter, once it has shown that it has the cluster's state.
+
+use super::{
+    CAUGHT_UP_ENTRIES, Membership, REACH_AGAIN, matched, refused, replaced, unknown, unreachable,
+    unsupported, votes,
+};
+use crate::raft::ask_resources;
+use openraft::ChangeMembers;
+use ordo_core::FeatureLevel;
+use ordo_storage::Member;
+use ordo_wire::status::{Failure, STATE_NOT_COMPARED};
+use ordo_wire::tolerance::{Answers, Change};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Time that one call waits for a comparison, which goes on afterwards.
+const COMPARED_WITHIN: Duration = Duration::from_secs(5);
+const ASK_EVERY: Duration = Duration::from_millis(50);
+
+impl Membership {
+    /// Makes a learner that has caught up a voter.
+    pub async fn promote(&self, node_id: u64) -> Result<(), Failure> {
+        let _alone = self.changing.lock().await;
+        let metrics = self.settled().await?;
+        let Some(member) = metrics.membership_config.get_node(&node_id).cloned() else {
+            self.agreed(&metrics).await?;
+            return Err(unknown(node_id));
+        };
+        let found = self.peers.identify(node_id, &member.peer).await;
+        if let Ok(found) = &found
+            && found.name.node_id == node_id
+            && found.name.storage_id != member.storage_id
+        {
+            return Err(refused(replaced(node_id, &member)));
+        }
+        if votes(&metrics, node_id) {
+            self.agreed(&metrics).await?;
+            return Err(refused(format!("node {node_id} votes already")));
+        }
+        if let Err(status) = found {
+            return Err(unreachable(node_id, &member.peer, &status));
+        }
+        self.peers.levels.check(node_id).map_err(unsupported)?;
+        self.peers.divergence.check(node_id).map_err(refused)?;
+        let (has, last) = (
+            matched(&metrics, node_id).unwrap_or(0),
+            metrics.last_log_index.unwrap_or(0),
+        );
+        if has + CAUGHT_UP_ENTRIES < last {
+            return Err(refused(format!(
+                "node {node_id} has not caught up: it has {has} of {last} log entries"
+            )));
+        }
+        self.check_quorum(Change::Promote(node_id), &Answers::new())
+            .await?;
+        if self.compare_learner(node_id, &member).await? {
+            // A node may have failed meanwhile.
+            self.check_quorum(Change::Promote(node_id), &Answers::new())
+                .await?;
+        }
+        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node_id])))
+            .await
+    }
+
+    /// Refuses a learner unless its state hash is known to be a voter's. Returns true if it had to wait for that.
+    async fn compare_learner(&self, node_id: u64, member: &Member) -> Result<bool, Failure> {
+        if self.peers.levels.cluster.get() < FeatureLevel::V3 {
+            return Ok(false);
+        }
+        let divergence = &self.peers.divergence;
+        let began = Instant::now();
+        let mut has_waited = false;
+        loop {
+            let answer = ask_resources(&self.peers, node_id, member).await;
+            let members = self.leading()?.membership_config;
+            if answer.is_ok()
+                && divergence
+                    .may_promote(node_id, members.membership())
+                    .map_err(refused)?
+            {
+                return Ok(has_waited);
+            }
+            if began.elapsed() >= COMPARED_WITHIN {
+                answer.map_err(|status| unreachable(node_id, &member.peer, &status))?;
+                let text = format!(
+                    "{STATE_NOT_COMPARED}: node {node_id} and a voter have to read all of theirs, which they do not \
+                     while their disk space is short"
+                );
+                return Err(refused(text).retry_after(REACH_AGAIN));
+            }
+            if !divergence.is_any_hashing() {
+                divergence.want_comparison();
+            }
+            has_waited = true;
+            sleep(ASK_EVERY).await;
+        }
+    }
+}
