@@ -117,8 +117,14 @@ section_sweep() {
     "$target/debug/simulations" --scenario disaster --from 5 --replay 2 --seeds 20 --jobs "$(nproc)"
     "$target/debug/simulations" --scenario partial --replay 2 --seeds 40 --jobs "$(nproc)"
     "$target/debug/simulations" --scenario progress --replay 3 --seeds 42 --jobs "$(nproc)"
+    "$target/debug/simulations" --scenario members --replay 2 --seeds 100 --jobs "$(nproc)"
     # A watch is on a node that is removed, which leaves a single member.
     "$target/debug/simulations" --scenario progress --seed 1406
+}
+
+section_planted() {
+    build --quiet
+    "$target/debug/simulations" --mutants --jobs "$(nproc)"
 }
 
 section_full() {

@@ -181,3 +181,112 @@ async fn a_recovery_learns_of_a_revert_from_the_repository_or_from_the_operator(
         keep_the_later_history("rm -r backups/* && ordo cluster recover --force --yes --forked"),
     );
 }
+
+impl Shell {
+    /// Nodes 1 and 3 accept `old1` and `old2`. Node 3 is reverted while node 1 is down, and accepts `new1` with node 2.
+    async fn with_two_histories() -> Self {
+        let mut shell = Self::configured(3, 3);
+        shell.configure("[raft]\nkeep_entries = 0\n");
+        shell.start_cluster(3).await;
+        shell.ok("ordo interface create lab").await;
+        shell.produce("both").await;
+        shell.nodes.agree().await;
+        for place in [1, 2] {
+            shell.nodes.nodes[place].kill().unwrap();
+        }
+        let data = shell.nodes.nodes[2].data.clone();
+        copy_directory(&data, &shell.path("snapshot")).unwrap();
+        shell.serve(2).await;
+        shell.produce("old1 old2").await;
+        shell.nodes.agree().await;
+        shell.nodes.nodes[0].stop().await.unwrap();
+        shell.nodes.nodes[2].kill().unwrap();
+        std::fs::remove_dir_all(&data).unwrap();
+        std::fs::rename(shell.path("snapshot"), &data).unwrap();
+        shell.nodes.start(1).await;
+        shell.serve(2).await;
+        shell.produce("new1").await;
+        shell
+    }
+
+    async fn first_node_stops_for_its_history(&mut self) {
+        let node = &mut self.nodes.nodes[0];
+        node.start().unwrap();
+        assert_eq!(node.ended().await.code(), Some(10));
+        assert!(
+            node.said().contains("has another history"),
+            "{}",
+            node.said()
+        );
+        self.until("ordo status | grep -q 'node 1 has stopped'")
+            .await;
+        self.says("ordo status --check", 2, "CRITICAL").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_the_revert_of_one_node_the_runbook_lists_and_delivers_what_only_another_has() {
+    let mut shell = Shell::with_two_histories().await;
+    let mut receiver = Receiver::default();
+    receiver.receive(&shell, "new1").await;
+    shell.first_node_stops_for_its_history().await;
+
+    let manual = include_str!("../../../../docs/operating/restore.md");
+    let list = manual
+        .lines()
+        .find(|line| line.contains("list() {"))
+        .unwrap();
+    let list = list.replace("2026-01-05T08:00Z", "2020-01-01T00:00Z");
+    shell.ok("ordo delivery hold --all --reason reverted").await;
+    shell.ok(&format!("{list}; list >running.txt")).await;
+    shell.kill_all();
+    let survey = format!("ordo cluster survey {:?}", shell.nodes.nodes[0].data);
+    shell.says(&survey, 1, "two histories").await;
+    let report = shell
+        .json("ordo cluster recover --config node1.toml --force --yes")
+        .await;
+    assert_eq!(report["forked"], true);
+    shell.serve(0).await;
+    shell.ok(&format!("{list}; list >recovered.txt")).await;
+    for (columns, sequences) in [("-13", "2 3"), ("-23", "2")] {
+        let only = format!("comm {columns} running.txt recovered.txt | cut -f 2 | paste -sd ' '");
+        assert_eq!(shell.ok(&only).await.trim(), sequences);
+    }
+    shell.kill_all();
+    let received = receiver.after_return_to_service(&mut shell, "new1");
+    assert_eq!(received.await, "both new1 both old1 old2 new1 end");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_histories_outlast_snapshots_and_restarts_until_the_operator_gives_one_up() {
+    let mut shell = Shell::with_two_histories().await;
+    // The newer log gets longer than the other, and is then replaced by snapshots.
+    shell
+        .ok("for n in $(seq 12); do ordo interface create other/$n; done")
+        .await;
+    shell
+        .ok("ordo cluster reclaim --node 2 && ordo cluster reclaim --node 3")
+        .await;
+    for _ in 0..2 {
+        shell.kill_all();
+        shell.nodes.start(1).await;
+        shell.serve(2).await;
+        shell.first_node_stops_for_its_history().await;
+    }
+    assert!(shell.metric("ordo_history_conflict").await >= 1.0);
+
+    std::fs::remove_dir_all(&shell.nodes.nodes[0].data).unwrap();
+    shell.nodes.start(0).await;
+    let add = format!(
+        "ordo cluster add {} --replace",
+        shell.nodes.nodes[0].arguments()
+    );
+    shell.says(&add, 4, "ordo cluster remove 1").await;
+    shell.ok(&format!("ordo cluster remove 1 && {add}")).await;
+    shell.until("ordo cluster promote 1").await;
+    shell.until("! ordo status | grep histories").await;
+    shell.produce("old1 old2").await;
+    let mut receiver = Receiver::default();
+    receiver.receive(&shell, "old2").await;
+    assert_eq!(receiver.payloads, ["both", "new1", "old1", "old2"]);
+}

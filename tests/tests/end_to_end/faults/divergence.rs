@@ -40,7 +40,8 @@ async fn status(nodes: &Nodes) -> Value {
 /// Long, since each step needs the cluster as the one before it left it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_differs_is_found_does_not_lead_and_is_rebuilt() {
-    let compared = "[raft]\ncompare_interval_ms = \"1s\"\n";
+    // Only a node that rejoins causes a comparison.
+    let compared = "[raft]\ncompare_interval_ms = \"24h\"\n";
     let mut nodes = Nodes::running(3, &format!("{FOUR_THREADS}{compared}"))
         .await
         .unwrap();
@@ -113,4 +114,27 @@ async fn a_replica_that_differs_is_found_does_not_lead_and_is_rebuilt() {
     for arrival in arrivals.of("lab").unwrap() {
         assert_eq!(arrival.payload, format!("lab {}", arrival.sequence));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_that_differs_from_the_only_voter_is_not_promoted() {
+    let mut nodes = Nodes::configure_some(2, 1, "").unwrap();
+    nodes.start(0).await;
+    nodes.init().await.unwrap();
+    let cluster = nodes.cluster().unwrap();
+    create(&cluster, "lab", &[]).await;
+    send(&cluster, 1, 10).await.unwrap();
+    nodes.start(1).await;
+    nodes
+        .succeeds(&format!("cluster add {}", nodes.nodes[1].arguments()))
+        .await;
+    nodes.agree().await;
+    nodes.nodes[1].stop().await.unwrap();
+    change_payload(&nodes.nodes[1].data);
+    nodes.start(1).await;
+    let said = run(&nodes, &["cluster", "promote", "2"], 4).await;
+    assert!(
+        said.contains("the states of nodes 1 and 2 differ"),
+        "{said}"
+    );
 }

@@ -319,7 +319,19 @@ async fn survives_the_loss_of_any_site(rooms: [&[usize]; 2]) {
         broken.net.set_peers(*place, rooms[1], Way::Cut, Way::Cut);
     }
     broken.traffic.goes_on(50).await;
+    let transfer = "cluster transfer --to 1";
+    eventually("the status to suggest the tie-breaker", async || {
+        let leads = broken.nodes.status(TIE_BREAKER).await?.leader_confirmed;
+        (leads || broken.nodes.run("status").await.1.contains(transfer)).then_some(())
+    })
+    .await;
+    eventually("the transfer", async || {
+        (broken.nodes.run(transfer).await.0 == 0).then_some(())
+    })
+    .await;
+    broken.traffic.goes_on(50).await;
     broken.net.heal();
+    another_leads(&broken.nodes, &rooms.concat(), 0).await;
 
     // Each site returns only when the next is lost, so the second time no node but the tie-breaker has the whole log.
     let mut down: &[usize] = &[];

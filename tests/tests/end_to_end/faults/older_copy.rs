@@ -129,3 +129,27 @@ async fn a_leaders_directory_set_back_within_its_own_term_is_refused() {
     }
     panic!("the leader changed at every one of {TRIES} copies");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_copy_stops_for_good_when_its_peers_answer_late() {
+    let (mut nodes, place) = with_copy(false).await;
+    send(&nodes.cluster().unwrap(), 51, 80).await.unwrap();
+    nodes.agree().await;
+    nodes.nodes[place].kill().unwrap();
+    put_back(&nodes, place);
+    let signal_others = |nodes: &Nodes, signal| {
+        for other in [(place + 1) % 3, (place + 2) % 3] {
+            nodes.nodes[other].signal(signal).unwrap();
+        }
+    };
+    signal_others(&nodes, "STOP");
+    nodes.start(place).await;
+    signal_others(&nodes, "CONT");
+    assert_eq!(nodes.nodes[place].ended().await.code(), Some(10));
+    // Nobody remembers it after this.
+    for other in [(place + 1) % 3, (place + 2) % 3] {
+        nodes.nodes[other].kill().unwrap();
+        nodes.start(other).await;
+    }
+    stays_out_until_taken_in(&mut nodes, place, 80).await;
+}

@@ -80,8 +80,26 @@ async fn a_fourth_node_is_added_promoted_and_one_is_removed() {
 
     let (status, said) = nodes.run("cluster promote 4").await;
     assert!(status != 0 && said.contains("node 4"), "{said}");
-    let add = format!("cluster add {}", nodes.nodes[3].arguments());
-    nodes.succeeds(&add).await;
+    let new = &nodes.nodes[3];
+    let nowhere = ordo_tests::free_addresses(1)[0];
+    for verb in ["add", "move"] {
+        let command = format!("cluster {verb} 4 --peer {} --public", new.peer);
+        for wrong in [new.peer, new.http, nodes.nodes[0].public] {
+            let (status, said) = nodes
+                .run(&format!("{command} localhost:{}", wrong.port()))
+                .await;
+            assert!(status == 4 && said.contains("answers there"), "{said}");
+        }
+        let (status, said) = nodes.run(&format!("{command} {nowhere}")).await;
+        assert!(
+            status == 0 && said.contains("warning: nothing answers"),
+            "{said}"
+        );
+    }
+    let (status, said) = nodes
+        .run(&format!("cluster move {}", new.arguments()))
+        .await;
+    assert!(status == 0 && !said.contains("warning"), "{said}");
     promoted(&nodes, "4").await;
     send(&nodes, 151, 170).await;
     nodes.agree().await;
@@ -102,6 +120,26 @@ async fn a_fourth_node_is_added_promoted_and_one_is_removed() {
     );
     send(&nodes, 171, 190).await;
     nodes.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_leader_is_replaced_only_after_it_has_handed_over() {
+    let mut nodes = Nodes::stable().await.unwrap();
+    nodes.succeeds("cluster transfer --to 1").await;
+    let mut twin = Nodes::configure(1, "").unwrap();
+    twin.start(0).await;
+    let replace = format!("cluster add {} --replace", twin.nodes[0].arguments());
+    let (status, said) = nodes.run(&replace).await;
+    assert!(status == 4 && said.contains("is the leader"), "{said}");
+    assert_eq!(nodes.leader().await, 0);
+    nodes.succeeds("cluster transfer --to 2").await;
+    assert!(
+        nodes
+            .succeeds(&replace)
+            .await
+            .contains("added as a learner")
+    );
+    promoted(&nodes, "1").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

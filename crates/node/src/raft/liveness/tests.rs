@@ -228,6 +228,24 @@ async fn a_tie_breaker_hands_over_only_to_a_healthy_node_without_the_setting() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_tie_breaker_leads_until_the_rooms_are_known_to_reach_each_other_again() {
+    let mut nodes = Nodes::new();
+    nodes.tie_breakers = vec![1];
+    let cut = vec![(2, 3), (3, 2)];
+    for (lossy, down, stays) in [
+        (cut.clone(), vec![], true),
+        (cut, vec![3], true),
+        (vec![], vec![], false),
+    ] {
+        nodes.lossy = lossy;
+        nodes.down = down;
+        nodes.after(10).await;
+        assert_eq!(nodes.nodes[&1].report().joins_split_voters, stays);
+        assert_eq!(nodes.nodes[&1].preferred_leader().is_none(), stays);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_full_link_excuses_late_heartbeats_for_a_limited_time() {
     let mut nodes = Nodes::new();
     nodes.after(2).await;
