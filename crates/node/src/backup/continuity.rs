@@ -34,6 +34,7 @@ pub(super) async fn find(
     if let Some(fork) = uploader.run(OPERATION_WITHIN, forked).await? {
         status.enter_history(&fork);
     }
+    let history = status.history();
     let (log, first) = (&context.cluster.log, context.cluster.log.bounds().first);
     let find = move |writer| find_end(writer, first);
     let end = uploader.run(OPERATION_WITHIN, find).await?;
@@ -56,7 +57,9 @@ pub(super) async fn find(
         Continuity::Differs(reason) => {
             let now_ms = (context.wall)();
             let fork = move |writer: Writer| async move {
-                Ok(writer.directory().fork(now_ms, reason).await?)
+                // The archiver and the scheduler may find the same difference, and must not each begin a history.
+                let compared = writer.directory().with_history(history);
+                Ok(compared.fork(now_ms, reason).await?)
             };
             status.enter_history(&uploader.run(OPERATION_WITHIN, fork).await?);
             return Ok(None);
