@@ -36,7 +36,7 @@ pub(super) async fn ask_over(
     peers: &Peers,
     to: NodeName,
 ) -> Result<proto::GetRoomResponse, Status> {
-    let history = peers.histories.account();
+    let history = peers.histories.account(to);
     let request = addressed(proto::GetRoomRequest { history }, &peers.identity, to)?;
     let mut answer = match client.get_room(request).await {
         Ok(answer) => answer.into_inner(),
@@ -50,6 +50,8 @@ pub(super) async fn ask_over(
     peers.levels.learn(to.node_id, answer.rules);
     let hashes = answer.state_hashes.take();
     peers.divergence.learn(to.node_id, to.storage_id, hashes);
-    peers.histories.take_answer(to, &answer);
+    if let Some(history) = &answer.history {
+        peers.histories.learn(to, history);
+    }
     Ok(answer)
 }

@@ -6,7 +6,7 @@
 //! node keeps in memory, for every other node, the highest vote that it showed and the highest index that it had on its
 //! disk under that vote. This knowledge has two uses:
 //!
-//! - A node asks the others when it starts (`recall.rs`) and with every poll (`histories.rs`), and stops when it has
+//! - A node asks the others when it starts (`recall.rs`), is told in every poll (`histories.rs`), and stops when it has
 //!   less than they remember. Positions are kept by process, so that a late answer leaves out what the node has got since.
 //! - A leader stops replicating to a follower that lacks entries which it acknowledged to this very leader: the disk
 //!   below a running process lost them, or nobody could be asked at the start.
@@ -15,7 +15,7 @@
 
 use openraft::vote::RaftLeaderId;
 use ordo_storage::LeaderId;
-use ordo_wire::internal::v1::RecallResponse;
+use ordo_wire::internal::v1::{RecallResponse, ShownByProcess};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -181,6 +181,15 @@ impl Fence {
     /// The highest position that the peer ever showed.
     pub(crate) fn shown(&self) -> LogPosition {
         highest(&self.state().shown)
+    }
+
+    /// What each of the peer's processes has shown, in the order in which they made contact.
+    pub(crate) fn shown_by_process(&self) -> Vec<ShownByProcess> {
+        let to_proto = |&(process_id, position): &(u64, LogPosition)| ShownByProcess {
+            process_id,
+            position: Some(position.into()),
+        };
+        self.state().shown.iter().map(to_proto).collect()
     }
 
     /// The highest position that the peer's processes before this one showed.

@@ -21,15 +21,19 @@ use super::fence::{Fences, LogPosition};
 use super::handshake::NodeName;
 use crate::identity::markers::Marker;
 use crate::identity::{Identity, IdentityError};
-use findings::{Conflict, OlderCopy};
+use findings::{Conflict, OlderCopy, PROCEDURE};
 use ordo_storage::log::Log;
 use ordo_storage::{LogId, StateStore, last_of};
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind as Kind};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
+
+/// Time without a call after which a node that is not a member counts as stopped.
+const OUTSIDER_GONE_AFTER: Duration = Duration::from_secs(30);
 
 /// What this node knows about its own past and that of the others.
 pub(crate) struct Histories {
@@ -52,6 +56,9 @@ struct State {
     stored: Findings,
     /// When the last conflict was added.
     noticed_at: Option<Instant>,
+    /// When each node last called that has another history and is not a member. No removal could end such a conflict, so
+    /// that node keeps running, and is reported until an operator stops it.
+    outsiders: BTreeMap<u64, Instant>,
     /// The nodes that have run with less than they once showed to this one.
     reverted: BTreeSet<u64>,
     /// The end of the log that a leader wanted to replace, and when, until the node that wrote it has answered.
@@ -119,8 +126,8 @@ impl Histories {
         Ok(())
     }
 
-    /// What this node tells the others.
-    pub(super) fn account(&self) -> Option<proto::History> {
+    /// What this node tells another.
+    pub(super) fn account(&self, to: NodeName) -> Option<proto::History> {
         let disk = self.disk.get()?;
         let kept = self.kept(disk);
         let lineage = disk.store.applied().lineage;
@@ -128,6 +135,7 @@ impl Histories {
             kept: kept.as_ref().map(convert::log_id_to_proto),
             fingerprint: kept.and_then(|kept| lineage.fingerprint(kept.leader_id)),
             process_id: self.identity.process_id,
+            shown: self.fences.of(to.node_id, to.storage_id).shown_by_process(),
             started_at: Some(disk.started_at.into()),
             conflicts: self
                 .lock()
@@ -147,34 +155,34 @@ impl Histories {
         history: &proto::History,
     ) -> Option<proto::History> {
         let found = self.learn(from, history);
-        let mut account = self.account()?;
+        let mut account = self.account(from)?;
         // A conflict is not kept if the caller became a member only in the other history.
-        account.conflicts.extend(found.map(Conflict::to_proto));
+        account.conflicts.extend(found);
         Some(account)
     }
 
-    /// Takes the answer to a poll. One from before version 0.6 says nothing about histories.
-    pub(super) fn take_answer(&self, from: NodeName, answer: &proto::GetRoomResponse) {
-        let (Some(history), Some(disk)) = (&answer.history, self.disk.get()) else {
-            return;
-        };
-        self.learn(from, history);
-        // The second is for a machine that was reverted with its memory, and so has not started again.
-        let comparisons = [
-            (disk.started_at, answer.shown_earlier),
-            (position(&disk.log, &disk.store), answer.shown),
-        ];
-        let findings = &mut self.lock().findings;
+    /// Compares this node's disk with what another node remembers of it.
+    fn check_own_past(&self, disk: &Disk, from: NodeName, remembered: &[proto::ShownByProcess]) {
+        let state = &mut *self.lock();
+        let findings = &mut state.findings;
         // It is too late to keep this node out of a history that it has begun, and that history may need it.
         if findings
             .conflicts
             .iter()
             .any(|conflict| conflict.nodes.contains(&from))
+            || state.outsiders.contains_key(&from.node_id)
         {
             return;
         }
-        for (found, shown) in comparisons {
-            let shown = shown.unwrap_or_default().into();
+        for process in remembered {
+            // A machine that was reverted with its memory has not started again.
+            let is_this = process.process_id == self.identity.process_id;
+            let found = if is_this {
+                position(&disk.log, &disk.store)
+            } else {
+                disk.started_at
+            };
+            let shown = process.position.unwrap_or_default().into();
             if found < shown {
                 findings.older_copy.get_or_insert(OlderCopy {
                     found,
@@ -183,11 +191,19 @@ impl Histories {
                     has_run: true,
                 });
             }
+            // Any later process is that of a clone.
+            if is_this {
+                break;
+            }
         }
     }
 
     /// Takes another node's account. Returns the conflict between the two, if that shows one.
-    fn learn(&self, from: NodeName, history: &proto::History) -> Option<Conflict> {
+    pub(super) fn learn(
+        &self,
+        from: NodeName,
+        history: &proto::History,
+    ) -> Option<proto::HistoryConflict> {
         let disk = self.disk.get()?;
         let shown = self
             .fences
@@ -214,8 +230,15 @@ impl Histories {
             .chain(found)
         {
             self.add(disk, conflict);
+            if conflict.nodes == Conflict::new([NodeName::of(&self.identity), from], 0).nodes
+                && conflict.stopped.is_none()
+                && !from.is_in(disk.store.applied().membership.membership())
+            {
+                self.lock().outsiders.insert(from.node_id, Instant::now());
+            }
         }
-        found
+        self.check_own_past(disk, from, &history.shown);
+        found.map(Conflict::to_proto)
     }
 
     fn add(&self, disk: &Disk, conflict: Conflict) {
@@ -253,6 +276,9 @@ impl Histories {
             return;
         };
         let state = &mut *self.lock();
+        state
+            .outsiders
+            .retain(|_, called_at| called_at.elapsed() < OUTSIDER_GONE_AFTER);
         if !state.findings.has_conflicts() {
             return;
         }
@@ -304,7 +330,14 @@ impl Histories {
 
     /// What an operator has to decide.
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
-        let sentences = self.lock().findings.sentences().into_iter();
+        let state = self.lock();
+        let outsiders = state.outsiders.keys().map(|node_id| {
+            format!(
+                "a node {node_id} that is not a member is running with a log that conflicts with the cluster's, and may \
+                 have the only copy of acknowledged messages; keep its data directory, and {PROCEDURE}"
+            )
+        });
+        let sentences = state.findings.sentences().into_iter().chain(outsiders);
         sentences
             .map(|text| Kind::HistoryConflict.problem(text))
             .collect()

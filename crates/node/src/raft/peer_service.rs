@@ -460,14 +460,10 @@ impl proto::peer_service_server::PeerService for PeerService {
         request: Request<proto::GetRoomRequest>,
     ) -> Result<Response<proto::GetRoomResponse>, Status> {
         let from = self.check(&request)?;
-        let process_id = process_of(request.metadata());
-        let fence = self.fences.of(from.node_id, from.storage_id);
         let histories = &self.forwarder.peers.histories;
         let history = request.into_inner().history;
         Ok(Response::new(proto::GetRoomResponse {
             history: history.and_then(|history| histories.answer(from, &history)),
-            shown_earlier: Some(fence.shown_before(process_id).into()),
-            shown: Some(fence.shown().into()),
             backup: self.backups.as_ref().map(|backups| backups.report()),
             room: Some(self.resources.own().to_proto()),
             state_hashes: self.forwarder.peers.divergence.report(),

@@ -290,3 +290,14 @@ async fn two_histories_outlast_snapshots_and_restarts_until_the_operator_gives_o
     receiver.receive(&shell, "old2").await;
     assert_eq!(receiver.payloads, ["both", "new1", "old1", "old2"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_history_is_reported_although_its_node_was_removed_while_it_was_away() {
+    let mut shell = Shell::with_two_histories().await;
+    shell.until("ordo cluster remove 1").await;
+    shell.nodes.start(0).await;
+    shell
+        .until("ordo status | grep -q 'node 1 that is not a member'")
+        .await;
+    shell.says("ordo status --check", 2, "two histories").await;
+}

@@ -2,7 +2,7 @@
 
 use ordo_tests::clients::{create, send};
 use ordo_tests::file_damage::copy_directory;
-use ordo_tests::{Nodes, eventually};
+use ordo_tests::{Nodes, STABLE_LEADER, eventually};
 use std::fs;
 
 /// Most tries at copying a leader's directory without its losing the lead.
@@ -152,4 +152,30 @@ async fn an_older_copy_stops_for_good_when_its_peers_answer_late() {
         nodes.start(other).await;
     }
     stays_out_until_taken_in(&mut nodes, place, 80).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_copy_is_told_so_by_a_member_that_it_does_not_know() {
+    let mut nodes = Nodes::configure_some(3, 2, STABLE_LEADER).unwrap();
+    for place in 0..2 {
+        nodes.start(place).await;
+    }
+    nodes.init().await.unwrap();
+    nodes.agree().await;
+    nodes.nodes[1].kill().unwrap();
+    copy_directory(&nodes.nodes[1].data, &nodes.directory().join("copy")).unwrap();
+    for place in 1..3 {
+        nodes.start(place).await;
+    }
+    let add = format!("cluster add {}", nodes.nodes[2].arguments());
+    for command in [&add, "cluster promote 3", "cluster transfer --to 3"] {
+        nodes.succeeds(command).await;
+    }
+    nodes.nodes[0].kill().unwrap();
+    create(&nodes.cluster().unwrap(), "lab", &[]).await;
+    nodes.nodes[1].kill().unwrap();
+    put_back(&nodes, 1);
+    nodes.nodes[1].start().unwrap();
+    assert_eq!(nodes.nodes[1].ended().await.code(), Some(10));
+    assert!(nodes.nodes[1].said().contains("but node 3 knows"));
 }

@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use uuid::Uuid;
 
-const PROCEDURE: &str = "follow \"After the revert of one node\" in the manual's page Restore";
+pub(super) const PROCEDURE: &str =
+    "follow \"After the revert of one node\" in the manual's page Restore";
 
 /// The reason why a node may not take part with its data directory.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
