@@ -7,6 +7,7 @@ mod level;
 mod overview;
 mod reclaimed;
 mod reported;
+mod rivals;
 mod security;
 mod voters;
 
@@ -244,6 +245,7 @@ impl Status {
             .collect();
         problems.extend(reported::problems(&whole));
         problems.extend(different_hashes(&nodes));
+        problems.extend(rivals::problems(&answers, &whole));
         let examine = |leader| voters::examine(leader, &answers, &mut nodes, &mut problems);
         let tolerance = confirmed.as_ref().map(examine);
         let hidden = voters::unreachable_leader(&answers, &nodes).filter(|_| confirmed.is_none());
@@ -719,6 +721,18 @@ mod tests {
             };
             let (_, text) = status([("n1", Ok(answer(1, true))), ("n2", Ok(other))]);
             assert_eq!(text.contains("different state hashes"), differs, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_second_leader_is_a_problem_if_it_was_removed_or_replaced() {
+        for (node_id, storage, is_rival) in [(2, 2, false), (2, 9, true), (3, 3, true)] {
+            let other = proto::GetClusterStatusResponse {
+                storage_id: vec![storage; 16].into(),
+                ..answer(node_id, true)
+            };
+            let (_, text) = status([("n1", Ok(answer(1, true))), ("n2", Ok(other))]);
+            assert_eq!(text.contains("both lead"), is_rival, "{text}");
         }
     }
 

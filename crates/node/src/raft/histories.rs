@@ -223,16 +223,20 @@ impl Histories {
         let found = kept
             .filter(|kept| disk.store.applied().contradicts(*kept, history.fingerprint))
             .map(|kept| Conflict::new([NodeName::of(&self.identity), from], kept.index));
-        for conflict in history
+        let is_member = from.is_in(disk.store.applied().membership.membership());
+        for mut conflict in history
             .conflicts
             .iter()
             .filter_map(Conflict::from_proto)
             .chain(found)
         {
+            // Removed nodes can form a quorum under an old membership, and must not stop a member.
+            if !is_member {
+                conflict.stopped = None;
+            }
             self.add(disk, conflict);
             if conflict.nodes == Conflict::new([NodeName::of(&self.identity), from], 0).nodes
-                && conflict.stopped.is_none()
-                && !from.is_in(disk.store.applied().membership.membership())
+                && !is_member
             {
                 self.lock().outsiders.insert(from.node_id, Instant::now());
             }

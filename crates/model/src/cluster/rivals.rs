@@ -1,0 +1,34 @@
+//! Finds a second leader of the same cluster. Nodes that were reverted to an old membership can form a quorum of their
+//! own, with which the members never talk. Only a client that has the addresses of both sees that.
+
+use super::Answers;
+use ordo_client::proto::{ClusterProblem, ClusterProblemKind as Kind, GetClusterStatusResponse};
+use ordo_wire::tolerance::entry;
+
+/// A problem for each other confirmed leader, unless the two know each other, as around an election.
+pub(super) fn problems(
+    answers: &Answers,
+    leader: &GetClusterStatusResponse,
+) -> Vec<ClusterProblem> {
+    let rivals = answers.iter().filter_map(|(address, answer)| {
+        let other = answer.as_ref().ok()?;
+        let is_rival = other.leader_confirmed
+            && other.cluster_id == leader.cluster_id
+            && other.storage_id != leader.storage_id
+            && !(knows(leader, other) && knows(other, leader));
+        is_rival.then(|| {
+            Kind::HistoryConflict.problem(format!(
+                "node {} and the node at {address} both lead, with different members, and each may have acknowledged \
+                 messages that the other lacks; keep all data directories",
+                leader.node_id
+            ))
+        })
+    });
+    rivals.collect()
+}
+
+/// A version that does not report its storage id is taken at its word.
+fn knows(node: &GetClusterStatusResponse, other: &GetClusterStatusResponse) -> bool {
+    entry(node, other.node_id)
+        .is_some_and(|member| other.storage_id.is_empty() || member.storage_id == other.storage_id)
+}
