@@ -245,6 +245,15 @@ impl Membership {
         self.take_out(&metrics, node_id).await
     }
 
+    /// Ends the conflict with a node that is not a member. The other members learn that with their next poll.
+    pub fn give_up_outsider(&self, node_id: u64) -> Result<(), Failure> {
+        self.leading()?;
+        self.peers
+            .histories
+            .give_up_outsider(node_id)
+            .map_err(refused)
+    }
+
     /// Hands leadership to a voter, by default to the most up-to-date one among those that have capacity. Returns the
     /// new leader.
     pub async fn transfer(&self, node_id: Option<u64>) -> Result<u64, Failure> {

@@ -21,6 +21,7 @@ mod probe;
 mod rebuild;
 mod recall;
 mod snapshot;
+mod strangers;
 mod succession;
 
 pub(crate) use ask_resources::ask_resources;
@@ -31,7 +32,7 @@ pub(crate) use convert::bytes_of;
 pub use fence::LogPosition;
 pub(crate) use forward::Forwarder;
 pub use handle::Raft;
-pub(crate) use handshake::NodeName;
+pub(crate) use handshake::{NodeName, membership};
 pub use histories::Exclusion;
 pub(crate) use histories::Findings;
 pub(crate) use levels::{Unsupported, check_level};
@@ -43,6 +44,7 @@ pub(crate) use peer_service::{HandOver, PeerService};
 pub(crate) use probe::probe;
 pub(crate) use rebuild::send_rebuild_record;
 pub(crate) use recall::recall;
+pub(crate) use strangers::Strangers;
 
 use crate::config::RaftTiming;
 use openraft::{SnapshotPolicy, StepDownPolicy};

@@ -58,7 +58,7 @@ pub enum Command {
     /// if that is longer. After an interruption, run it again.
     Rebuild(rebuild::Args),
     /// Remove a node from the cluster.
-    Remove(Node),
+    Remove(Remove),
     /// Compare the data directories of stopped nodes, and name the most advanced one. Changes nothing.
     ///
     /// The most advanced has the highest last log term, and then the highest last index. For nodes on different
@@ -129,6 +129,15 @@ pub struct Add {
     /// one.
     #[arg(long)]
     replace: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Remove {
+    #[command(flatten)]
+    node: Node,
+    /// Give up the other history of a node with this id that is not a member. A member with the same id stays.
+    #[arg(long)]
+    outsider: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -229,7 +238,15 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             output.done(&sentence, &json!({ "node_id": node_id, "moved": true }))
         }
         Command::Rebuild(args) => rebuild::run(&admin, args, global.call_timeout(), output).await,
-        Command::Remove(Node { node_id }) => {
+        Command::Remove(Remove {
+            node: Node { node_id },
+            outsider,
+        }) => {
+            if outsider {
+                admin.give_up_outsider(node_id).await?;
+                let sentence = format!("the other history of node {node_id} was given up");
+                return output.done(&sentence, &json!({ "node_id": node_id, "removed": false }));
+            }
             admin.remove_node(node_id).await?;
             let object = json!({ "node_id": node_id, "removed": true });
             output.done(

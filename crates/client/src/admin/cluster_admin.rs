@@ -135,7 +135,23 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn remove_node(&self, node_id: u64) -> Result<(), CallError> {
-        let request = RemoveNodeRequest { node_id };
+        let request = RemoveNodeRequest {
+            node_id,
+            outsider_node_id: 0,
+        };
+        self.call(Kind::Change, request).await?;
+        Ok(())
+    }
+
+    /// Gives up the other history of a node that is not a member, which ends its problem. A member with that id stays.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn give_up_outsider(&self, node_id: u64) -> Result<(), CallError> {
+        let request = RemoveNodeRequest {
+            node_id: 0,
+            outsider_node_id: node_id,
+        };
         self.call(Kind::Change, request).await?;
         Ok(())
     }

@@ -36,9 +36,23 @@ pub(super) async fn ask_over(
     peers: &Peers,
     to: NodeName,
 ) -> Result<proto::GetRoomResponse, Status> {
+    let mut answer = exchange(client, peers, to).await?;
+    answer.rules = answer.rules.max(1);
+    peers.levels.learn(to.node_id, answer.rules);
+    let hashes = answer.state_hashes.take();
+    peers.divergence.learn(to.node_id, to.storage_id, hashes);
+    Ok(answer)
+}
+
+/// Makes the call, and takes only the history from the answer.
+pub(super) async fn exchange(
+    client: &mut PeerServiceClient<Channel>,
+    peers: &Peers,
+    to: NodeName,
+) -> Result<proto::GetRoomResponse, Status> {
     let history = peers.histories.account(to);
     let request = addressed(proto::GetRoomRequest { history }, &peers.identity, to)?;
-    let mut answer = match client.get_room(request).await {
+    let answer = match client.get_room(request).await {
         Ok(answer) => answer.into_inner(),
         Err(status) if status.code() == Code::Unimplemented => proto::GetRoomResponse::default(),
         Err(status) => {
@@ -46,10 +60,6 @@ pub(super) async fn ask_over(
             return Err(status);
         }
     };
-    answer.rules = answer.rules.max(1);
-    peers.levels.learn(to.node_id, answer.rules);
-    let hashes = answer.state_hashes.take();
-    peers.divergence.learn(to.node_id, to.storage_id, hashes);
     if let Some(history) = &answer.history {
         peers.histories.learn(to, history);
     }

@@ -82,7 +82,7 @@ pub(crate) struct Peers {
     /// Current addresses of the nodes, from the membership.
     places: Arc<Mutex<BTreeMap<(u64, Uuid), String>>>,
     /// Their addresses in this node's configuration. Without a leader the membership can't say that a node has moved.
-    configured: Arc<BTreeMap<u64, String>>,
+    pub(super) configured: Arc<BTreeMap<u64, String>>,
 }
 
 impl Peers {

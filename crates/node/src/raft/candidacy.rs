@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// The switch for this node's elections.
 pub(crate) struct Candidacy {
     own: NodeName,
-    /// The index of the last membership that a leader has sent, and that has another storage id under this node's id.
+    /// The last index whose membership is known to be outdated, or to have another storage id under this node's id.
     foreign_index: Mutex<Option<u64>>,
 }
 
@@ -24,6 +24,12 @@ impl Candidacy {
             own,
             foreign_index: Mutex::default(),
         }
+    }
+
+    /// Takes the index of a committed membership, before consensus starts. A log that lacks it could win an election only
+    /// among nodes that were removed or reverted.
+    pub(crate) fn awaits(&self, index: u64) {
+        *self.lock() = index.checked_sub(1);
     }
 
     /// Takes a membership that consensus is about to get from a leader.

@@ -11,6 +11,7 @@
 
 mod findings;
 mod following;
+mod outsiders;
 
 pub use findings::Exclusion;
 pub(crate) use findings::Findings;
@@ -21,19 +22,16 @@ use super::fence::{Fences, LogPosition};
 use super::handshake::NodeName;
 use crate::identity::markers::Marker;
 use crate::identity::{Identity, IdentityError};
-use findings::{Conflict, OlderCopy, PROCEDURE};
+use findings::{Conflict, OlderCopy};
 use ordo_storage::log::Log;
 use ordo_storage::{LogId, StateStore, last_of};
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind as Kind};
-use std::collections::{BTreeMap, BTreeSet};
+use outsiders::Outsider;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
-
-/// Time without a call after which a node that is not a member counts as stopped.
-const OUTSIDER_GONE_AFTER: Duration = Duration::from_secs(30);
 
 /// What this node knows about its own past and that of the others.
 pub(crate) struct Histories {
@@ -56,9 +54,6 @@ struct State {
     stored: Findings,
     /// When the last conflict was added.
     noticed_at: Option<Instant>,
-    /// When each node last called that has another history and is not a member. No removal could end such a conflict, so
-    /// that node keeps running, and is reported until an operator stops it.
-    outsiders: BTreeMap<u64, Instant>,
     /// The nodes that have run with less than they once showed to this one.
     reverted: BTreeSet<u64>,
     /// The end of the log that a leader wanted to replace, and when, until the node that wrote it has answered.
@@ -130,16 +125,21 @@ impl Histories {
     pub(super) fn account(&self, to: NodeName) -> Option<proto::History> {
         let disk = self.disk.get()?;
         let kept = self.kept(disk);
-        let lineage = disk.store.applied().lineage;
+        let applied = disk.store.applied();
+        let findings = &self.lock().findings;
         Some(proto::History {
             kept: kept.as_ref().map(convert::log_id_to_proto),
-            fingerprint: kept.and_then(|kept| lineage.fingerprint(kept.leader_id)),
+            fingerprint: kept.and_then(|kept| applied.lineage.fingerprint(kept.leader_id)),
             process_id: self.identity.process_id,
             shown: self.fences.of(to.node_id, to.storage_id).shown_by_process(),
             started_at: Some(disk.started_at.into()),
-            conflicts: self
-                .lock()
-                .findings
+            membership: applied
+                .membership
+                .log_id()
+                .as_ref()
+                .map(convert::log_id_to_proto),
+            outsiders: findings.outsiders.to_proto(),
+            conflicts: findings
                 .conflicts
                 .iter()
                 .copied()
@@ -163,15 +163,9 @@ impl Histories {
 
     /// Compares this node's disk with what another node remembers of it.
     fn check_own_past(&self, disk: &Disk, from: NodeName, remembered: &[proto::ShownByProcess]) {
-        let state = &mut *self.lock();
-        let findings = &mut state.findings;
+        let findings = &mut self.lock().findings;
         // It is too late to keep this node out of a history that it has begun, and that history may need it.
-        if findings
-            .conflicts
-            .iter()
-            .any(|conflict| conflict.nodes.contains(&from))
-            || state.outsiders.contains_key(&from.node_id)
-        {
+        if findings.involves(from) {
             return;
         }
         for process in remembered {
@@ -238,11 +232,59 @@ impl Histories {
             if conflict.nodes == Conflict::new([NodeName::of(&self.identity), from], 0).nodes
                 && !is_member
             {
-                self.lock().outsiders.insert(from.node_id, Instant::now());
+                self.add_outsider(disk, from, history);
             }
         }
+        self.learn_outsiders(disk, is_member, &history.outsiders);
         self.check_own_past(disk, from, &history.shown);
         found.map(Conflict::to_proto)
+    }
+
+    fn add_outsider(&self, disk: &Disk, node: NodeName, history: &proto::History) {
+        let applied = disk.store.applied();
+        // Its membership is one that this history has left. A node that only another history has added keeps running.
+        let was_removed = history
+            .membership
+            .map(convert::log_id)
+            .is_some_and(|set_by| {
+                Some(set_by) < *applied.membership.log_id() && !applied.contradicts(set_by, None)
+            });
+        self.lock().findings.outsiders.add(Outsider {
+            node,
+            process_id: history.process_id,
+            index: history.kept.unwrap_or_default().index,
+            is_given_up: false,
+            was_removed,
+        });
+    }
+
+    fn learn_outsiders(&self, disk: &Disk, from_member: bool, outsiders: &[proto::Outsider]) {
+        let members = disk.store.applied().membership;
+        let findings = &mut self.lock().findings;
+        for outsider in outsiders.iter().filter_map(Outsider::from_proto) {
+            if outsider.node == NodeName::of(&self.identity) {
+                if outsider.was_removed {
+                    findings.removed_with_index.get_or_insert(outsider.index);
+                }
+            } else if from_member && !outsider.node.is_in(members.membership()) {
+                findings.outsiders.add(outsider);
+            }
+        }
+    }
+
+    /// Takes an operator's decision to do without what a node has that is not a member.
+    pub(crate) fn give_up_outsider(&self, node_id: u64) -> Result<(), String> {
+        if self.lock().findings.outsiders.give_up(node_id) {
+            return Ok(());
+        }
+        Err(format!(
+            "the leader knows of no node {node_id} that has another history and is not a member"
+        ))
+    }
+
+    /// Returns true if a node is known to be part of a conflict.
+    pub(super) fn involves(&self, node: NodeName) -> bool {
+        self.lock().findings.involves(node)
     }
 
     fn add(&self, disk: &Disk, conflict: Conflict) {
@@ -280,9 +322,6 @@ impl Histories {
             return;
         };
         let state = &mut *self.lock();
-        state
-            .outsiders
-            .retain(|_, called_at| called_at.elapsed() < OUTSIDER_GONE_AFTER);
         if !state.findings.has_conflicts() {
             return;
         }
@@ -334,15 +373,9 @@ impl Histories {
 
     /// What an operator has to decide.
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
-        let state = self.lock();
-        let outsiders = state.outsiders.keys().map(|node_id| {
-            format!(
-                "a node {node_id} that is not a member is running with a log that conflicts with the cluster's, and may \
-                 have the only copy of acknowledged messages; keep its data directory, and {PROCEDURE}"
-            )
-        });
-        let sentences = state.findings.sentences().into_iter().chain(outsiders);
+        let sentences = self.lock().findings.sentences();
         sentences
+            .into_iter()
             .map(|text| Kind::HistoryConflict.problem(text))
             .collect()
     }

@@ -100,25 +100,30 @@ impl PeerService {
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
     }
 
+    /// Checks a call that is made only to members.
+    fn check<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
+        let from = self.caller(request)?;
+        self.resources.was_called();
+        Ok(from)
+    }
+
     /// Checks the caller and the addressee. A refusal is logged, since an operator has to act on it: the caller has
     /// data of another cluster, was set up again, has the wrong certificate, or needs an upgrade.
-    fn check<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
+    fn caller<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
         let metadata = request.metadata();
         let remote = request.extensions().get::<Remote>();
         let certificate = remote.and_then(|remote| remote.session.certificate.as_deref());
         let from = check(metadata, &self.identity)
             .and_then(|from| check_certificate(from, certificate, &self.tls).map(|()| from))
             .and_then(|from| check_caller_level(from, metadata, &self.levels).map(|()| from));
-        let from = from.inspect_err(|status| {
+        from.inspect_err(|status| {
             let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
             let (last, throttle) = &mut *refused;
             if last != status.message() && throttle.may_log() {
                 status.message().clone_into(last);
                 tracing::error!("a node's call was refused: {}", status.message());
             }
-        })?;
-        self.resources.was_called();
-        Ok(from)
+        })
     }
 
     /// Checks a candidate's call. Appends and snapshots come from a leader, which a quorum has checked in this way; for
@@ -459,9 +464,13 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<proto::GetRoomRequest>,
     ) -> Result<Response<proto::GetRoomResponse>, Status> {
-        let from = self.check(&request)?;
+        let from = self.caller(&request)?;
         let histories = &self.forwarder.peers.histories;
         let history = request.into_inner().history;
+        // A version that compares histories also calls nodes that are not members.
+        if history.is_none() {
+            self.resources.was_called();
+        }
         Ok(Response::new(proto::GetRoomResponse {
             history: history.and_then(|history| histories.answer(from, &history)),
             backup: self.backups.as_ref().map(|backups| backups.report()),

@@ -12,7 +12,7 @@ use tonic::Status;
 
 /// Time that another node has to answer. One that is away can't warn, and doesn't keep this node from starting: after a
 /// power loss the first node that is back would otherwise wait for the others for ever. The polls go on asking.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// The highest log position that another member remembers of this node, and that member's number. Asked before this
 /// node answers anyone, so that nothing in it dates from after the start.

@@ -7,7 +7,7 @@ use crate::config::Config;
 use crate::error::ServeError;
 use crate::leader::Event;
 use crate::log_throttle::LogThrottle;
-use crate::raft::{PeerNetwork, Peers, Raft, recall, settings};
+use crate::raft::{PeerNetwork, Peers, Raft, Strangers, recall, settings};
 use openraft::StorageHelper;
 use openraft::storage::RaftLogStorage;
 use ordo_storage::{Machine, TypeConfig};
@@ -20,10 +20,24 @@ pub(super) async fn refuse_rollback(
 ) -> Result<(), ServeError> {
     let mut helper = StorageHelper::new(&mut storage.raft_log, machine);
     let membership = helper.get_membership().await.map_err(storage_failed)?;
-    let recalled = recall(peers, membership.effective()).await;
+    let members = membership.effective();
+    let (recalled, strangers) = tokio::join!(
+        recall(peers, members),
+        Strangers::find(peers, members, |_| false)
+    );
     peers
         .histories
         .open(storage.log.clone(), storage.store.clone(), recalled)?;
+    if peers.histories.exclusion().is_none()
+        && let Some(index) = strangers.compare(peers).await
+        && members.log_id().is_some_and(|own| own.index < index)
+    {
+        tracing::warn!(
+            log_index = index,
+            "a peer has a later membership; this node stands for no election until it has that too"
+        );
+        peers.candidacy.awaits(index);
+    }
     enforce(peers, &mut LogThrottle::default())
 }
 

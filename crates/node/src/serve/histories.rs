@@ -3,12 +3,13 @@
 use crate::context::Context;
 use crate::error::ServeError;
 use crate::log_throttle::LogThrottle;
-use crate::raft::Peers;
+use crate::raft::{Peers, Strangers, membership};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const TICK: Duration = Duration::from_millis(250);
+const STRANGERS_EVERY: Duration = Duration::from_secs(2);
 
 /// Runs until `stop` is canceled, or the node is excluded.
 pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) -> Result<(), ServeError> {
@@ -22,6 +23,20 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) -> Resul
         enforce(peers, &mut throttle)?;
     }
     Ok(())
+}
+
+/// Looks for nodes that no poll reaches, until `stop` is canceled: see `raft/strangers.rs`.
+pub(super) async fn meet_strangers(context: Arc<Context>, stop: CancellationToken) {
+    let rounds = async {
+        loop {
+            tokio::time::sleep(STRANGERS_EVERY).await;
+            let members = membership(&context.raft);
+            let answers = |node_id| context.resources.of(node_id).is_some();
+            let strangers = Strangers::find(&context.peers, &members, answers).await;
+            strangers.compare(&context.peers).await;
+        }
+    };
+    stop.run_until_cancelled(rounds).await;
 }
 
 /// Stores the findings, and returns an error if they exclude this node.

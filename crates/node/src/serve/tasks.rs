@@ -52,6 +52,7 @@ pub(super) fn spawn(
     tasks.spawn(activity::run(Arc::clone(context), closing.clone()).map(Ok));
     tasks.spawn(liveness::run(Arc::clone(context), closing.clone()).map(Ok));
     tasks.spawn(histories::run(Arc::clone(context), closing.clone()));
+    tasks.spawn(histories::meet_strangers(Arc::clone(context), closing.clone()).map(Ok));
     watch_resources(context, log, measure, closing, tasks);
     tasks.spawn(compact::watch(Arc::clone(context), log.clone(), closing.clone()).map(Ok));
     tasks.spawn(reclaim::run(Arc::clone(context), log.clone(), closing.clone()).map(Ok));

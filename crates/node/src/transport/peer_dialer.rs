@@ -24,7 +24,8 @@ pub(crate) struct PeerDialer {
     pub(crate) plain: Arc<dyn Dial>,
     pub(crate) tls: TlsConfig,
     pub(crate) connector: Option<Arc<Connector>>,
-    metrics: ConnectionMetrics,
+    /// `None` if failures are not reported.
+    metrics: Option<ConnectionMetrics>,
     /// The last failed handshake with each node, until one succeeds.
     failures: Mutex<BTreeMap<u64, Failure>>,
 }
@@ -70,7 +71,18 @@ impl PeerDialer {
             plain,
             tls,
             connector,
-            metrics,
+            metrics: Some(metrics),
+            failures: Mutex::default(),
+        })
+    }
+
+    /// A dialer that reports no failure, for addresses at which no node needs to be.
+    pub(crate) fn quiet(&self) -> Arc<Self> {
+        Arc::new(Self {
+            plain: Arc::clone(&self.plain),
+            tls: self.tls.clone(),
+            connector: self.connector.clone(),
+            metrics: None,
             failures: Mutex::default(),
         })
     }
@@ -153,9 +165,12 @@ impl PeerDialer {
 
     /// Reports a failure, until a connection succeeds or none has been tried for a while.
     pub(crate) fn failed(&self, node_id: u64, address: &str, error: DialError) {
+        let Some(metrics) = &self.metrics else {
+            return;
+        };
         let cause = error.cause();
         if let Some(cause) = cause {
-            self.metrics.handshake_failed("peer_outgoing", cause);
+            metrics.handshake_failed("peer_outgoing", cause);
         }
         let mut failures = self.failures();
         if failures

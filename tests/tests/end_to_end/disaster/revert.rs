@@ -295,9 +295,90 @@ async fn two_histories_outlast_snapshots_and_restarts_until_the_operator_gives_o
 async fn another_history_is_reported_although_its_node_was_removed_while_it_was_away() {
     let mut shell = Shell::with_two_histories().await;
     shell.until("ordo cluster remove 1").await;
+    shell.nodes.nodes[0].start().unwrap();
+    shell.outsider_stops_and_is_reported_until_given_up().await;
+}
+
+impl Shell {
+    async fn outsider_stops_and_is_reported_until_given_up(&mut self) {
+        assert_eq!(self.nodes.nodes[0].ended().await.code(), Some(10));
+        for place in [1, 2] {
+            eventually("the stored finding", async || {
+                self.nodes.nodes[place]
+                    .said()
+                    .contains("that is not a member")
+                    .then_some(())
+            })
+            .await;
+        }
+        self.kill_all();
+        self.nodes.start(1).await;
+        self.serve(2).await;
+        self.says("ordo status --check", 2, "two histories").await;
+        self.says("ordo cluster remove 2 --outsider", 4, "no node 2")
+            .await;
+        self.ok("ordo cluster remove 1 --outsider").await;
+        self.until("! ordo status | grep histories").await;
+    }
+
+    /// Node 1 was removed, and has its disk of the time when it was the only voter. All nodes are stopped.
+    async fn with_copy_of_the_only_voter() -> Self {
+        let mut shell = Self::configured(3, 3);
+        shell.start_cluster(3).await;
+        shell.ok("ordo interface create lab").await;
+        shell.nodes.agree().await;
+        shell.kill_all();
+        shell
+            .ok("ordo cluster recover --config node1.toml --force --yes")
+            .await;
+        shell.serve(0).await;
+        shell.ok("ordo interface release --all --ingest").await;
+        shell.kill_all();
+        let data = shell.nodes.nodes[0].data.clone();
+        copy_directory(&data, &shell.path("snapshot")).unwrap();
+        shell.serve(0).await;
+        for place in [1, 2] {
+            std::fs::remove_dir_all(&shell.nodes.nodes[place].data).unwrap();
+            shell.add(place).await;
+            shell
+                .until(&format!("ordo cluster promote {}", place + 1))
+                .await;
+        }
+        shell.until("ordo cluster remove 1").await;
+        shell.kill_all();
+        std::fs::remove_dir_all(&data).unwrap();
+        std::fs::rename(shell.path("snapshot"), &data).unwrap();
+        shell
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_a_former_only_voter_does_not_lead_beside_the_cluster() {
+    let mut shell = Shell::with_copy_of_the_only_voter().await;
+    shell.nodes.start(1).await;
+    shell.serve(2).await;
+    shell.produce("first").await;
     shell.nodes.start(0).await;
-    shell
-        .until("ordo status | grep -q 'node 1 that is not a member'")
-        .await;
-    shell.says("ordo status --check", 2, "two histories").await;
+    assert!(
+        shell.nodes.nodes[0]
+            .said()
+            .contains("stands for no election")
+    );
+    shell.produce("second").await;
+    shell.nodes.nodes[0].kill().unwrap();
+    shell.ok("ordo interface release --all --delivery").await;
+    let mut receiver = Receiver::default();
+    receiver.receive(&shell, "second").await;
+    assert_eq!(receiver.payloads, ["first", "second"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_has_led_alone_stops_when_it_finds_the_cluster_and_stops_no_member() {
+    let mut shell = Shell::with_copy_of_the_only_voter().await;
+    shell.serve(0).await;
+    shell.produce("alone").await;
+    shell.nodes.start(1).await;
+    shell.nodes.start(2).await;
+    shell.outsider_stops_and_is_reported_until_given_up().await;
+    shell.produce("together").await;
 }

@@ -1,5 +1,6 @@
 //! What a node has found out about reverted disks. It keeps that in the file CONFLICTS, so that a restart changes nothing.
 
+use super::outsiders::Outsiders;
 use crate::identity::IdentityError;
 use crate::identity::markers::Marker;
 use crate::raft::{LogPosition, NodeName};
@@ -10,8 +11,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use uuid::Uuid;
 
-pub(super) const PROCEDURE: &str =
-    "follow \"After the revert of one node\" in the manual's page Restore";
+const PROCEDURE: &str = "follow \"After the revert of one node\" in the manual's page Restore";
 
 /// The reason why a node may not take part with its data directory.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -99,6 +99,10 @@ pub(crate) struct Findings {
     pub(super) older_copy: Option<OlderCopy>,
     /// At most one for each pair of members.
     pub(super) conflicts: Vec<Conflict>,
+    #[serde(default)]
+    pub(super) outsiders: Outsiders,
+    /// An index at which this node conflicts with a cluster that has removed it.
+    pub(super) removed_with_index: Option<u64>,
 }
 
 impl Marker for Findings {
@@ -117,6 +121,17 @@ impl Findings {
     /// Returns true if the cluster is known to have two histories.
     pub(crate) fn has_conflicts(&self) -> bool {
         !self.conflicts.is_empty()
+            || self.outsiders.undecided().next().is_some()
+            || self.removed_with_index.is_some()
+    }
+
+    /// Returns true if a node is known to be part of a conflict.
+    pub(super) fn involves(&self, node: NodeName) -> bool {
+        self.outsiders.contains(node)
+            || self
+                .conflicts
+                .iter()
+                .any(|conflict| conflict.nodes.contains(&node))
     }
 
     /// Why the node may not take part. The advice for an older copy would destroy a history, so it comes second.
@@ -126,8 +141,12 @@ impl Findings {
             .conflicts
             .iter()
             .find(|conflict| conflict.stopped.is_some_and(is_own));
-        let lost = lost.map(|conflict| Exclusion::OtherHistory(conflict.index));
-        lost.or(self.older_copy.map(Exclusion::OlderCopy))
+        let index = lost
+            .map(|conflict| conflict.index)
+            .or(self.removed_with_index);
+        index
+            .map(Exclusion::OtherHistory)
+            .or(self.older_copy.map(Exclusion::OlderCopy))
     }
 
     /// Adds a conflict. Of two accounts of the same one, all nodes keep the same.
@@ -165,6 +184,16 @@ impl Findings {
                 conflict.nodes[0].node_id, conflict.nodes[1].node_id, conflict.index
             ),
         };
-        self.conflicts.iter().map(sentence).collect()
+        let outsiders = self.outsiders.undecided().map(|NodeName { node_id, .. }| {
+            format!(
+                "a node {node_id} that is not a member has a log that conflicts with the cluster's, and may have the only \
+                 copy of acknowledged messages; keep its data directory, and {PROCEDURE}"
+            )
+        });
+        self.conflicts
+            .iter()
+            .map(sentence)
+            .chain(outsiders)
+            .collect()
     }
 }

@@ -86,9 +86,33 @@ impl Operator {
         &self,
         request: v1::RemoveNodeRequest,
     ) -> Result<v1::RemoveNodeResponse, Failure> {
+        if request.outsider_node_id != 0 {
+            return self.give_up_outsider(request).await;
+        }
         let node_id = check_node_id(request.node_id)?;
         self.record("remove", format!("node {node_id}")).await?;
         self.reader.context.cluster.remove(node_id).await?;
+        Ok(v1::RemoveNodeResponse {})
+    }
+
+    async fn give_up_outsider(
+        &self,
+        request: v1::RemoveNodeRequest,
+    ) -> Result<v1::RemoveNodeResponse, Failure> {
+        if request.node_id != 0 {
+            let text = format!(
+                "node_id is {}; with outsider_node_id it must be 0",
+                request.node_id
+            );
+            return Err(Failure::field("node_id", text));
+        }
+        let node_id = request.outsider_node_id;
+        self.record(
+            "remove",
+            format!("the history of node {node_id}, which is not a member"),
+        )
+        .await?;
+        self.reader.context.cluster.give_up_outsider(node_id)?;
         Ok(v1::RemoveNodeResponse {})
     }
 

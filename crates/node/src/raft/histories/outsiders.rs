@@ -1,0 +1,125 @@
+//! Nodes with another history that are not members. No change of the membership can end such a conflict, so the members
+//! tell each other both the finding and the operator's decision.
+
+use crate::raft::NodeName;
+use ordo_wire::internal::v1 as proto;
+use serde::{Deserialize, Serialize};
+
+/// Most records that are kept. Decided ones are dropped first, so reaching this hides no problem.
+const OUTSIDERS_MAX: usize = 64;
+
+/// One run of such a node: a copy of a disk may be started again, and then has yet another history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Outsider {
+    pub(super) node: NodeName,
+    pub(super) process_id: u64,
+    /// The last entry that it has shown.
+    pub(super) index: u64,
+    /// An operator has given up its entries through `index`.
+    pub(super) is_given_up: bool,
+    /// It has missed its own removal, and has to stop.
+    pub(super) was_removed: bool,
+}
+
+impl Outsider {
+    pub(super) fn from_proto(wire: &proto::Outsider) -> Option<Self> {
+        Some(Self {
+            node: wire.node.parse().ok()?,
+            process_id: wire.process_id,
+            index: wire.index,
+            is_given_up: wire.is_given_up,
+            was_removed: wire.was_removed,
+        })
+    }
+}
+
+/// All that a node knows of.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Outsiders(Vec<Outsider>);
+
+impl Outsiders {
+    /// Adds a record. A decision stands until the node shows a later entry.
+    pub(super) fn add(&mut self, new: Outsider) {
+        let run = |outsider: &Outsider| (outsider.node, outsider.process_id);
+        let progress =
+            |outsider: &Outsider| (outsider.index, outsider.is_given_up, outsider.was_removed);
+        match self.0.iter_mut().find(|known| run(known) == run(&new)) {
+            Some(known) => *known = std::cmp::max_by_key(*known, new, progress),
+            None => self.0.push(new),
+        }
+        self.0
+            .sort_by_key(|outsider| (outsider.is_given_up, run(outsider)));
+        self.0.truncate(OUTSIDERS_MAX);
+    }
+
+    /// Returns false if no node with this id is known.
+    pub(super) fn give_up(&mut self, node_id: u64) -> bool {
+        let mut is_known = false;
+        for outsider in self
+            .0
+            .iter_mut()
+            .filter(|outsider| outsider.node.node_id == node_id)
+        {
+            outsider.is_given_up = true;
+            is_known = true;
+        }
+        is_known
+    }
+
+    pub(super) fn undecided(&self) -> impl Iterator<Item = NodeName> {
+        self.0
+            .iter()
+            .filter(|outsider| !outsider.is_given_up)
+            .map(|outsider| outsider.node)
+    }
+
+    pub(super) fn contains(&self, node: NodeName) -> bool {
+        self.0.iter().any(|outsider| outsider.node == node)
+    }
+
+    pub(super) fn to_proto(&self) -> Vec<proto::Outsider> {
+        let to_proto = |outsider: &Outsider| proto::Outsider {
+            node: outsider.node.to_string(),
+            process_id: outsider.process_id,
+            index: outsider.index,
+            is_given_up: outsider.is_given_up,
+            was_removed: outsider.was_removed,
+        };
+        self.0.iter().map(to_proto).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_decision_covers_only_what_was_known() {
+        let found = Outsider {
+            node: NodeName {
+                node_id: 1,
+                storage_id: uuid::Uuid::nil(),
+            },
+            process_id: 7,
+            index: 20,
+            is_given_up: false,
+            was_removed: false,
+        };
+        for (process_id, index, undecided) in [(7, 19, 0), (7, 20, 0), (7, 21, 1), (8, 19, 1)] {
+            let mut outsiders = Outsiders::default();
+            outsiders.add(found);
+            assert!(!outsiders.give_up(2));
+            assert!(outsiders.give_up(1));
+            outsiders.add(Outsider {
+                process_id,
+                index,
+                ..found
+            });
+            assert_eq!(
+                outsiders.undecided().count(),
+                undecided,
+                "{process_id}, {index}"
+            );
+        }
+    }
+}
