@@ -378,6 +378,14 @@ groups:
           summary: "Interfaces whose receiver sent rejections that match no message: {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-rejection-matches-no-message
 
+      - alert: OrdoReplyOverdue
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="reply_overdue"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Interfaces with committed messages whose application replies are overdue: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-reply-is-overdue
+
       - alert: OrdoInterfaceSilent
         expr: max by (job, kind) (ordo_problem_interfaces{kind="silent"}) > 0
         for: 1m

@@ -45,7 +45,7 @@ table! {
 
     Restore => NoActor("disasters apply it offline, without a leader"),
     RepairMessages => NoActor("the checks know no withdrawn copies; the property test of repairs searches it"),
-    CountUnmatched | DismissUnmatched => NoActor("they count for the gateway, which is not simulated"),
+    CountUnmatched | DismissUnmatched | TrackReplies | DismissOverdue => NoActor("they count for the gateway, which is not simulated"),
     HashState => NoActor("the checker compares the replicas itself"),
     ForgetFinished => NoActor("records are kept for a day at least, and a run lasts minutes"),
     QuarantineInterface | RepairInterface => NoActor("they follow a broken invariant, which fails a run"),

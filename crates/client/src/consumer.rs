@@ -26,7 +26,8 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 pub use delivery::{Answer, Content, Delivery, Held};
-pub use subscription::Subscription;
+pub use subscription::{RelayEvent, Subscription};
+pub use subscription_state::Standing;
 
 /// The pause before it is looked again whether a held message may be resumed.
 const RESUME_PAUSE: Duration = Duration::from_millis(100);
@@ -65,6 +66,7 @@ pub struct SubscribeTo {
     credits: u32,
     credit_bytes: u32,
     position: Option<Position>,
+    is_relay: bool,
 }
 
 impl SubscribeTo {
@@ -77,6 +79,7 @@ impl SubscribeTo {
             credits: 0,
             credit_bytes: 0,
             position: None,
+            is_relay: false,
         }
     }
 
@@ -108,6 +111,15 @@ impl SubscribeTo {
     pub fn position(mut self, position: Position) -> Self {
         self.position = Some(position);
         self
+    }
+
+    /// Subscribes as a *relay*, which passes messages on to a receiver that cannot discard repeats. It gets a message only
+    /// when the answer to the one before is committed, and its answers survive a change of leader. It calls
+    /// [`Delivery::try_begin`] directly before it sends, and reads [`Subscription::next_event`].
+    #[must_use]
+    pub fn relay(mut self) -> Self {
+        self.is_relay = true;
+        self.credits(1)
     }
 
     /// Name of the destination, also where it was not chosen.
@@ -443,6 +455,16 @@ impl Consumer {
             ..v1::ResumeDeliveryRequest::default()
         };
         self.admin.resume(request).await.map(|_turn| ())
+    }
+
+    /// Returns when the cluster, having answered, has been silent for so long that other consumers may soon get all grants.
+    pub async fn lapsed(&self) {
+        let lease = &self.shared.lease;
+        let mut watch = lease.watch();
+        while !lease.may_begin() {
+            watch.changed().await;
+        }
+        lease.ended().await;
     }
 
     /// Starts no more deliveries, waits for those in hand and their answers, and returns the grants. A delivery that is

@@ -38,7 +38,7 @@ pub use cluster::{Cluster, ClusterBuilder};
 pub use connector::{Connect, TcpConnector, endpoint};
 pub use consumer::{
     Answer, Checkpoint, Consumer, ConsumerBuilder, Content, Delivery, GrantState, Held, Position,
-    SubscribeTo, Subscription,
+    RelayEvent, Standing, SubscribeTo, Subscription,
 };
 pub use credentials::Credentials;
 pub use error::{

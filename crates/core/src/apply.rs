@@ -7,6 +7,7 @@
 mod access;
 mod answer;
 mod audit;
+mod awaited;
 mod bodies;
 mod cancel;
 mod chain;
@@ -78,6 +79,8 @@ impl CommandContext<'_> {
             Command::NoteDelivery(command) => self.note_delivery(command.clone()),
             Command::CountUnmatched(command) => self.count_unmatched(command),
             Command::DismissUnmatched(command) => self.dismiss_unmatched(command),
+            Command::TrackReplies(command) => self.track_replies(command),
+            Command::DismissOverdue(command) => self.dismiss_overdue(command),
             Command::Restore(command) => self.restore(command),
             Command::ReleaseInterfaces(command) => self.release_interfaces(command),
             Command::MarkReceived(command) => self.mark_received(*command),

@@ -22,8 +22,9 @@ pub use decision::{
     RedriveDeadLetters, Reprocess, Resend, ResendMessage, Resolve, ResolveKey,
 };
 pub use delivery::{
-    Answer, AnswerKind, CountUnmatched, DismissRejections, DismissUnmatched, Grant, GrantEnd,
-    NoteDelivery, ReceiverReply, ResumeDelivery, SkipDelivery,
+    Answer, AnswerKind, CountUnmatched, DismissOverdue, DismissRejections, DismissUnmatched, Grant,
+    GrantEnd, NoteDelivery, ReceiverReply, ReplyChanges, ResumeDelivery, SkipDelivery,
+    TrackReplies,
 };
 pub use interface::{
     Continue, CreateInterface, DeleteInterface, ForgetFinished, QuarantineInterface,
@@ -113,6 +114,8 @@ pub enum Command {
     NoteDelivery(NoteDelivery),
     CountUnmatched(CountUnmatched),
     DismissUnmatched(DismissUnmatched),
+    TrackReplies(Box<TrackReplies>),
+    DismissOverdue(DismissOverdue),
     Restore(Restore),
     ReleaseInterfaces(ReleaseInterfaces),
     MarkReceived(MarkReceived),
@@ -175,6 +178,8 @@ impl Command {
             Self::NoteDelivery(command) => command.interface,
             Self::CountUnmatched(command) => command.interface,
             Self::DismissUnmatched(command) => command.interface,
+            Self::TrackReplies(command) => command.interface,
+            Self::DismissOverdue(command) => command.interface,
             Self::MarkReceived(command) => command.interface,
             Self::HoldDelivery(command) => command.interface,
             Self::EndDeliveryHold(command) => command.interface,

@@ -5,6 +5,7 @@
 //! stay in the store.
 
 mod activity;
+mod awaited;
 mod changes;
 mod contents;
 mod dead_letter_groups;
@@ -32,6 +33,7 @@ mod undelivered;
 mod wait;
 
 pub use activity::{Activity, TimeOrder};
+pub use awaited::{AwaitedReplies, AwaitedReply, ReplyKey};
 pub use changes::ConfigHistory;
 pub use contents::Contents;
 pub use dead_letter_groups::{

@@ -45,14 +45,15 @@ pub use audit::{AuditChain, AuditHash, AuditHead, AuditRow};
 pub use command::{
     AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, Cancel, ChainedOutcome,
     ChangeAccess, Command, Continue, CountUnmatched, CreateInterface, Decision, DeleteInterface,
-    DiscardDeadLetter, DiscardDeadLetters, DismissRejections, DismissUnmatched, Edit,
-    EndDeliveryHold, Entry, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished, Grant,
+    DiscardDeadLetter, DiscardDeadLetters, DismissOverdue, DismissRejections, DismissUnmatched,
+    Edit, EndDeliveryHold, Entry, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished, Grant,
     GrantEnd, HashState, Header, HoldDelivery, Ingest, InterfaceStart, Loss, MarkReceived, NewItem,
     NoteDelivery, Operate, Outcome, ProbeStage, QuarantineInterface, RaiseLevel, ReceiverReply,
     RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces,
-    RepairBasis, RepairChange, RepairCopy, RepairInterface, RepairMessages, RepairPart, Report,
-    Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, RunPosition,
-    SetFirstSequence, SetForwarding, SetProducerSequence, SkipDelivery, UpdateInterface,
+    RepairBasis, RepairChange, RepairCopy, RepairInterface, RepairMessages, RepairPart,
+    ReplyChanges, Report, Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Restore,
+    ResumeDelivery, RunPosition, SetFirstSequence, SetForwarding, SetProducerSequence,
+    SkipDelivery, TrackReplies, UpdateInterface,
 };
 pub use config::{
     ConfigError, DestinationConfig, InterfaceConfig, OnFailure, StageConfig,
@@ -69,13 +70,13 @@ pub use ids::{
 };
 pub use incarnation::RestorePoint;
 pub use interface::{
-    Activity, Attempts, Branch, ConfigHistory, Contents, DeadLetter, DeadLetterSummary,
-    DeadLetters, Decider, Destination, DestinationDetails, DestinationExtension,
+    Activity, Attempts, AwaitedReplies, AwaitedReply, Branch, ConfigHistory, Contents, DeadLetter,
+    DeadLetterSummary, DeadLetters, Decider, Destination, DestinationDetails, DestinationExtension,
     DestinationReplies, Details, FailCause, GivenUp, HeldKey, Holder, Interface, InterfaceExtras,
     KeptBody, OperatorHold, Order, OrderItem, OrderRow, Outage, Producer, Quarantine,
     REPAIR_HOLD_REASON, Receiver, ReceiverAhead, Refused, Renumbered, RepairProgress, Repairs,
-    ReplyKind, Restored, Setbacks, Settlement, Slot, StageLists, StageState, StageUse, Status,
-    Stopwatch, TimeOrder, Try, TryKind, Undelivered, UnfinishedRepair, Unlisted,
+    ReplyKey, ReplyKind, Restored, Setbacks, Settlement, Slot, StageLists, StageState, StageUse,
+    Status, Stopwatch, TimeOrder, Try, TryKind, Undelivered, UnfinishedRepair, Unlisted,
     UnmatchedRejections, Wait, WaitingCopy, WaitingPlace,
 };
 pub use interface::{

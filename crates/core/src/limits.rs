@@ -43,6 +43,12 @@ pub const TRY_REASON_BYTES_MAX: usize = 256;
 pub const NOTES_MAX: usize = 8;
 /// Unmatched rejections of a destination whose ids are remembered, so that a repeated report counts once.
 pub const UNMATCHED_IDS_MAX: usize = 64;
+/// Owed replies that a destination lists.
+pub const OWED_REPLIES_MAX: usize = 10_000;
+/// Replies that may never come, of each of the two kinds. All interfaces get an equal share, up to [`OWED_REPLIES_MAX`].
+pub const UNOWED_REPLIES_MAX: usize = 400_000;
+/// Replies that one request looks up, closes or marks as doubtful.
+pub const REPLIES_AT_ONCE: usize = 256;
 /// Bytes of a note's code.
 pub const NOTE_CODE_BYTES_MAX: usize = 32;
 /// Bytes of a note's text; a longer one is refused.

@@ -333,6 +333,22 @@ fn dead_letters(measured: &mut Measured) {
             id: 1,
             reason: "AR".to_owned(),
         }),
+        Command::TrackReplies(Box::new(ordo_core::TrackReplies {
+            interface,
+            destination: DestinationNumber(0),
+            epoch: ordo_core::Epoch(1),
+            awaited: None,
+            changes: ordo_core::ReplyChanges {
+                closed: sequences()
+                    .take(ordo_core::limits::REPLIES_AT_ONCE)
+                    .collect(),
+                ..Default::default()
+            },
+        })),
+        Command::DismissOverdue(ordo_core::DismissOverdue {
+            interface,
+            destination: DestinationNumber(0),
+        }),
         Command::DismissUnmatched(ordo_core::DismissUnmatched {
             interface,
             destination: DestinationNumber(0),
@@ -471,7 +487,7 @@ macro_rules! kinds {
 }
 
 kinds!(
-    HashState CountUnmatched DismissUnmatched
+    HashState CountUnmatched DismissUnmatched TrackReplies DismissOverdue
     Ingest RefuseIngest Report Loss Grant GrantEnd Answer CreateInterface UpdateInterface DiscardDeadLetter RedriveDeadLetter
     ForgetFinished QuarantineInterface RepairInterface SkipDelivery ResumeDelivery NoteDelivery SetProducerSequence ProbeStage
     ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder

@@ -77,6 +77,9 @@ pub struct ControlPlan {
     /// The one destination that is meant; empty for all.
     #[serde(skip)]
     pub destination: String,
+    /// Names of all selected interfaces, also of those that need no change.
+    #[serde(skip)]
+    pub selected: Names,
 }
 
 /// An interface as it was read.
@@ -223,7 +226,14 @@ pub async fn plan(
     };
     // The reads above have found the leader, whose feature level is current.
     let are_holds_added = control.check(admin).await?;
-    ControlPlan::of(control, &interfaces, destination, are_holds_added)
+    let mut plan = ControlPlan::of(control, &interfaces, destination, are_holds_added)?;
+    plan.selected = Names(
+        interfaces
+            .into_iter()
+            .map(|interface| interface.name)
+            .collect(),
+    );
+    Ok(plan)
 }
 
 impl ControlPlan {
@@ -285,6 +295,7 @@ impl ControlPlan {
         }));
         Ok(Self {
             plan_id,
+            selected: Names::default(),
             interfaces: planned,
             unchanged,
             held_otherwise,

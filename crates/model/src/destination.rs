@@ -64,6 +64,10 @@ pub struct Destination {
     pub late_rejections: u64,
     /// Number of the receiver's rejections that match no message, and that no operator has dismissed.
     pub unmatched_rejections: u64,
+    /// Number of application replies that the receiver owes for committed messages.
+    pub owed_replies: u64,
+    /// Number of those that are overdue.
+    pub overdue_replies: u64,
     /// The turn that a decision names, so that it is refused if the state has changed since.
     pub turn: u32,
     /// The reason that was reported.
@@ -163,6 +167,8 @@ impl From<proto::DestinationState> for Destination {
             held_keys: state.held_keys,
             late_rejections: state.late_rejections,
             unmatched_rejections: state.unmatched_rejections,
+            owed_replies: state.owed_replies,
+            overdue_replies: state.overdue_replies,
             turn: state.turn,
             reason: state.reason,
             tries: state.tries.into_iter().map(Try::from).collect(),
@@ -216,6 +222,12 @@ impl Destination {
             text.push_str(&format!(
                 ", {} rejected after delivery",
                 self.late_rejections
+            ));
+        }
+        if self.owed_replies > 0 {
+            text.push_str(&format!(
+                ", {} awaiting a reply ({} overdue)",
+                self.owed_replies, self.overdue_replies
             ));
         }
         if self.unmatched_rejections > 0 {

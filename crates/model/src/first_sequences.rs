@@ -106,6 +106,7 @@ impl FirstSequences {
             interfaces: planned,
             control,
             destination: String::new(),
+            selected: Default::default(),
         })
     }
 }

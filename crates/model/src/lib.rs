@@ -22,6 +22,7 @@ pub mod destination;
 pub mod explanation;
 pub mod first_sequences;
 pub mod held;
+pub mod hold_confirmation;
 pub mod holds;
 pub mod instance;
 pub mod interface;

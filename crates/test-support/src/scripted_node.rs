@@ -463,6 +463,8 @@ unused! {
     skip_delivery SkipDeliveryRequest => SkipDeliveryResponse;
     resume_delivery ResumeDeliveryRequest => ResumeDeliveryResponse;
     note_delivery NoteDeliveryRequest => NoteDeliveryResponse;
+    find_awaited_replies FindAwaitedRepliesRequest => FindAwaitedRepliesResponse;
+    track_replies TrackRepliesRequest => TrackRepliesResponse;
     get_producer_sequence GetProducerSequenceRequest => GetProducerSequenceResponse;
     set_producer_sequence SetProducerSequenceRequest => SetProducerSequenceResponse;
     delete_interface DeleteInterfaceRequest => DeleteInterfaceResponse;

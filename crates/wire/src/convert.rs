@@ -313,7 +313,9 @@ pub fn reply_to_proto(reply: &ordo_core::ReceiverReply) -> v1::ReceiverReply {
         body_bytes: reply.body_bytes,
         is_absent: reply.is_absent,
         is_late: reply.is_late,
-        // An entry has it in the note that follows the answer.
+        // An entry has these in the commands that follow the answer.
         is_rejection: false,
+        awaited: None,
+        habits: None,
     }
 }

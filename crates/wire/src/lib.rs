@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod audit;
+pub mod awaited;
 pub mod codec;
 pub mod config_errors;
 pub mod convert;

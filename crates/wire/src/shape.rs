@@ -80,10 +80,11 @@ const COMPLETE: Shape = Shape::of(&[
     (tags::work_complete::DESTINATIONS, Part::Header, &FLAT),
 ]);
 
-/// `DeliverRequest`: subscriptions and answers.
+/// `DeliverRequest`: subscriptions, answers and reports.
 pub const DELIVER: Shape = Shape::of(&[
     (tags::deliver_request::SUBSCRIBE, Part::Item, &FLAT),
     (tags::deliver_request::ANSWERS, Part::Item, &FLAT),
+    (tags::deliver_request::REPORTS, Part::Item, &FLAT),
 ]);
 
 /// `ResolveMessageRequest`: the headers of an edit.

@@ -510,8 +510,33 @@ fn decisions() -> impl Strategy<Value = Command> {
                 destination,
                 count: id,
             };
+            let key = ordo_core::ReplyKey {
+                id_hash: id,
+                sender_hash: 2,
+                replier_hash: 3,
+                is_addressed: true,
+            };
+            let changes = ordo_core::ReplyChanges {
+                closed: vec![Sequence(4)],
+                doubtful: vec![Sequence(5)],
+                answers_unasked: Some(false),
+                replies_later: Some(true),
+                abandoned_through: Sequence(6),
+            };
+            let track = ordo_core::TrackReplies {
+                interface,
+                destination,
+                epoch: Epoch(7),
+                awaited: Some((Sequence(8), key, 9)),
+                changes,
+            };
             prop::sample::select(vec![
                 Command::CountUnmatched(count),
+                Command::TrackReplies(Box::new(track)),
+                Command::DismissOverdue(ordo_core::DismissOverdue {
+                    interface,
+                    destination,
+                }),
                 Command::DismissUnmatched(dismiss),
             ])
         });

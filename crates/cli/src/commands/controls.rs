@@ -4,6 +4,8 @@ use anyhow::{Error, Result, bail};
 use ordo_client::{Admin, CallError};
 use ordo_format::{Row, table};
 use ordo_model::controls::{self, Control, ControlPlan, ControlSelection, PlannedControl};
+use ordo_model::hold_confirmation::{self, NotStopped};
+use ordo_model::names::Names;
 use ordo_wire::units::counted;
 
 use super::expected::{ExpectedInstance, ExpectedPlan};
@@ -85,15 +87,55 @@ pub async fn carry_out<T: Row>(
         }
         return printed;
     }
+    let held = matches!(plan.control, Control::Hold { .. }).then(|| plan.selected.clone());
     let outcome = plan.run(admin).await;
+    let not_stopped = match held {
+        Some(names) if outcome.error.is_none() => Some(await_gateways(admin, names).await?),
+        _ => None,
+    };
     let lines = [outcome.sentence()]
         .into_iter()
         .chain(outcome.ended_lines());
-    let printed = output.done(&Vec::from_iter(lines).join("\n"), &outcome);
+    let printed = output.done(
+        &Vec::from_iter(lines).join("\n"),
+        &WithGateways {
+            result: &outcome,
+            not_stopped,
+        },
+    );
     let failures = outcome.failures.iter();
     let failures = failures.map(|it| format!("{}: {}", it.interface, it.error));
     let left = counted(outcome.failed + outcome.unfinished, "interface");
     report_failures(output, outcome.error, failures, &format!("{verb} {left}")).and(printed)
+}
+
+/// The JSON form of a result, which after a hold also says where a gateway may still send.
+#[derive(serde::Serialize)]
+pub struct WithGateways<T> {
+    #[serde(flatten)]
+    pub result: T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_stopped: Option<Vec<NotStopped>>,
+}
+
+/// Waits for gateways to confirm the holds of these interfaces, and names the destinations that may still get a message.
+pub async fn await_gateways(admin: &Admin, names: Names) -> Result<Vec<NotStopped>> {
+    let open = hold_confirmation::wait(admin, names)
+        .await
+        .map_err(|error| {
+            Error::from(error)
+                .context("the hold is in place, but no gateway is known to have confirmed it")
+        })?;
+    for destination in open.iter().take(SHOWN_MAX) {
+        output::note(&destination.sentence());
+    }
+    if open.len() > SHOWN_MAX {
+        output::note(&format!(
+            "{} destinations have not stopped; -o json lists all",
+            open.len()
+        ));
+    }
+    Ok(open)
 }
 
 /// Lists the failures of a bulk command, and fails with its error, if it has one. That takes precedence over an error in

@@ -1,14 +1,12 @@
 //! `ordo delivery`.
 
 mod ahead;
+mod dismiss;
 mod hold;
 mod received;
 mod resume;
 
 use anyhow::Result;
-use ordo_client::Admin;
-use ordo_client::proto::DismissRejectionsRequest;
-use ordo_wire::units::counted;
 use serde_json::json;
 
 use crate::args::{self, Global};
@@ -22,6 +20,8 @@ pub enum Command {
     /// Stop sending to a destination, or to many, until `ordo delivery resume` ends this operator hold.
     ///
     /// Ingest and the stages continue until the backlog is full. Deliveries that were already sent can still be answered.
+    /// The command waits up to 6 s for gateways to confirm that they begin no further message, and names the destinations
+    /// that are unconfirmed or have one under way.
     /// The hold survives restarts and restores, and needs feature level 4. From level 5 a destination has one hold for each
     /// reason, at most 8, and is sent nothing until all have ended.
     Hold(hold::Args),
@@ -46,48 +46,7 @@ pub enum Command {
     ///
     /// That ends their problem in `ordo status`. `ordo message list --outcome rejected` still lists them. Needs feature
     /// level 5.
-    Dismiss(Dismiss),
-}
-
-#[derive(Debug, clap::Args)]
-pub struct Dismiss {
-    /// The interface's name.
-    #[arg(value_parser = args::not_blank)]
-    interface: String,
-    /// The messages' sequences, at most 10,000. Default: all open rejections of the destination.
-    #[arg(value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
-    sequences: Vec<u64>,
-    /// Dismiss this number of the rejections that match no message instead, as counted by `ordo status`. Needs feature
-    /// level 6.
-    #[arg(long, value_name = "COUNT", conflicts_with = "sequences", value_parser = clap::value_parser!(u64).range(1..))]
-    unmatched: Option<u64>,
-    /// The destination's name.
-    #[arg(long, value_name = "NAME", default_value = "default", value_parser = args::not_blank)]
-    destination: String,
-    #[command(flatten)]
-    expected: ExpectedInstance,
-}
-
-impl Dismiss {
-    async fn run(self, admin: &Admin, output: Output) -> Result<()> {
-        let (interface, destination) = (self.interface, self.destination);
-        let request = DismissRejectionsRequest {
-            interface: interface.clone(),
-            destination: destination.clone(),
-            sequences: self.sequences,
-            unmatched: self.unmatched.unwrap_or(0),
-        };
-        let answer = self
-            .expected
-            .on(admin, &interface)
-            .dismiss_rejections(request)
-            .await?;
-        let (dismissed, left) = (answer.dismissed, answer.left);
-        output.done(
-            &format!("{interface}: dismissed {} of {destination}; {left} still open", counted(dismissed, "rejection")),
-            &json!({ "interface": interface, "destination": destination, "dismissed": dismissed, "left": left }),
-        )
-    }
+    Dismiss(dismiss::Dismiss),
 }
 
 #[derive(Debug, clap::Args)]

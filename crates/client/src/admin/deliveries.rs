@@ -6,8 +6,9 @@ use super::levels::before_version_0_4;
 use crate::bounded_reason;
 use crate::error::CallError;
 use ordo_wire::v1::{
-    DestinationState, DismissRejectionsRequest, DismissRejectionsResponse, MarkReceivedRequest,
-    NoteDeliveryRequest, ResumeDeliveryRequest, SkipDeliveryRequest,
+    AwaitingMessages, DestinationState, DismissRejectionsRequest, DismissRejectionsResponse,
+    FindAwaitedRepliesRequest, MarkReceivedRequest, NoteDeliveryRequest, ReplyQuery,
+    ResumeDeliveryRequest, SkipDeliveryRequest, TrackRepliesRequest,
 };
 
 impl Admin {
@@ -112,6 +113,10 @@ impl Admin {
         &self,
         request: DismissRejectionsRequest,
     ) -> Result<DismissRejectionsResponse, CallError> {
+        if request.overdue {
+            self.require_level(super::levels::LEVEL_7, "dismissing overdue replies")
+                .await?;
+        }
         if request.unmatched > 0 {
             // An older node would dismiss all late rejections instead.
             self.require_level(super::levels::LEVEL_6, "dismissing unmatched rejections")
@@ -119,6 +124,28 @@ impl Admin {
         }
         let response = self.call(Kind::Change, request).await;
         response.map_err(before_version_0_4("dismissing a rejection", None))
+    }
+
+    /// Finds, for each of up to 256 replies, the delivered messages that await one like it.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn find_awaited_replies(
+        &self,
+        queries: Vec<ReplyQuery>,
+    ) -> Result<Vec<AwaitingMessages>, CallError> {
+        let response = self
+            .call(Kind::Repeatable, FindAwaitedRepliesRequest { queries })
+            .await?;
+        Ok(response.results)
+    }
+
+    /// Changes what a destination awaits from its receiver. Needs feature level 7.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn track_replies(&self, request: TrackRepliesRequest) -> Result<(), CallError> {
+        self.call(Kind::Repeatable, request).await.map(drop)
     }
 
     /// Stores a receiver's remark about a message, made after its delivery was settled, with the message's history: at

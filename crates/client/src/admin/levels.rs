@@ -18,6 +18,8 @@ pub(super) const LEVEL_4: u32 = 4;
 pub(super) const LEVEL_5: u32 = 5;
 /// Feature level that brings unmatched rejections, live changes of stages and update masks.
 pub(super) const LEVEL_6: u32 = 6;
+/// Feature level that brings awaited replies.
+pub(super) const LEVEL_7: u32 = 7;
 
 impl Admin {
     /// Raises the cluster's feature level to the highest that its leader supports. This cannot be undone; repeating it

@@ -32,6 +32,13 @@ pub(super) fn bounded_reply(mut reply: ReceiverReply) -> ReceiverReply {
     reply
 }
 
+fn note_of(code: &str, text: impl Into<String>) -> Option<AnswerAck> {
+    (!code.is_empty()).then(|| AnswerAck {
+        code: code[..code.floor_char_boundary(CODE_BYTES_MAX)].to_owned(),
+        text: bounded_reason(text),
+    })
+}
+
 /// The receiver's answer to a delivery. Pauses are limited to a day. Reasons are for people: they must not contain
 /// patient data, and are cut after 1,024 bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -265,21 +272,18 @@ impl Delivery {
     /// Each reply is stored, so give one only where the receiver said more than yes. It is not kept if the code is empty,
     /// if the delivery is already acknowledged, or by nodes before version 0.3.
     pub fn ack_with(&self, code: &str, text: impl Into<String>) {
-        let reply = (!code.is_empty()).then(|| AnswerAck {
-            code: code[..code.floor_char_boundary(CODE_BYTES_MAX)].to_owned(),
-            text: bounded_reason(text),
-        });
-        self.acknowledge(reply, None);
+        self.acknowledge(note_of(code, text), None);
     }
 
     /// Like [`Delivery::ack_with`] with the code of `reply`, and keeps the whole reply as [`Delivery::answer_with`] does.
     pub fn ack_with_reply(&self, text: impl Into<String>, reply: ReceiverReply) {
         let reply = bounded_reply(reply);
-        let note = (!reply.code.is_empty()).then(|| AnswerAck {
-            code: reply.code.clone(),
-            text: bounded_reason(text),
-        });
-        self.acknowledge(note, Some(reply));
+        self.acknowledge(note_of(&reply.code, text), Some(reply));
+    }
+
+    /// Like [`Delivery::ack_with`] without a text, and with a `reply` that may have another code or none.
+    pub fn ack_noting(&self, code: &str, reply: ReceiverReply) {
+        self.acknowledge(note_of(code, ""), Some(bounded_reply(reply)));
     }
 
     /// Answers with [`Answer::Retry`]. The delivery must be the first unacknowledged one; all deliveries after it are
@@ -330,6 +334,22 @@ impl Delivery {
     #[must_use]
     pub fn may_begin(&self) -> bool {
         !self.subscription.is_revoked(self.epoch()) && self.shared.lease.may_begin()
+    }
+
+    /// For a [relay](SubscribeTo::relay): like [`Delivery::may_begin`], but also false during an operator hold and once the
+    /// grant's epoch or stream is over. After true, the message is under way until the cluster has recorded its answer.
+    #[must_use]
+    pub fn try_begin(&self) -> bool {
+        self.shared.lease.may_begin() && self.subscription.try_begin(&self.received)
+    }
+
+    /// For a relay: makes this delivery a problem in the cluster's status until it is answered. The reason must not contain
+    /// patient data.
+    pub fn report_delay(&self, reason: impl Into<String>) {
+        let hint = self
+            .subscription
+            .delayed(self.sequence(), bounded_reason(reason));
+        self.shared.answers(&self.subscription, hint);
     }
 
     /// Waits until this delivery may be started. Never returns once it is revoked.
@@ -408,6 +428,13 @@ impl Delivery {
         let sequence = self.sequence();
         if self.is_skip() {
             return Err(AnswerError::SkipMarker { sequence });
+        }
+        if let Some(hint) = self
+            .subscription
+            .keep(&self.received, &kind, reply.as_ref())
+        {
+            self.shared.answers(&self.subscription, hint);
+            return Ok(());
         }
         let hint = self.subscription.answer(
             self.received.grant,

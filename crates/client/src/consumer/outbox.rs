@@ -108,7 +108,10 @@ impl Outbox {
         for subscription in subscriptions {
             let (in_hand, has_answers) = {
                 let state = subscription.state();
-                (state.in_hand > 0, state.has_answers())
+                (
+                    state.in_hand > 0 || state.is_under_way(),
+                    state.has_answers(),
+                )
             };
             if in_hand {
                 tracing::warn!(
@@ -200,12 +203,17 @@ impl Outbox {
                 .push(subscription.subscribe(&self.consumer_id, &self.name));
         }
         let mut reply_bytes = 0;
-        while frame.answers.len() < FRAME_SUBSCRIPTIONS_MAX
+        while frame.answers.len() + frame.reports.len() < FRAME_SUBSCRIPTIONS_MAX
             && reply_bytes < FRAME_REPLY_BYTES
             && let Some(subscription) = self.answering.pop_front()
         {
             let before = frame.answers.len();
-            if subscription.answers(&mut frame.answers) {
+            let has_more = subscription.answers(&mut frame.answers);
+            if let Some(report) = subscription.take_report() {
+                reply_bytes += report.delay.len();
+                frame.reports.push(report);
+            }
+            if has_more {
                 self.answering.push_back(subscription);
             }
             let replies = frame.answers[before..].iter().flat_map(|it| &it.reply);

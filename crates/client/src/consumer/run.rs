@@ -217,10 +217,10 @@ impl ConsumerTask {
                 }
                 if now >= by
                     || (return_by.is_none()
-                        && self
-                            .subscriptions
-                            .values()
-                            .all(|subscription| subscription.state().in_hand == 0))
+                        && self.subscriptions.values().all(|subscription| {
+                            let state = subscription.state();
+                            state.in_hand == 0 && !state.is_under_way()
+                        }))
                 {
                     self.leave(connection, by).await;
                     return Ok(());
@@ -274,6 +274,15 @@ impl ConsumerTask {
         for number in wanted.unsubscribe {
             // `Consumer::run` drops its subscriptions when the consumer closes; `leave` returns these grants.
             if self.shared.is_closing() && self.interrupted.contains(&number) {
+                continue;
+            }
+            // Returning the grant would tell the leader that the message has not been sent.
+            if self
+                .subscriptions
+                .get(&number)
+                .is_some_and(|subscription| subscription.state().is_under_way())
+            {
+                self.shared.wanted().unsubscribe.push(number);
                 continue;
             }
             self.interrupted.remove(&number);
@@ -334,6 +343,12 @@ impl ConsumerTask {
         }
         for state in response.states {
             self.on_state(state);
+        }
+        for update in response.updates {
+            if let Some(subscription) = self.subscriptions.get(&update.subscription) {
+                self.shared
+                    .answers(subscription, subscription.updated(update));
+            }
         }
         for deliveries in response.deliveries {
             let Some(subscription) = self.subscriptions.get(&deliveries.subscription) else {
@@ -411,6 +426,8 @@ impl ConsumerTask {
         };
         if reason == Reason::Unspecified {
             subscription.confirmed(result.checkpoint);
+            let hint = subscription.recorded(answered.epoch, answered.sequence, result.checkpoint);
+            self.shared.answers(subscription, hint);
             self.checkpoints.tell(&subscription.to, result.checkpoint);
             return Ok(());
         }

@@ -2,7 +2,7 @@
 
 use super::lease::Watch;
 use super::subscription_state::SubscriptionState;
-use super::{Answer, ConsumerShared, Delivery, GrantState};
+use super::{Answer, ConsumerShared, Delivery, GrantState, Standing};
 use crate::budget::within_budget;
 use crate::error::ConsumeError;
 use futures_util::future::BoxFuture;
@@ -23,6 +23,15 @@ pub struct Subscription {
     closing: watch::Receiver<bool>,
     /// The reason of its end was returned.
     end_reported: bool,
+}
+
+/// What the subscription of a [relay](super::SubscribeTo::relay) yields.
+#[derive(Debug)]
+pub enum RelayEvent {
+    /// The next message or skip marker, or the one in hand under a later grant.
+    Delivery(Box<Delivery>),
+    /// The grant or the destination has changed. This comes before any delivery that follows the change.
+    Changed(Standing),
 }
 
 /// Event to wait for before the next delivery.
@@ -50,10 +59,21 @@ impl Subscription {
     /// Cancel-safe: no delivery is lost if the future is dropped. Like tokio's own, it may be pending although there is
     /// something, where its task has worked for long without letting others run.
     pub async fn next(&mut self) -> Option<Result<Delivery, ConsumeError>> {
-        within_budget(self.received()).await
+        within_budget(self.received(|delivery| delivery, |_| None)).await
     }
 
-    async fn received(&mut self) -> Option<Result<Delivery, ConsumeError>> {
+    /// Like [`Subscription::next`], for a relay.
+    pub async fn next_event(&mut self) -> Option<Result<RelayEvent, ConsumeError>> {
+        let delivered = |delivery| RelayEvent::Delivery(Box::new(delivery));
+        within_budget(self.received(delivered, |standing| Some(RelayEvent::Changed(standing))))
+            .await
+    }
+
+    async fn received<T>(
+        &mut self,
+        delivered: fn(Delivery) -> T,
+        changed: fn(Standing) -> Option<T>,
+    ) -> Option<Result<T, ConsumeError>> {
         loop {
             if self.end_reported || self.shared.is_closing() {
                 return None;
@@ -65,16 +85,19 @@ impl Subscription {
                     self.end_reported = true;
                     return Some(Err(error));
                 }
+                if let Some(event) = state.take_standing().and_then(changed) {
+                    return Some(Ok(event));
+                }
                 // Asked only where it matters: the lease reads several clocks.
                 if state.has_next() && !self.shared.lease.may_begin() {
                     Wait::Lease
                 } else if let Some(received) = SubscriptionState::take_next(&mut state) {
                     drop(state);
-                    return Some(Ok(Delivery::new(
+                    return Some(Ok(delivered(Delivery::new(
                         Arc::clone(&self.inner),
                         Arc::clone(&self.shared),
                         received,
-                    )));
+                    ))));
                 } else {
                     Wait::Delivery
                 }

@@ -1,6 +1,10 @@
 //! State of one subscription, shared between its handler and the consumer's task. No input or output: only the effects
 //! of a grant, a delivery, an answer or the end of a stream.
 
+mod relay;
+
+pub use relay::Standing;
+
 use super::{GrantState, Position, SubscribeTo};
 use crate::error::{AnswerError, ConsumeError, Refusal};
 use crate::{bounded_reason, pause_ms, uuid_of};
@@ -9,6 +13,7 @@ use ordo_wire::v1::answer::Answer as Kind;
 use ordo_wire::v1::{
     self, AnswerAck, AnswerUnavailable, Reason, ReceiverReply, Subscribe, SubscriptionGranted,
 };
+use relay::Relay;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -72,6 +77,7 @@ pub(super) struct SubscriptionInner {
     listed: bool,
     /// Error that is still to be returned, once.
     ended: Option<ConsumeError>,
+    relay: Option<Box<Relay>>,
 }
 
 /// Urgency of a subscription's answers.
@@ -121,6 +127,7 @@ impl SubscriptionState {
             dropped: false,
             listed: false,
             ended: None,
+            relay: to.is_relay.then(Box::default),
         };
         Self {
             number,
@@ -152,6 +159,7 @@ impl SubscriptionState {
             name: name.to_owned(),
             credits: self.to.credits,
             credit_bytes: self.to.credit_bytes,
+            is_relay: self.to.is_relay,
             position: position.map(Position::to_wire),
         }
     }
@@ -185,11 +193,14 @@ impl SubscriptionState {
         if same.is_none() && state.epoch < grant.epoch {
             self.revoke(&mut state);
         }
-        state.drop_grant();
+        self.drop_grant(&mut state);
         state.grant = Some(grant);
         state.epoch = grant.epoch;
         state.received = granted.checkpoint;
         state.acked = granted.checkpoint;
+        if let Some(relay) = &mut state.relay {
+            relay.finish_through(granted.checkpoint);
+        }
         state
             .replies
             .retain(|(sequence, ..)| same.is_some() && *sequence > granted.checkpoint);
@@ -228,7 +239,7 @@ impl SubscriptionState {
                 });
             }
         }
-        let hint = state.list_answers();
+        let hint = state.repeat_kept().unwrap_or_else(|| state.list_answers());
         if state.queue.len() > before {
             drop(state);
             self.changed.notify_one();
@@ -361,9 +372,23 @@ impl SubscriptionState {
         }
     }
 
+    fn drop_grant(&self, state: &mut SubscriptionInner) {
+        state.grant = None;
+        state.void = false;
+        state.queue.clear();
+        state.answer = None;
+        if let Some(relay) = &mut state.relay {
+            relay.grant_changed();
+            self.changed.notify_one();
+        }
+    }
+
     /// Handles the end of the grant, or its passing to another consumer.
     fn revoke(&self, state: &mut SubscriptionInner) {
-        state.drop_grant();
+        self.drop_grant(state);
+        if let Some(relay) = &mut state.relay {
+            relay.revoked();
+        }
         let epoch = state.epoch;
         self.revoked.send_if_modified(|there| {
             let later = epoch > *there;
@@ -441,7 +466,7 @@ impl SubscriptionState {
     pub(super) fn stream_ended(&self) -> bool {
         let mut state = self.state();
         let had_grant = state.grant.is_some();
-        state.drop_grant();
+        self.drop_grant(&mut state);
         if state.grant_state != GrantState::Ended {
             state.grant_state = GrantState::Connecting;
         }
@@ -502,6 +527,10 @@ impl SubscriptionInner {
     /// Has an answer other than an acknowledgement sent at once.
     fn give(&mut self, sequence: u64, kind: Kind, reply: Option<ReceiverReply>) -> FlushHint {
         self.answer = Some((sequence, kind, reply));
+        self.list_urgently()
+    }
+
+    fn list_urgently(&mut self) -> FlushHint {
         FlushHint {
             list: !std::mem::replace(&mut self.listed, true),
             urgent: true,
@@ -511,7 +540,7 @@ impl SubscriptionInner {
     fn ackable(&self) -> u64 {
         self.handled
             .map_or(0, |handled| handled.sequence)
-            .min(self.received)
+            .min(self.received.max(self.acknowledgeable_head().unwrap_or(0)))
     }
 
     fn list_answers(&mut self) -> FlushHint {
@@ -526,13 +555,6 @@ impl SubscriptionInner {
             list: !std::mem::replace(&mut self.listed, true),
             urgent,
         }
-    }
-
-    fn drop_grant(&mut self) {
-        self.grant = None;
-        self.void = false;
-        self.queue.clear();
-        self.answer = None;
     }
 }
 

@@ -196,6 +196,10 @@ impl CommandContext<'_> {
                 ("reprocess", format!("sequences {first} to {last} for {to}"))
             }
             Command::RepairMessages(c) => repair_action(c, name),
+            Command::DismissOverdue(c) => (
+                "dismiss",
+                format!("overdue replies of {}", name(c.destination)),
+            ),
             Command::DismissUnmatched(c) => (
                 "dismiss",
                 format!("unmatched rejections of {}", name(c.destination)),

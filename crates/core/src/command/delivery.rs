@@ -3,6 +3,7 @@
 //! They can arrive late, so answers name the epoch of their grant, and decisions the destination's turn.
 
 use crate::ids::{ConsumerId, DestinationNumber, Epoch, Incarnation, InterfaceId, Sequence, Turn};
+use crate::interface::ReplyKey;
 use bytes::Bytes;
 use std::fmt;
 
@@ -192,4 +193,44 @@ pub struct DismissRejections {
     pub destination: DestinationNumber,
     /// The rejected messages; empty for all.
     pub sequences: Vec<Sequence>,
+}
+
+/// Changes what a destination awaits from its receiver.
+#[derive(Clone, Debug)]
+pub struct TrackReplies {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The destination.
+    pub destination: DestinationNumber,
+    /// An epoch that is not older than the delivery of the named messages.
+    pub epoch: Epoch,
+    /// A message that was acknowledged in the same entry, what identifies its reply, and the milliseconds after which that
+    /// is overdue; 0 if it is optional.
+    pub awaited: Option<(Sequence, ReplyKey, u32)>,
+    /// All other changes.
+    pub changes: ReplyChanges,
+}
+
+/// Changes of a destination's [`AwaitedReplies`](crate::AwaitedReplies).
+#[derive(Clone, Debug, Default)]
+pub struct ReplyChanges {
+    /// Messages whose replies are no longer awaited.
+    pub closed: Vec<Sequence>,
+    /// Messages that a reply may have meant.
+    pub doubtful: Vec<Sequence>,
+    /// The new value, if there is one.
+    pub answers_unasked: Option<bool>,
+    /// The new value, if there is one.
+    pub replies_later: Option<bool>,
+    /// The replies that are owed through this sequence are overdue from now on.
+    pub abandoned_through: Sequence,
+}
+
+/// Records that an operator has dealt with the overdue replies.
+#[derive(Clone, Debug)]
+pub struct DismissOverdue {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The destination.
+    pub destination: DestinationNumber,
 }

@@ -3,7 +3,7 @@
 //! All of it exists from feature level 5 on. A settlement is in the message's slot and then in its record, so it costs
 //! no row. An interface with one destination needs none for a plain acknowledgment: the record's time says it all.
 
-use super::{Destination, Details, Slot, TryKind};
+use super::{AwaitedReplies, Destination, Details, Slot, TryKind};
 use crate::ids::{DestinationNumber, Sequence, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -123,6 +123,9 @@ pub struct DestinationReplies {
     /// Since feature level 6. A row has it only where it is not the default.
     #[serde(skip)]
     pub unmatched: Option<Box<UnmatchedRejections>>,
+    /// Since feature level 7. A row has it only where it is not the default.
+    #[serde(skip)]
+    pub awaited: Option<Box<AwaitedReplies>>,
 }
 
 /// A receiver's rejections that match no message, and that no operator has dealt with.
@@ -147,6 +150,7 @@ impl DestinationReplies {
         late_unlisted: 0,
         late_reason: String::new(),
         unmatched: None,
+        awaited: None,
     };
 
     /// Number of unmatched rejections that no operator has dealt with.

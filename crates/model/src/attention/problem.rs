@@ -160,6 +160,7 @@ const fn troubleshooting(kind: ProblemKind) -> &'static str {
         ProblemKind::BridgeDown => "a-bridge-is-down",
         ProblemKind::ShadowUnread => "a-shadow-interface-is-not-read",
         ProblemKind::OperatorHold => "operator-hold",
+        ProblemKind::ReplyOverdue => "a-reply-is-overdue",
         ProblemKind::RejectionUnmatched => "a-rejection-matches-no-message",
         ProblemKind::RejectedLate => "a-message-was-rejected-after-its-delivery",
         ProblemKind::DeadLetters => "dead-letters",

@@ -78,6 +78,9 @@ pub(super) const fn advice(kind: ProblemKind) -> &'static str {
         ProblemKind::RejectionUnmatched => {
             "These messages may show as delivered. Find them at the receiver, or by the replies in the gateway's refused_interface."
         }
+        ProblemKind::ReplyOverdue => {
+            "These messages show as delivered, but the receiver may have rejected them, or filed later ones first."
+        }
         ProblemKind::RejectedLate => {
             "The receiver has not filed these messages, and Ordo does not send them again by itself."
         }
@@ -148,7 +151,10 @@ impl Commands<'_> {
             }
             ProblemKind::DestinationUnreachable | ProblemKind::DestinationRetrying => {
                 // Each automatic retry raises the turn, so a printed one would soon be stale.
-                vec![self.resume("Retry now", "")]
+                [self.resume("Retry now", "")]
+                    .into_iter()
+                    .chain(self.skip_head())
+                    .collect()
             }
             ProblemKind::KeysHeld => self.decide_all(),
             ProblemKind::HeadHeld | ProblemKind::DestinationHeld if !self.is_single => {
@@ -178,7 +184,9 @@ impl Commands<'_> {
                     command,
                 )]
             }
-            ProblemKind::NoConsumer | ProblemKind::DeliveryStuck => vec![consumers()],
+            ProblemKind::NoConsumer | ProblemKind::DeliveryStuck => {
+                [consumers()].into_iter().chain(self.skip_head()).collect()
+            }
             ProblemKind::BridgeDown => vec![
                 self.for_first("See the lock", "interface show", ""),
                 self.for_first(
@@ -201,6 +209,10 @@ impl Commands<'_> {
                 );
                 vec![self.for_first("Once they are dealt with", "delivery dismiss", &options)]
             }
+            ProblemKind::ReplyOverdue => vec![
+                self.for_first("List them", "why", ""),
+                self.dismiss_overdue(),
+            ],
             ProblemKind::RejectedLate => self.late_rejections(),
             ProblemKind::DeadLetters => self.dead_letters(),
             ProblemKind::DeadLetterCap => {
@@ -253,6 +265,40 @@ impl Commands<'_> {
         let options = option("destination", &self.problem.destination) + turn;
         let options = options + &instance::option(&self.first.instance) + KEEP_OPERATOR_HOLD;
         self.for_first(purpose, "delivery resume", &options)
+    }
+
+    /// Offered where the consumer's reason names the message, which may then be the cause.
+    fn skip_head(&self) -> Option<Remedy> {
+        let options = format!(
+            "{} --sequence {} --turn {}{}",
+            option("destination", &self.problem.destination),
+            self.first.sequence,
+            self.first.turn,
+            instance::option(&self.first.instance)
+        );
+        self.problem.reason.contains("message #").then(|| {
+            self.for_first(
+                "If the message itself is at fault, skip it",
+                "delivery skip",
+                &options,
+            )
+        })
+    }
+
+    fn dismiss_overdue(&self) -> Remedy {
+        let purpose = "Once they are checked at the receiver";
+        let options = option("destination", &self.problem.destination) + " --overdue";
+        if self.is_single {
+            return self.for_first(
+                purpose,
+                "delivery dismiss",
+                &(options + &instance::option(&self.first.instance)),
+            );
+        }
+        Remedy::new(
+            purpose,
+            format!("ordo delivery dismiss{}{options}", scope(self.prefix)),
+        )
     }
 
     fn end_hold(&self) -> Remedy {

@@ -98,6 +98,9 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
         ProblemKind::KeysHeld => has("held key"),
         ProblemKind::OrdersExpired => has("expired order"),
         ProblemKind::DeadLetters => has("dead letter") + cause(problem),
+        ProblemKind::ReplyOverdue => {
+            has("committed message") + " whose application reply is overdue"
+        }
         ProblemKind::RejectionUnmatched => {
             has("rejection") + " that could not be matched with a message"
         }

@@ -102,6 +102,8 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/EndDeliveryHold", OPERATOR),
     ("/ordo.v1.AdminService/ResumeDelivery", Permission::Interfaces(&[Operator, Consumer])),
     ("/ordo.v1.AdminService/NoteDelivery", Permission::Interfaces(&[Consumer])),
+    ("/ordo.v1.AdminService/FindAwaitedReplies", Permission::Interfaces(&[Consumer])),
+    ("/ordo.v1.AdminService/TrackReplies", Permission::Interfaces(&[Consumer])),
 
     ("/ordo.v1.StatusService/ListProblems", VIEWER),
     ("/ordo.v1.StatusService/QueryInterfaces", VIEWER),

@@ -5,10 +5,12 @@
 //! reconnect and a change of leader are all handled in the same way.
 
 use super::frames::{Content, DeliverPush, Delivery, LastSeen, SubscribeEvent};
+use super::relays::Relay;
 use crate::ids::{DestinationKey, SubscriptionKey};
 use ordo_core::limits::PASSED_AT_ONCE;
 use ordo_core::{
-    ConsumerId, Destination, DestinationNumber, Epoch, Incarnation, Interface, Sequence, Slot,
+    ClusterTime, ConsumerId, Destination, DestinationNumber, Epoch, Incarnation, Interface,
+    Sequence, Slot,
 };
 use ordo_wire::convert::skip_reason;
 use ordo_wire::v1::Reason;
@@ -40,6 +42,9 @@ pub(crate) struct DeliveryQueue {
     pub(super) sent_before: Sequence,
     /// The epoch under which sending stopped last, and the last sequence that may have been sent under it.
     pub(super) last_sent: (Epoch, Sequence),
+    /// A head that a relay may have begun under an earlier epoch, with the end of the destination's pause at that time.
+    /// Every answer changes one of the two.
+    pub(super) unanswered: Option<(Sequence, ClusterTime)>,
     /// The stream that was granted last, on which all that is in flight was sent.
     pub(super) granted_to: Option<Arc<LastSeen>>,
     /// Time at which the holder was last seen, while it has no subscription here.
@@ -62,6 +67,7 @@ pub(crate) struct Subscriber {
     pub(super) name: String,
     pub(super) credits: u32,
     credit_bytes: u32,
+    is_relay: bool,
     pub(super) position: Option<(Incarnation, Sequence)>,
     pub(super) last_seen: Arc<LastSeen>,
     pub(super) push: UnboundedSender<DeliverPush>,
@@ -92,6 +98,7 @@ pub(super) struct Active {
     unacknowledged_bytes: u64,
     /// Until the checkpoint moves beyond this sequence, only the head is sent, as a probe.
     probe: Option<Sequence>,
+    pub(super) relay: Option<Box<Relay>>,
 }
 
 impl DeliveryQueue {
@@ -110,6 +117,7 @@ impl DeliveryQueue {
             sent_before,
             last_sent: Default::default(),
             granted_to: None,
+            unanswered: None,
             absent_since: now,
             given_back: None,
             proposing: false,
@@ -226,6 +234,10 @@ impl DeliveryQueue {
         // A stream that has ended reports that itself.
         let _ = subscriber.push.send(granted);
         let subscription = subscriber.key;
+        let relay = subscriber.is_relay.then(Box::default);
+        if relay.is_none() {
+            self.unanswered = None;
+        }
         self.granted_to = Some(Arc::clone(&subscriber.last_seen));
         self.stop();
         self.active = Some(Active {
@@ -235,6 +247,7 @@ impl DeliveryQueue {
             unacknowledged: VecDeque::new(),
             unacknowledged_bytes: 0,
             probe: tried.then_some(destination.checkpoint),
+            relay,
         });
     }
 
@@ -339,6 +352,9 @@ impl DeliveryQueue {
         if !deliveries.is_empty() {
             let _ = subscriber.push.send(active.push(deliveries));
         }
+        if subscriber.is_relay && !active.unacknowledged.is_empty() {
+            self.unanswered = Some(head_of(destination));
+        }
     }
 
     /// Number of deliveries that are not acknowledged.
@@ -385,6 +401,7 @@ impl Subscriber {
             name: event.name,
             credits: event.credits,
             credit_bytes: event.credit_bytes,
+            is_relay: event.is_relay,
             position: event
                 .position
                 .map(|(_, incarnation, sequence)| (incarnation, sequence)),
@@ -404,6 +421,11 @@ impl Subscriber {
             text: text.into(),
         });
     }
+}
+
+/// The value for [`DeliveryQueue::unanswered`].
+pub(super) fn head_of(destination: &Destination) -> (Sequence, ClusterTime) {
+    (destination.checkpoint.next(), destination.suspended_until)
 }
 
 fn delivery(
@@ -483,6 +505,7 @@ mod tests {
             name: String::new(),
             credits: 0,
             credit_bytes: 0,
+            is_relay: false,
             position: None,
             last_seen: LastSeen::now(),
             push,
@@ -498,6 +521,7 @@ mod tests {
             unacknowledged: (1..=1_000).map(|n| (Sequence(n), 0)).collect(),
             unacknowledged_bytes: 0,
             probe: None,
+            relay: None,
         };
         active.acknowledge(Sequence(999));
         assert_eq!(active.unacknowledged, [(Sequence(1_000), 0)]);

@@ -71,6 +71,8 @@ pub enum Event {
     Subscribe(SubscribeEvent),
     /// A consumer gives up a grant, or its place in the queue for one.
     Unsubscribe(SubscriptionKey),
+    /// A relay says what it is doing under its grant.
+    RelayReport(crate::ids::DestinationKey, ordo_wire::v1::RelayReport),
     /// A consumer's stream ended.
     ConsumerLeft {
         /// Its stream.
@@ -101,6 +103,7 @@ impl fmt::Debug for Event {
             Self::WorkerLeft { .. } => "WorkerLeft",
             Self::Subscribe(_) => "Subscribe",
             Self::Unsubscribe(_) => "Unsubscribe",
+            Self::RelayReport(..) => "RelayReport",
             Self::ConsumerLeft { .. } => "ConsumerLeft",
             Self::Ask(_) => "Ask",
         })

@@ -204,6 +204,8 @@ pub struct SubscribeEvent {
     pub credits: u32,
     /// Payload bytes of unacknowledged deliveries at which no more is sent; 0: no limit.
     pub credit_bytes: u32,
+    /// It gets updates and sends reports: see `relays.rs`.
+    pub is_relay: bool,
     /// The last position that its receiver has stored.
     pub position: Option<(InterfaceId, Incarnation, Sequence)>,
     /// Updated by its stream.
@@ -237,6 +239,8 @@ pub enum DeliverPush {
         /// The interface's incarnation.
         incarnation: Incarnation,
     },
+    /// Something has changed that a relay has to know.
+    Update(ordo_wire::v1::RelayUpdate),
     /// The subscription is over.
     Ended {
         /// The subscription's number.

@@ -12,8 +12,11 @@ use crate::ids::{DestinationKey, MessageRef};
 use crate::proposer::WallTimes;
 use crate::resources::admission::Admission;
 use ordo_core::{
-    ClusterTime, DeadLetter, DeadLetterKey, DeadLetterStore, InterfaceId, Sequence, State, WallTime,
+    ClusterTime, DeadLetter, DeadLetterKey, DeadLetterStore, Destination, InterfaceId, Sequence,
+    State, WallTime,
 };
+use ordo_wire::v1::HoldConfirmation;
+use std::ops::RangeInclusive;
 
 /// A read-only view of the state and of the leader's work in flight, at one applied index.
 pub struct LeaderView<'a> {
@@ -148,6 +151,38 @@ impl LeaderView<'_> {
         self.loops.map_or(Sequence(u64::MAX), |(_, releaser)| {
             releaser.sent_through(key)
         })
+    }
+
+    /// Whether a destination's holder has confirmed its operator hold.
+    pub(crate) fn hold_confirmation(
+        &self,
+        key: DestinationKey,
+        destination: &Destination,
+    ) -> HoldConfirmation {
+        let queue = self.loops.and_then(|(_, releaser)| releaser.queue_of(key));
+        queue
+            .map(|queue| queue.hold_confirmation(destination))
+            .unwrap_or_default()
+    }
+
+    /// Why a relay's delivery takes too long, if it says so.
+    pub(crate) fn delay_of(&self, key: DestinationKey) -> Option<&str> {
+        let (_, releaser) = self.loops?;
+        let delay = &releaser.queue_of(key)?.report()?.delay;
+        (!delay.is_empty()).then_some(delay)
+    }
+
+    /// The messages that await such a reply, and some that did.
+    pub(crate) fn awaiting(
+        &self,
+        id_hash: u64,
+        is_addressed: bool,
+        senders: RangeInclusive<u32>,
+    ) -> impl Iterator<Item = (DestinationKey, Sequence)> {
+        let found = self
+            .loops
+            .map(|(_, releaser)| releaser.replies.find(id_hash, is_addressed, senders));
+        found.into_iter().flatten()
     }
 
     /// Number of deliveries to an (interface, destination) that are not acknowledged.

@@ -417,6 +417,9 @@ impl Observer for Loops {
             (Event::Subscribe(subscribe), Some(leading)) => {
                 leading.releaser.subscribe(state, subscribe, now);
             }
+            (Event::RelayReport(key, report), Some(leading)) => {
+                leading.releaser.take_report(key, report);
+            }
             (Event::Unsubscribe(key), Some(leading)) => {
                 leading.releaser.unsubscribe(state, key, now);
             }

@@ -6,11 +6,12 @@
 
 use super::continuations::Continuations;
 use super::deadlines::Deadlines;
-use super::delivery_queue::{DeliveryQueue, GrantPhase, Subscriber};
+use super::delivery_queue::{DeliveryQueue, GrantPhase, Subscriber, head_of};
 use super::frames::{DeliverPush, SubscribeEvent};
 use super::holds::Holds;
 use super::memory::READ_AHEAD;
 use super::now::Now;
+use super::reply_index::ReplyIndex;
 use super::subscriptions::Subscriptions;
 use crate::fixed_map::FixedMap;
 use crate::ids::{DestinationKey, SessionId, SubscriptionKey};
@@ -23,7 +24,7 @@ use ordo_core::{
 };
 use ordo_wire::lease::SILENCE_MAX;
 use ordo_wire::status::reason_of;
-use ordo_wire::v1::Reason;
+use ordo_wire::v1::{Reason, RelayReport};
 use std::hint::black_box;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -48,6 +49,7 @@ pub(crate) struct Releaser {
     suspended: Deadlines<ClusterTime, DestinationKey>,
     holds: Holds,
     continuations: Continuations,
+    pub(super) replies: ReplyIndex,
     /// The next look at each holder, until it is found served: from then on its stream is watched.
     deadlines: Deadlines<Instant, DestinationKey>,
     /// Queues that may have something to send.
@@ -85,11 +87,18 @@ impl Releaser {
                     releaser.sent.insert(key, interface.watermark);
                 }
                 releaser.follow_suspension(state, key, now);
+                releaser.replies.follow(key, destination.awaited());
                 if destination.holder.is_some() {
                     let queue = releaser.queue(interface, key, now);
                     if interface.sends_to(destination, now.cluster) {
                         // The leader before may have sent it.
                         queue.last_sent = (destination.epoch, interface.sendable_through(number));
+                    } else if destination.suspended_until <= now.cluster
+                        && destination.checkpoint < interface.watermark
+                        && destination.operator_hold().is_some()
+                    {
+                        // It may have been under way when the hold began.
+                        queue.unanswered = Some(head_of(destination));
                     }
                     releaser.settle(state, key, now);
                 }
@@ -163,13 +172,19 @@ impl Releaser {
         let place = (key.interface, Period::Delivery(key.destination));
         self.holds.follow(state, place);
         self.follow_suspension(state, key, now);
+        let found = find(state, key);
+        self.replies.follow(
+            key,
+            found.and_then(|(_, destination)| destination.awaited()),
+        );
         let Some(queue) = self.queues.get_mut(&key) else {
             return;
         };
-        match find(state, key) {
+        match found {
             // An acknowledgement, as nearly always: there is nothing to settle, and the holder's timer runs.
             Some((interface, destination)) if queue.goes_on(interface, destination) => {
                 queue.count(destination, &mut self.acknowledged);
+                queue.update_relay(state.level(), interface, destination);
                 if queue.acknowledge(interface, destination) {
                     queue.list(&mut self.changed);
                 }
@@ -277,6 +292,13 @@ impl Releaser {
         }
     }
 
+    /// Takes what a relay says about its grant.
+    pub(crate) fn take_report(&mut self, key: DestinationKey, report: RelayReport) {
+        if let Some(queue) = self.queues.get_mut(&key) {
+            queue.take_report(report);
+        }
+    }
+
     // ----- grants -----
 
     /// Compares a delivery queue with the state and acts on the difference: starts or restarts sending, grants, ends.
@@ -299,6 +321,7 @@ impl Releaser {
         }
         queue.count(destination, &mut self.acknowledged);
         queue.follow(interface, destination);
+        queue.update_relay(state.level(), interface, destination);
         queue.list(&mut self.changed);
         self.watch_holder(state, destination, key, now);
         self.grant_next(destination, key);
@@ -345,6 +368,7 @@ impl Releaser {
             if !queue.proposing {
                 queue.given_back = None;
             }
+            queue.unanswered = None;
             self.deadlines.clear(key);
             return;
         };
@@ -370,8 +394,13 @@ impl Releaser {
         queue.proposing = true;
         let head = destination.checkpoint.next();
         let (sent_under, sent_through) = queue.last_sent;
-        let is_lost = !left && sent_under == destination.epoch && head <= sent_through;
-        let is_excused = queue.granted_to.as_ref().is_some_and(|it| it.is_excused());
+        let was_sent = sent_under == destination.epoch && head <= sent_through;
+        let is_lost = !left && (was_sent || queue.unanswered == Some(head_of(destination)));
+        let is_excused = !was_sent
+            || queue
+                .granted_to
+                .as_ref()
+                .is_some_and(|stream| stream.is_excused());
         let end = GrantEnd {
             lost: is_lost.then_some(head),
             excused: is_lost && is_excused && state.level() >= FeatureLevel::V3,
@@ -589,6 +618,8 @@ impl Releaser {
             if find(state, key).is_none() {
                 self.sent.remove(&key);
             }
+            // The number may stand for another destination now.
+            self.replies.forget(key);
             self.destination(state, key, now);
         }
     }

@@ -492,6 +492,7 @@ impl World {
         self.releaser.subscribe(
             &self.state,
             SubscribeEvent {
+                is_relay: false,
                 key,
                 interface: interface.to_owned(),
                 destination: destination.to_owned(),

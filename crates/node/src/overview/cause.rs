@@ -95,6 +95,7 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         ProblemKind::DestinationRetrying
         | ProblemKind::DeliveryStuck
         | ProblemKind::HeadStuck
+        | ProblemKind::ReplyOverdue
         | ProblemKind::KeysHeld
         | ProblemKind::OrdersExpired
         | ProblemKind::DeadLetters

@@ -2,7 +2,7 @@
 
 use super::cause::{ProblemId, Reason};
 use super::standstills::{Head, Standstills};
-use crate::ids::MessageRef;
+use crate::ids::{DestinationKey, MessageRef};
 use crate::leader::LeaderView;
 use ordo_core::limits::TRIES_MAX;
 use ordo_core::{
@@ -98,6 +98,7 @@ impl Examination<'_> {
             found.extend(self.destination(number, destination));
             found.extend(self.late_rejections(number, destination));
             found.extend(self.unmatched_rejections(number, destination));
+            found.extend(self.overdue_replies(number, destination));
         }
         self.add_standstills(&mut found);
         found.extend(self.dead_letter_cap());
@@ -333,6 +334,22 @@ impl Examination<'_> {
         })
     }
 
+    fn overdue_replies(
+        &self,
+        number: DestinationNumber,
+        destination: &Destination,
+    ) -> Option<Finding> {
+        let awaited = destination.awaited()?;
+        let now = self.view.cluster_time();
+        let count = awaited.overdue(now);
+        let oldest = awaited.listed_overdue(now).next();
+        (count > 0).then(|| Finding {
+            place: Some(DeadLetterPlace::Destination(number)),
+            head: (oldest.map_or(Sequence::ZERO, |reply| reply.sequence), 0),
+            ..Finding::new(ProblemKind::ReplyOverdue, 0, 0).counting(count)
+        })
+    }
+
     /// Why a destination that is not held makes no progress.
     fn delayed_destination(
         &self,
@@ -357,6 +374,12 @@ impl Examination<'_> {
         }
         if let Some((kind, since_ms)) = failing_since(&destination.tries, due_ms, view) {
             return Some(Finding::new(kind, since_ms, waiting).because(&destination.reason));
+        }
+        if let Some(delay) = view.delay_of(DestinationKey {
+            interface: interface.id,
+            destination: number,
+        }) {
+            return Some(Finding::new(ProblemKind::DeliveryStuck, due_ms, waiting).because(delay));
         }
         (interface.sendable_through(number) < head && !interface.has_work_left)
             .then(|| Finding::new(ProblemKind::DeadLetterCap, due_ms, waiting))

@@ -269,6 +269,32 @@ impl Admin {
         respond(self.consumer.note(request).await)
     }
 
+    async fn find_awaited_replies(
+        &self,
+        request: Request<v1::FindAwaitedRepliesRequest>,
+    ) -> Answer<v1::FindAwaitedRepliesResponse> {
+        let caller = Caller::of(&request);
+        respond(
+            self.reader
+                .awaited_replies(&caller, request.into_inner())
+                .await,
+        )
+    }
+
+    async fn track_replies(
+        &self,
+        request: Request<v1::TrackRepliesRequest>,
+    ) -> Answer<v1::TrackRepliesResponse> {
+        let caller = Caller::of(&request);
+        let request = request.into_inner();
+        caller.require(
+            Role::Consumer,
+            &request.interface,
+            destination_or_default(&request.destination),
+        )?;
+        respond(self.consumer.track(request).await)
+    }
+
     async fn init_cluster(
         &self,
         request: Request<v1::InitClusterRequest>,

@@ -17,7 +17,8 @@ use super::stream::{
 use crate::access::Caller;
 use crate::context::Context;
 use crate::leader::{
-    Content, DeliverPush, Delivery, Event, LastSeen, SubscribeEvent, SubscriptionKey,
+    Content, DeliverPush, Delivery, DestinationKey, Event, LastSeen, SubscribeEvent,
+    SubscriptionKey,
 };
 use crate::limits::STREAM_QUORUM_RECHECK;
 use crate::proposer::Proposed;
@@ -30,7 +31,8 @@ use ordo_core::{ConsumerId, Epoch, Header, InterfaceId, PayloadRow};
 use ordo_storage::BodyLocation;
 use ordo_wire::encoded::delivery::write_deliveries;
 use ordo_wire::encoded::{self, Encoded};
-use ordo_wire::request::subscription_of;
+use ordo_wire::limits::REASON_BYTES_MAX;
+use ordo_wire::request::{check_bytes, subscription_of};
 use ordo_wire::servers::delivery_service_server::DeliveryService;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, subscription_state};
@@ -237,6 +239,18 @@ impl Pump {
             let proposed = (!commands.is_empty()).then(|| context.proposer.propose(commands));
             self.pending.push(answers, proposed, bytes);
         }
+        for report in frame.reports {
+            check_bytes("delay", &report.delay, REASON_BYTES_MAX)?;
+            if let Some(Some(granted)) = self.subscriptions.get(&report.subscription)
+                && granted.epoch.0 == report.epoch
+            {
+                let key = DestinationKey {
+                    interface: granted.interface,
+                    destination: granted.destination,
+                };
+                self.stream.tell(Event::RelayReport(key, report), 1).await?;
+            }
+        }
         for number in frame.unsubscribe {
             let event = Event::Unsubscribe(SubscriptionKey { session, number });
             self.stream.tell(event, 1).await?;
@@ -332,6 +346,7 @@ impl Pump {
             results: size.take(&mut self.next.results),
             heartbeat: std::mem::take(&mut self.next.heartbeat),
             deliveries: Vec::new(),
+            updates: Vec::new(),
         };
         let mut items = 0;
         while !size.is_full() && items < FRAME_ITEMS {
@@ -371,6 +386,14 @@ impl Pump {
                         });
                         break;
                     }
+                }
+                DeliverPush::Update(update) => {
+                    if let Some(Some(granted)) = self.subscriptions.get_mut(&update.subscription) {
+                        // The relay may have begun it under an earlier epoch, and a hold keeps it from being sent again.
+                        granted.sent = granted.sent.max(granted.checkpoint.next());
+                    }
+                    size.add(&update);
+                    response.updates.push(update);
                 }
                 state => {
                     let state = self.state_of(state);
@@ -473,7 +496,9 @@ impl Pump {
                     }),
                 )
             }
-            DeliverPush::Deliveries { .. } => unreachable!("deliveries are no state"),
+            DeliverPush::Deliveries { .. } | DeliverPush::Update(_) => {
+                unreachable!("these are no states")
+            }
         };
         v1::SubscriptionState {
             subscription,
@@ -567,6 +592,7 @@ fn check_subscribe(
     push: &mpsc::UnboundedSender<DeliverPush>,
 ) -> Result<SubscribeEvent, Failure> {
     let (credits, credit_bytes) = (subscribe.credits, subscribe.credit_bytes);
+    let is_relay = subscribe.is_relay;
     let wanted = subscription_of(subscribe)?;
     caller.require(Role::Consumer, &wanted.interface, &wanted.destination)?;
     Ok(SubscribeEvent {
@@ -577,6 +603,7 @@ fn check_subscribe(
         name: wanted.name,
         credits,
         credit_bytes,
+        is_relay,
         position: wanted.position,
         last_seen: Arc::clone(last_seen),
         push: push.clone(),

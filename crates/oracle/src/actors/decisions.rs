@@ -250,6 +250,7 @@ impl Operator<'_> {
     pub(super) async fn dismiss(&self, interface: &Name, destination: &str, only: Option<u64>) {
         let request = proto::DismissRejectionsRequest {
             unmatched: 0,
+            overdue: false,
             interface: interface.to_string(),
             destination: destination.to_owned(),
             sequences: Vec::from_iter(only),

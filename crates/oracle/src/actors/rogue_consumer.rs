@@ -110,6 +110,7 @@ pub async fn rogue_consume(
             name: event_log.actor().to_string(),
             credits: plan.credits,
             credit_bytes: 0,
+            is_relay: false,
             position: None,
         };
         let first = DeliverRequest {

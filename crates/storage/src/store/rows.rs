@@ -68,8 +68,10 @@ const CONFIG_PENDING: u8 = 5;
 /// Version of a configuration, slot, dead letter or record that begins with what level 6 added, followed by a whole row
 /// of an earlier version.
 const WITH_LEVEL_6: u8 = 9;
+/// Version of a destination that has optional unmatched rejections and its awaited replies behind the fields of version 7.
+const DESTINATION_WITH_AWAITED: u8 = 10;
 /// The highest version of any kind.
-const HIGHEST: u8 = 9;
+const HIGHEST: u8 = 10;
 /// Marks the end of a payload that is followed by a row number. Random bytes, drawn once.
 const MARK: [u8; 16] = [
     0x9f, 0xb4, 0x52, 0xc5, 0x9f, 0xe6, 0xe5, 0x1c, 0x8c, 0xf2, 0x7a, 0xb7, 0xf1, 0x56, 0x60, 0xf7,
@@ -462,7 +464,10 @@ fn encode_destination(row: &Destination, out: &mut Vec<u8>) {
             &it.replies,
             it.vacant_since,
         );
-        if let Some(unmatched) = &it.replies.unmatched {
+        if let Some(awaited) = row.awaited() {
+            encode_fields(&(fields, &row.extension.replies.unmatched, awaited), out);
+            out[0] = DESTINATION_WITH_AWAITED;
+        } else if let Some(unmatched) = &it.replies.unmatched {
             encode_fields(&(fields, unmatched), out);
             out[0] = DESTINATION_WITH_UNMATCHED;
         } else {
@@ -493,14 +498,17 @@ fn decode_destination(bytes: &[u8]) -> Result<Destination, RowError> {
         .boxed();
     };
     if let [
-        version @ (DESTINATION_WITH_LEVEL_5 | DESTINATION_WITH_UNMATCHED),
+        version
+        @ (DESTINATION_WITH_LEVEL_5 | DESTINATION_WITH_UNMATCHED | DESTINATION_WITH_AWAITED),
         fields @ ..,
     ] = bytes
     {
-        let (fields, unmatched) = if *version == DESTINATION_WITH_UNMATCHED {
-            read(fields, bytes.len()).map(|(fields, unmatched)| (fields, Some(unmatched)))?
-        } else {
-            (read(fields, bytes.len())?, None)
+        let (fields, unmatched, awaited) = match *version {
+            DESTINATION_WITH_AWAITED => read(fields, bytes.len())
+                .map(|(fields, unmatched, awaited)| (fields, unmatched, Some(awaited)))?,
+            DESTINATION_WITH_UNMATCHED => read(fields, bytes.len())
+                .map(|(fields, unmatched)| (fields, Some(unmatched), None))?,
+            _ => (read(fields, bytes.len())?, None, None),
         };
         let (mut row, extension, receiver, operator_holds, replies, vacant_since) = fields;
         let extension = DestinationExtension {
@@ -508,6 +516,7 @@ fn decode_destination(bytes: &[u8]) -> Result<Destination, RowError> {
             operator_holds,
             replies: DestinationReplies {
                 unmatched,
+                awaited,
                 ..replies
             },
             vacant_since,

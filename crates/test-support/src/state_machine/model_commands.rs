@@ -154,6 +154,8 @@ impl Model {
             | Command::RepairMessages(_)
             | Command::CountUnmatched(_)
             | Command::DismissUnmatched(_)
+            | Command::TrackReplies(_)
+            | Command::DismissOverdue(_)
             | Command::QuarantineInterface(_)
             | Command::Continue(_) => unreachable!("the model does not have {command:?}"),
         };

@@ -287,6 +287,9 @@ struct DismissRejections {
     /// Dismiss this number of the rejections that match no message instead. Needs feature level 6.
     #[schema(value_type = Option<u64>, minimum = 1)]
     unmatched: Option<std::num::NonZeroU64>,
+    /// Dismiss the overdue application replies instead. Needs feature level 7.
+    #[serde(default)]
+    overdue: bool,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -317,6 +320,7 @@ async fn dismiss_rejections(
         destination: body.destination,
         sequences: body.sequences.unwrap_or_default(),
         unmatched: body.unmatched.map_or(0, u64::from),
+        overdue: body.overdue,
     };
     let answer = admin.dismiss_rejections(request).await?;
     Ok(Json(RejectionsDismissed {

@@ -1,6 +1,7 @@
 //! Converts protobuf messages to the state machine's commands, and checks their fields.
 
 use super::DecodeError;
+use crate::awaited::{awaited_from_proto, changes_from_proto};
 use crate::convert::{header_from_proto, interface_config_from_entry, reply_from_proto};
 use crate::internal::v1 as proto;
 use crate::migration::first_sequence_of;
@@ -9,15 +10,15 @@ use ordo_core::{
     AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel, ChainedOutcome,
     Command, ConsumerId, Continue, CountUnmatched, CreateInterface, DeadLetterKey, Decision,
     DeleteInterface, DestinationNumber, Digest, DiscardDeadLetter, DiscardDeadLetters,
-    DismissRejections, DismissUnmatched, Edit, EndDeliveryHold, Epoch, ExpireDeadline, ExpireOrder,
-    FeatureLevel, FinishOrder, ForgetFinished, Grant, GrantEnd, HashState, Header, HoldDelivery,
-    Incarnation, Ingest, InterfaceId, InterfaceStart, Loss, MarkReceived, MessageId, MessageKey,
-    NewItem, NoteDelivery, Operate, Outcome, ProbeStage, ProducerSession, QuarantineInterface,
-    RaiseLevel, RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest,
-    ReleaseInterfaces, RepairInterface, Report, Reprocess, Resend, ResendMessage, Resolve,
-    ResolveKey, Restore, ResumeDelivery, Sequence, SetFirstSequence, SetForwarding,
-    SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageNumber, Turn,
-    UpdateInterface, WallTime,
+    DismissOverdue, DismissRejections, DismissUnmatched, Edit, EndDeliveryHold, Epoch,
+    ExpireDeadline, ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished, Grant, GrantEnd,
+    HashState, Header, HoldDelivery, Incarnation, Ingest, InterfaceId, InterfaceStart, Loss,
+    MarkReceived, MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome, ProbeStage,
+    ProducerSession, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
+    RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairInterface, Report, Reprocess,
+    Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, Sequence,
+    SetFirstSequence, SetForwarding, SetProducerSequence, SharedHistory, SharedInterface,
+    SkipDelivery, StageNumber, TrackReplies, Turn, UpdateInterface, WallTime,
 };
 use std::num::NonZeroU64;
 use uuid::Uuid;
@@ -126,6 +127,19 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 interface: interface(&c.interface_id)?,
                 destination: destination(c.destination)?,
                 count: c.count,
+            }),
+            From::TrackReplies(c) => Command::TrackReplies(Box::new(TrackReplies {
+                interface: interface(&c.interface_id)?,
+                destination: destination(c.destination)?,
+                epoch: Epoch(c.epoch),
+                awaited: c
+                    .awaited
+                    .map(|awaited| awaited_from_proto(Sequence(c.awaited_sequence), awaited)),
+                changes: changes_from_proto(c.changes.unwrap_or_default()),
+            })),
+            From::DismissOverdue(c) => Command::DismissOverdue(DismissOverdue {
+                interface: interface(&c.interface_id)?,
+                destination: destination(c.destination)?,
             }),
             From::NoteDelivery(c) => Command::NoteDelivery(NoteDelivery {
                 interface: interface(&c.interface_id)?,

@@ -1,5 +1,6 @@
 //! Converts the state machine's commands to their protobuf messages.
 
+use crate::awaited::{awaited_to_proto, changes_to_proto};
 use crate::convert::{headers_to_proto, interface_config_to_proto, key_to_proto, reply_to_proto};
 use crate::internal::v1 as proto;
 use bytes::Bytes;
@@ -115,6 +116,20 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             interface_id: id(c.interface.0),
             destination: c.destination.0.into(),
             count: c.count,
+        }),
+        Command::TrackReplies(c) => To::TrackReplies(proto::TrackReplies {
+            interface_id: id(c.interface.0),
+            destination: c.destination.0.into(),
+            epoch: c.epoch.0,
+            changes: Some(changes_to_proto(&c.changes)),
+            awaited_sequence: c.awaited.map_or(0, |(sequence, ..)| sequence.0),
+            awaited: c
+                .awaited
+                .map(|(_, key, due_after_ms)| awaited_to_proto(key, due_after_ms)),
+        }),
+        Command::DismissOverdue(c) => To::DismissOverdue(proto::DismissOverdue {
+            interface_id: id(c.interface.0),
+            destination: c.destination.0.into(),
         }),
         Command::NoteDelivery(c) => To::NoteDelivery(proto::NoteDelivery {
             interface_id: id(c.interface.0),

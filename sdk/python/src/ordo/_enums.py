@@ -228,3 +228,4 @@ class ProblemKind(_Open):
     BRIDGE_DOWN = 24
     SHADOW_UNREAD = 25
     REJECTION_UNMATCHED = 26
+    REPLY_OVERDUE = 27

@@ -4,9 +4,10 @@ use anyhow::Result;
 use clap::ArgGroup;
 use ordo_client::Admin;
 use ordo_model::controls::{Control, ControlSelection};
+use ordo_model::names::Names;
 
 use crate::args;
-use crate::commands::controls::Request;
+use crate::commands::controls::{Request, WithGateways, await_gateways};
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::commands::names::NamesFrom;
 use crate::output::{self, Output};
@@ -63,7 +64,18 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
                 "nothing changed: a hold with this reason is already there, or below feature level 5 one with any reason",
             );
         }
-        return output.card(&Interface::from(held.interface.unwrap_or_default()));
+        let not_stopped = Some(await_gateways(&admin, Names([name.clone()].into())).await?);
+        let result = Interface::from(held.interface.unwrap_or_default());
+        if output.is_json() {
+            return output.done(
+                "",
+                &WithGateways {
+                    result,
+                    not_stopped,
+                },
+            );
+        }
+        return output.card(&result);
     }
     let request = Request {
         control: Control::Hold { reason },

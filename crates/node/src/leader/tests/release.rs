@@ -228,6 +228,7 @@ async fn the_grants_of_a_stream_are_visited_again_only_when_it_falls_silent() {
             InterfaceConfig::default(),
         )]);
         let event = SubscribeEvent {
+            is_relay: false,
             key: SubscriptionKey { session, number },
             interface: name,
             destination: "default".to_owned(),

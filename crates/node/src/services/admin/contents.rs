@@ -130,6 +130,8 @@ classify! {
     EndDeliveryHoldResponse { interface destinations ended }
     MarkReceivedResponse { destination }
     NoteDeliveryResponse {}
+    FindAwaitedRepliesResponse { results }
+    TrackRepliesResponse {}
     InitClusterResponse { cluster_id }
     GetClusterStatusResponse {
         state_agreement not_ready membership_changing due_index log_sync_age_ms configured_voters
@@ -194,8 +196,12 @@ classify! {
     DestinationState {
         name checkpoint epoch holder suspended_ms attempts reason delivered skipped in_flight repeats turn tries held
         losses held_keys failures_in_a_row ahead received_through operator_hold operator_holds late_rejections
-        unmatched_rejections
+        unmatched_rejections owed_replies overdue_replies habits hold_confirmation
     }
+    ReceiverHabits { answers_unasked replies_later }
+    AwaitingMessages { messages more }
+    AwaitingMessage { interface interface_id destination sequence epoch awaited is_doubtful }
+    AwaitedReply { id_hash sender_hash replier_hash is_addressed due_after_ms }
     OperatorHold { since_ms reason }
     Quarantine { invariant sentence log_index at_ms }
     StageSuspension { stage since_ms retry_in_ms probes probe reason }

@@ -5,6 +5,7 @@
 //! Rows are read on other threads, which may wait for the disk.
 
 mod audit;
+mod awaited;
 pub(super) mod body;
 mod clients;
 mod cluster;

@@ -4,8 +4,9 @@ use crate::context::Context;
 use ordo_core::limits::{HOLD_MS, NOTE_CODE_BYTES_MAX, NOTE_TEXT_BYTES_MAX};
 use ordo_core::{
     AnswerKind, Command, DestinationNumber, Epoch, FeatureLevel, InterfaceId, NoteDelivery,
-    Refusal, Reply, Rules, Sequence,
+    Refusal, Reply, Rules, Sequence, TrackReplies,
 };
+use ordo_wire::awaited::{awaited_from_proto, changes_from_proto};
 use ordo_wire::request::{answer_of, check_bytes, reply_of};
 use ordo_wire::status::{Failure, reason_of};
 use ordo_wire::v1::{self, Reason};
@@ -76,7 +77,7 @@ impl Answers {
             plan.push((number, Plan::Proposed(commands.len(), name)));
             commands.push(Command::Answer(command));
         }
-        commands.extend(notes.into_iter().map(Command::NoteDelivery));
+        commands.extend(notes);
         (Self { plan }, commands)
     }
 
@@ -122,7 +123,7 @@ fn command_of(
     level: FeatureLevel,
     granted: Option<&mut Granted>,
     mut answer: v1::Answer,
-    notes: &mut Vec<NoteDelivery>,
+    notes: &mut Vec<Command>,
 ) -> Result<(ordo_core::Answer, &'static str), Failure> {
     let (given, sequence) = (Epoch(answer.epoch), Sequence(answer.sequence));
     let Some(granted) = granted else {
@@ -148,13 +149,15 @@ fn command_of(
     let (interface, destination) = (granted.interface, granted.destination);
     let is_rejection =
         level >= FeatureLevel::V5 && answer.reply.as_ref().is_some_and(|it| it.is_rejection);
+    let awaited = answer.reply.as_ref().and_then(|reply| reply.awaited);
+    let habits = answer.reply.as_ref().and_then(|reply| reply.habits);
     let reply = answer.reply.map(reply_of).transpose()?;
     if let Some(v1::answer::Answer::Ack(ack)) = &mut answer.answer {
         check_reply(ack)?;
         // Only a message's first ack adds a note, which bounds them without a read of the store.
         if sequence > granted.checkpoint && !ack.code.is_empty() {
             let v1::AnswerAck { code, text } = std::mem::take(ack);
-            notes.push(NoteDelivery {
+            notes.push(Command::NoteDelivery(NoteDelivery {
                 interface,
                 destination,
                 sequence,
@@ -163,7 +166,22 @@ fn command_of(
                 text,
                 is_rejection,
                 reply: None,
-            });
+            }));
+        }
+        if sequence > granted.checkpoint
+            && level >= FeatureLevel::V7
+            && (awaited.is_some() || habits.is_some())
+        {
+            notes.push(Command::TrackReplies(Box::new(TrackReplies {
+                interface,
+                destination,
+                epoch: given,
+                awaited: awaited.map(|awaited| awaited_from_proto(sequence, awaited)),
+                changes: changes_from_proto(v1::ReplyChanges {
+                    habits,
+                    ..Default::default()
+                }),
+            })));
         }
         granted.checkpoint = granted.checkpoint.max(sequence);
     }

@@ -22,7 +22,10 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
     ),
     (&[Worker], "Work"),
     (&ROLES, "GetCaller"),
-    (&[Consumer], "Deliver NoteDelivery"),
+    (
+        &[Consumer],
+        "Deliver NoteDelivery FindAwaitedReplies TrackReplies",
+    ),
     (&[Consumer, Operator], "ResumeDelivery"),
     (&[Producer, Operator], "SetProducerSequence"),
     (&[Producer, Reader], "ListItems"),
@@ -244,6 +247,7 @@ async fn no_role_reaches_or_learns_of_an_interface_outside_its_scope() {
                     "SummarizeDeadLetters"
                     | "SearchDeadLetters"
                     | "SearchMessages"
+                    | "FindAwaitedReplies"
                     | "AccountForInterfaces" => response.len(),
                     // It names only the caller's own grants.
                     "GetCaller" => 0,

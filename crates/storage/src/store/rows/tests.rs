@@ -707,6 +707,12 @@ proptest! {
                 row.details.get_or_insert_default().extension.operator_holds = vec![hold; 2];
                 version = 7;
             }
+            Row::Destination(row) if row.attempts % 8 == 3 => {
+                let reply = ordo_core::AwaitedReply { sequence: Sequence(3), key: Default::default(), due: ClusterTime(9), is_doubtful: true };
+                let awaited = ordo_core::AwaitedReplies { requested: [reply].into(), unlisted: 2, ..Default::default() };
+                row.details.get_or_insert_default().extension.replies.awaited = Some(Box::new(awaited));
+                version = 10;
+            }
             Row::Destination(row) if row.attempts % 4 == 1 => {
                 let open = ordo_core::UnmatchedRejections { count: 2, since: WallTime(9), reason: "AR".to_owned(), ids: vec![5] };
                 row.details.get_or_insert_default().extension.replies.unmatched = Some(Box::new(open));

@@ -75,6 +75,7 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
         interface: name.clone(),
         destination: destination.clone(),
         sequences: target.sequence.into_iter().collect(),
+        overdue: false,
         unmatched: if target.unmatched { open } else { 0 },
     };
     Ok(Action::new(preview, move |admin| async move {

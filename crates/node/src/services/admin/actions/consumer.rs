@@ -5,9 +5,13 @@ use crate::services::admin::arguments::sequence_of;
 use crate::services::admin::change::propose;
 use crate::services::admin::convert::results::is_rejection_code;
 use crate::services::admin::queries::Reader;
-use ordo_core::limits::{NOTE_CODE_BYTES_MAX, NOTE_TEXT_BYTES_MAX, NOTES_MAX};
-use ordo_core::{Command, CountUnmatched, Epoch, EventKind, FeatureLevel, NoteDelivery, note_text};
+use ordo_core::limits::{NOTE_CODE_BYTES_MAX, NOTE_TEXT_BYTES_MAX, NOTES_MAX, REPLIES_AT_ONCE};
+use ordo_core::{
+    Command, CountUnmatched, DestinationNumber, Epoch, EventKind, FeatureLevel, InterfaceId,
+    NoteDelivery, TrackReplies, note_text,
+};
 use ordo_storage::StateStore;
+use ordo_wire::awaited::changes_from_proto;
 use ordo_wire::request::{check_bytes, destination_or_default, reply_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
@@ -53,14 +57,9 @@ impl Consumer {
             .map(|it| reply_of(v1::ReceiverReply { code, ..it }))
             .transpose()?;
         let name = destination_or_default(&request.destination);
-        let (interface, destination) = self.reader.place(&request.interface, name).await?;
-        if !request.interface_id.is_empty() && request.interface_id != interface.0.as_bytes()[..] {
-            let text = format!(
-                "interface {:?} was deleted and created again",
-                request.interface
-            );
-            return Err(Failure::new(Reason::UnknownInterface, text));
-        }
+        let (interface, destination) = self
+            .place(&request.interface, &request.interface_id, name)
+            .await?;
         let lock = (interface.0.as_u64_pair().1 ^ sequence.0) as usize % LOCKS;
         let _one = self.noting[lock].lock().await;
         let said = note_text(&request.code, &request.text);
@@ -94,6 +93,53 @@ impl Consumer {
         let command = Command::NoteDelivery(note);
         propose(&self.reader.context, None, command, Vec::new()).await?;
         Ok(v1::NoteDeliveryResponse {})
+    }
+
+    pub(crate) async fn track(
+        &self,
+        request: v1::TrackRepliesRequest,
+    ) -> Result<v1::TrackRepliesResponse, Failure> {
+        let changes = request.changes.unwrap_or_default();
+        for (field, count) in [
+            ("changes.closed", changes.closed.len()),
+            ("changes.doubtful", changes.doubtful.len()),
+        ] {
+            if count > REPLIES_AT_ONCE {
+                let text =
+                    format!("{field} has {count} sequences; at most {REPLIES_AT_ONCE} are allowed");
+                return Err(Failure::field(field, text));
+            }
+        }
+        let level = self.reader.read(false, |view| view.state.level()).await?;
+        check_level(level, FeatureLevel::V7, "tracking replies")?;
+        let name = destination_or_default(&request.destination);
+        let (interface, destination) = self
+            .place(&request.interface, &request.interface_id, name)
+            .await?;
+        let command = Command::TrackReplies(Box::new(TrackReplies {
+            interface,
+            destination,
+            epoch: Epoch(request.epoch),
+            awaited: None,
+            changes: changes_from_proto(changes),
+        }));
+        propose(&self.reader.context, None, command, Vec::new()).await?;
+        Ok(v1::TrackRepliesResponse {})
+    }
+
+    /// Finds a destination of the interface with this name and, unless it is empty, this id.
+    async fn place(
+        &self,
+        name: &str,
+        id: &[u8],
+        destination: &str,
+    ) -> Result<(InterfaceId, DestinationNumber), Failure> {
+        let (interface, destination) = self.reader.place(name, destination).await?;
+        if !id.is_empty() && id != interface.0.as_bytes() {
+            let text = format!("interface {name:?} was deleted and created again");
+            return Err(Failure::new(Reason::UnknownInterface, text));
+        }
+        Ok((interface, destination))
     }
 
     async fn count_unmatched(

@@ -123,7 +123,24 @@ impl Operator {
             .reader
             .place(&request.interface, &request.destination)
             .await?;
-        let command = if request.unmatched == 0 {
+        let command = if request.overdue {
+            if request.unmatched > 0 || !sequences.is_empty() {
+                return Err(Failure::field(
+                    "overdue",
+                    "with overdue, give neither unmatched nor sequences",
+                ));
+            }
+            let level = self.reader.read(false, |view| view.state.level()).await?;
+            super::check_level(
+                level,
+                ordo_core::FeatureLevel::V7,
+                "dismissing overdue replies",
+            )?;
+            Command::DismissOverdue(ordo_core::DismissOverdue {
+                interface,
+                destination,
+            })
+        } else if request.unmatched == 0 {
             Command::DismissRejections(DismissRejections {
                 interface,
                 destination,

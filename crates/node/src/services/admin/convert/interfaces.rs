@@ -6,6 +6,7 @@ use ordo_core::{
     Branch, Destination, DestinationNumber, Interface, InterfaceConfig, StageNumber, Try, TryKind,
     invariants,
 };
+use ordo_wire::awaited::habits_to_proto;
 use ordo_wire::convert::interface_config_to_proto;
 use ordo_wire::instance::Instance;
 use ordo_wire::migration::operator_hold_to_proto;
@@ -98,6 +99,11 @@ pub(crate) fn destination_to_proto(
     destination: &Destination,
     view: &LeaderView<'_>,
 ) -> v1::DestinationState {
+    let key = DestinationKey {
+        interface: interface.id,
+        destination: number,
+    };
+    let awaited = destination.awaited();
     v1::DestinationState {
         name: interface.destination_name(number).to_owned(),
         checkpoint: destination.checkpoint.0,
@@ -119,10 +125,7 @@ pub(crate) fn destination_to_proto(
         reason: destination.reason.clone(),
         delivered: destination.delivered,
         skipped: destination.skipped,
-        in_flight: view.in_flight(DestinationKey {
-            interface: interface.id,
-            destination: number,
-        }) as u64,
+        in_flight: view.in_flight(key) as u64,
         repeats: destination.repeats,
         turn: destination.turn.0,
         tries: destination.tries.iter().map(try_to_proto).collect(),
@@ -140,6 +143,10 @@ pub(crate) fn destination_to_proto(
             .collect(),
         late_rejections: destination.extension.replies.late_rejections(),
         unmatched_rejections: destination.extension.replies.unmatched_rejections(),
+        owed_replies: awaited.map_or(0, |awaited| awaited.owed()),
+        overdue_replies: awaited.map_or(0, |awaited| awaited.overdue(view.cluster_time())),
+        habits: awaited.map(habits_to_proto),
+        hold_confirmation: view.hold_confirmation(key, destination).into(),
     }
 }
 

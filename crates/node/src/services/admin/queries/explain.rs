@@ -152,6 +152,9 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
             response.sentences.push(sentence);
         }
         response.sentences.extend(hold);
+        response
+            .sentences
+            .extend(relay_sentences(interface, number, destination, view));
         if let Some(open) = &destination.extension.replies.unmatched {
             response.sentences.push(format!("destination {} has rejected messages that could not be identified ({}); see `ordo status`", interface.destination_name(number), open.count));
         }
@@ -653,5 +656,43 @@ fn span(ms: u64) -> String {
     }
 }
 
+/// Why a relay's delivery takes long, and which replies are overdue.
+fn relay_sentences(
+    interface: &Interface,
+    number: DestinationNumber,
+    destination: &ordo_core::Destination,
+    view: &LeaderView<'_>,
+) -> Vec<String> {
+    const SEQUENCES_MAX: usize = 100;
+    let name = interface.destination_name(number);
+    let now = view.cluster_time();
+    let mut sentences = Vec::new();
+    if let Some(delay) = view.delay_of(crate::leader::DestinationKey {
+        interface: interface.id,
+        destination: number,
+    }) {
+        sentences.push(format!("destination {name} is delayed: {delay}"));
+    }
+    if let Some(awaited) = destination
+        .awaited()
+        .filter(|awaited| awaited.overdue(now) > 0)
+    {
+        let count = awaited.overdue(now);
+        let mut listed: Vec<String> = awaited
+            .listed_overdue(now)
+            .take(SEQUENCES_MAX)
+            .map(|reply| format!("#{}", reply.sequence))
+            .collect();
+        let others = count - listed.len() as u64;
+        if others > 0 {
+            listed.push(format!("{others} not listed"));
+        }
+        sentences.push(format!(
+            "destination {name} has committed messages whose replies are overdue: {}",
+            listed.join(", ")
+        ));
+    }
+    sentences
+}
 #[cfg(test)]
 mod tests;

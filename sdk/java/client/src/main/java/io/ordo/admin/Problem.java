@@ -102,6 +102,8 @@ public record Problem(
     SHADOW_UNREAD,
     /** A receiver sent rejections that match no message. */
     REJECTION_UNMATCHED,
+    /** A receiver has committed messages whose application replies are overdue. */
+    REPLY_OVERDUE,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
   }

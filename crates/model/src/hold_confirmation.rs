@@ -1,0 +1,96 @@
+//! Waits for gateways to confirm an operator hold.
+
+use crate::names::Names;
+use ordo_client::proto::{DestinationState, HoldConfirmation, Interface};
+use ordo_client::{Admin, CallError};
+use serde::Serialize;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// A gateway that stays silent for this long has lost its grants.
+const CONFIRMED_WITHIN: Duration = ordo_wire::lease::SILENCE_MAX;
+const PAUSE: Duration = Duration::from_millis(100);
+/// The name of a gateway's consumer. Other consumers do not confirm holds.
+const GATEWAY: &str = "gateway";
+
+/// A held destination whose receiver may still get a message.
+#[derive(Clone, Debug, Serialize)]
+pub struct NotStopped {
+    /// Name of the interface.
+    pub interface: String,
+    /// Name of the destination.
+    pub destination: String,
+    /// Its first unanswered message.
+    pub sequence: u64,
+    /// The gateway has confirmed the hold, and has that message under way.
+    pub is_confirmed: bool,
+}
+
+impl NotStopped {
+    /// Says what may still happen.
+    #[must_use]
+    pub fn sentence(&self) -> String {
+        let Self {
+            interface,
+            destination,
+            sequence,
+            ..
+        } = self;
+        if self.is_confirmed {
+            format!(
+                "{interface}: #{sequence} is under way to {destination}; no further message is begun"
+            )
+        } else {
+            format!(
+                "{interface}: the hold of {destination} is unconfirmed; its gateway may still send"
+            )
+        }
+    }
+
+    fn of(interface: &Interface, state: &DestinationState) -> Option<Self> {
+        let may_send = state.operator_hold.is_some()
+            && state.holder == GATEWAY
+            && state.checkpoint < interface.watermark
+            && state.hold_confirmation() != HoldConfirmation::Stopped;
+        may_send.then(|| Self {
+            interface: interface.name.clone(),
+            destination: state.name.clone(),
+            sequence: state.checkpoint + 1,
+            is_confirmed: state.hold_confirmation() == HoldConfirmation::UnderWay,
+        })
+    }
+}
+
+/// Waits up to 6 s until gateways have stopped at the held destinations of these interfaces. Returns the others.
+///
+/// # Errors
+/// If the interfaces cannot be read.
+pub async fn wait(admin: &Admin, mut names: Names) -> Result<Vec<NotStopped>, CallError> {
+    let deadline = Instant::now() + CONFIRMED_WITHIN;
+    while let Some(first) = names.0.first() {
+        let mut interfaces = if names.0.len() == 1 {
+            vec![admin.get_interface(first).await?]
+        } else {
+            admin.all_interfaces(&names.prefix()).await?
+        };
+        interfaces.retain(|interface| names.0.contains(&interface.name));
+        let open: Vec<NotStopped> = interfaces
+            .iter()
+            .flat_map(|interface| {
+                interface
+                    .destinations
+                    .iter()
+                    .filter_map(|state| NotStopped::of(interface, state))
+            })
+            .collect();
+        if open.is_empty() || Instant::now() + PAUSE >= deadline {
+            return Ok(open);
+        }
+        names.0 = open
+            .into_iter()
+            .map(|destination| destination.interface)
+            .collect();
+        sleep(PAUSE).await;
+    }
+    Ok(Vec::new())
+}

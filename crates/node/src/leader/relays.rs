@@ -1,0 +1,89 @@
+//! What the leader and a relay tell each other beside deliveries and answers. A *relay* is a consumer that passes messages
+//! on to a receiver which cannot discard repeats, so it matters what exactly it has begun.
+
+use super::delivery_queue::DeliveryQueue;
+use super::frames::DeliverPush;
+use ordo_core::{Destination, FeatureLevel, Interface, Status};
+use ordo_wire::awaited::habits_to_proto;
+use ordo_wire::v1::{HoldConfirmation, RelayReport, RelayUpdate};
+
+/// The last update and the last report under one epoch.
+#[derive(Debug, Default)]
+pub(super) struct Relay {
+    update: Option<RelayUpdate>,
+    report: RelayReport,
+}
+
+impl DeliveryQueue {
+    /// Sends an update, if the holder is a relay and something has changed.
+    pub(super) fn update_relay(
+        &mut self,
+        level: FeatureLevel,
+        interface: &Interface,
+        destination: &Destination,
+    ) {
+        let Some(active) = &mut self.active else {
+            return;
+        };
+        let Some(relay) = &mut active.relay else {
+            return;
+        };
+        let withdrawn = || {
+            let head = destination.checkpoint.next();
+            let is_marker = head <= interface.watermark
+                && interface
+                    .slot(head)
+                    .is_some_and(|slot| slot.status_for(self.key.destination) != Status::Ready);
+            if is_marker { head.0 } else { 0 }
+        };
+        let awaited = destination.awaited();
+        let update = RelayUpdate {
+            subscription: active.subscription.number,
+            epoch: active.epoch.0,
+            hold_turn: destination
+                .operator_hold()
+                .map_or(0, |_| destination.turn.0),
+            withdrawn_sequence: relay
+                .update
+                .map_or_else(withdrawn, |first| first.withdrawn_sequence),
+            habits: (level >= FeatureLevel::V7)
+                .then(|| awaited.map(habits_to_proto).unwrap_or_default()),
+            owes_replies: awaited.is_some_and(|awaited| awaited.is_waiting()),
+            has_failed_last: destination.extension.failures_in_a_row > 0,
+            is_switched_back: interface.forwarding,
+        };
+        if relay.update.replace(update) != Some(update)
+            && let Some(holder) = self
+                .subscribers
+                .iter()
+                .find(|subscriber| subscriber.key == active.subscription)
+        {
+            // A stream that has ended reports that itself.
+            let _ = holder.push.send(DeliverPush::Update(update));
+        }
+    }
+
+    pub(super) fn take_report(&mut self, report: RelayReport) {
+        if let Some(active) = &mut self.active
+            && active.epoch.0 == report.epoch
+            && let Some(relay) = &mut active.relay
+        {
+            relay.report = report;
+        }
+    }
+
+    pub(super) fn report(&self) -> Option<&RelayReport> {
+        Some(&self.active.as_ref()?.relay.as_ref()?.report)
+    }
+
+    pub(super) fn hold_confirmation(&self, destination: &Destination) -> HoldConfirmation {
+        let confirms = |report: &&RelayReport| {
+            destination.operator_hold().is_some() && report.hold_turn == destination.turn.0
+        };
+        match self.report().filter(confirms) {
+            None => HoldConfirmation::Unspecified,
+            Some(report) if report.is_under_way => HoldConfirmation::UnderWay,
+            Some(_) => HoldConfirmation::Stopped,
+        }
+    }
+}

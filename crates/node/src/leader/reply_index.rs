@@ -1,0 +1,89 @@
+//! Finds awaited replies by their ids, across all destinations. It is derived from the state, and may keep some that are
+//! no longer awaited.
+
+use crate::fixed_map::FixedMap;
+use crate::ids::DestinationKey;
+use ordo_core::{AwaitedReplies, DestinationNumber, InterfaceId, ReplyKey, Sequence};
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use uuid::Uuid;
+
+/// The hash of an id, whether the commit was addressed, and the hash of the sender.
+type Term = (u64, bool, u32);
+
+#[derive(Debug, Default)]
+pub(super) struct ReplyIndex {
+    by_term: BTreeSet<(Term, DestinationKey, Sequence)>,
+    /// The same entries, in the order of their sequences.
+    by_destination: FixedMap<DestinationKey, Vec<(Sequence, Term)>>,
+}
+
+fn term_of(key: ReplyKey) -> Term {
+    (key.id_hash, key.is_addressed, key.sender_hash)
+}
+
+impl ReplyIndex {
+    /// Follows a change of what a destination awaits.
+    pub(super) fn follow(&mut self, key: DestinationKey, awaited: Option<&AwaitedReplies>) {
+        let live = awaited.map_or(0, |awaited| {
+            awaited.requested.len() + awaited.optional.len()
+        });
+        if self
+            .by_destination
+            .get(&key)
+            .is_some_and(|entries| entries.len() > 2 * live)
+        {
+            self.forget(key);
+        }
+        let Some(awaited) = awaited else { return };
+        if live == 0 {
+            return;
+        }
+        let entries = self.by_destination.entry(key).or_default();
+        let known = entries.len();
+        let through = entries
+            .last()
+            .map_or(Sequence::ZERO, |(sequence, _)| *sequence);
+        for list in [&awaited.requested, &awaited.optional] {
+            for reply in list
+                .iter()
+                .rev()
+                .take_while(|reply| reply.sequence > through)
+            {
+                entries.push((reply.sequence, term_of(reply.key)));
+                self.by_term
+                    .insert((term_of(reply.key), key, reply.sequence));
+            }
+        }
+        entries[known..].sort_unstable();
+    }
+
+    pub(super) fn forget(&mut self, key: DestinationKey) {
+        for (sequence, term) in self.by_destination.remove(&key).unwrap_or_default() {
+            self.by_term.remove(&(term, key, sequence));
+        }
+    }
+
+    pub(super) fn find(
+        &self,
+        id_hash: u64,
+        is_addressed: bool,
+        senders: RangeInclusive<u32>,
+    ) -> impl Iterator<Item = (DestinationKey, Sequence)> {
+        let lowest = DestinationKey {
+            interface: InterfaceId(Uuid::nil()),
+            destination: DestinationNumber(0),
+        };
+        let last = (id_hash, is_addressed, *senders.end());
+        self.by_term
+            .range(
+                (
+                    (id_hash, is_addressed, *senders.start()),
+                    lowest,
+                    Sequence::ZERO,
+                )..,
+            )
+            .take_while(move |(term, ..)| *term <= last)
+            .map(|(_, key, sequence)| (*key, *sequence))
+    }
+}
