@@ -4,7 +4,7 @@
 //! command that is said to have an actor never took effect.
 
 use crate::run::Notes;
-use crate::world::Scenario::{self, Disaster, Faults};
+use crate::world::Scenario::{self, Disaster, Faults, Gateway};
 use Coverage::{Actor, NoActor};
 use ordo_core::{Command, Refusal, Reply};
 
@@ -42,10 +42,12 @@ table! {
     Resend | Reprocess | DismissRejections => Actor(Faults),
     Operate | RecordAction | RaiseLevel | ChangeAccess => Actor(Faults),
     ReleaseInterfaces | MarkReceived => Actor(Disaster),
+    // The gateway.
+    TrackReplies | CountUnmatched => Actor(Gateway),
 
     Restore => NoActor("disasters apply it offline, without a leader"),
     RepairMessages => NoActor("the checks know no withdrawn copies; the property test of repairs searches it"),
-    CountUnmatched | DismissUnmatched | TrackReplies | DismissOverdue => NoActor("they count for the gateway, which is not simulated"),
+    DismissUnmatched | DismissOverdue => NoActor("the checks of the gateway need the problems that they would end"),
     HashState => NoActor("the checker compares the replicas itself"),
     ForgetFinished => NoActor("records are kept for a day at least, and a run lasts minutes"),
     QuarantineInterface | RepairInterface => NoActor("they follow a broken invariant, which fails a run"),

@@ -17,6 +17,7 @@ mod commands;
 mod disk;
 mod drill;
 pub mod faults;
+mod hospital;
 mod instrumented;
 mod ledger;
 mod machine;

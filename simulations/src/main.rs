@@ -84,8 +84,11 @@ fn run(args: &Args) -> Result<ExitCode> {
     };
     ensure!(
         args.history.is_none()
-            || !matches!(variant.scenario, Scenario::Disaster | Scenario::Members),
-        "the scenarios disaster and members have no history file; --trace prints their events"
+            || !matches!(
+                variant.scenario,
+                Scenario::Disaster | Scenario::Members | Scenario::Gateway
+            ),
+        "the scenarios disaster, members and gateway have no history file; --trace prints their events"
     );
     if let Some(seed) = args.seed {
         return one(args, seed, variant);

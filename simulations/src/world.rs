@@ -2,6 +2,7 @@
 
 mod convergence;
 mod disaster;
+mod gateway;
 mod injection;
 mod members;
 mod partial;
@@ -36,6 +37,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 use turmoil::Sim;
 
+pub(crate) use crate::hospital::COVERAGE as GATEWAY_COVERAGE;
 pub(crate) use disaster::COVERAGE as DISASTER_COVERAGE;
 pub(crate) use members::COVERAGE as MEMBERS_COVERAGE;
 pub(crate) use partial::COVERAGE as PARTIAL_COVERAGE;
@@ -72,6 +74,8 @@ pub enum Scenario {
     Progress,
     /// Members are replaced, also after a restore or a recovery, and the disk of one is reverted.
     Members,
+    /// Two gateways carry HL7 orders from wards to a laboratory.
+    Gateway,
 }
 
 /// Everything but the seed that determines a run.
@@ -208,6 +212,10 @@ pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
                 catch_panic(&notes, || world.live(variant.scenario, seed)),
                 world.now_ms(),
             )
+        }
+        Scenario::Gateway => {
+            let mut world = World::with_gateways(seed, root, &notes);
+            (catch_panic(&notes, || world.carry_orders()), world.now_ms())
         }
         Scenario::Members => {
             let mut run = Members::new(seed, root, &notes);

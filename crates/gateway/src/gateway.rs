@@ -22,6 +22,7 @@ use crate::metrics::Metrics;
 use crate::outbound::{LateReplies, Outbound, PrefixSender, budget};
 use crate::refusals::Refusals;
 use crate::refused_frames::RefusedFrames;
+use crate::seams::{Sockets, SystemSockets};
 use crate::template::Template;
 use crate::tls::Tls;
 use crate::webhook::{Endpoint, Receiver, Stage};
@@ -112,10 +113,27 @@ impl Gateway {
         config: GatewayConfig,
         cluster: &Cluster,
     ) -> BoxFuture<'_, Result<Self, StartError>> {
-        Box::pin(Self::bind_and_run(config, cluster))
+        Self::start_with(config, cluster, Arc::new(SystemSockets))
     }
 
-    async fn bind_and_run(config: GatewayConfig, cluster: &Cluster) -> Result<Self, StartError> {
+    /// [`Gateway::start`] with other sockets, for simulations.
+    ///
+    /// # Errors
+    /// See [`Gateway::start`].
+    #[inline(never)]
+    pub fn start_with(
+        config: GatewayConfig,
+        cluster: &Cluster,
+        sockets: Arc<dyn Sockets>,
+    ) -> BoxFuture<'_, Result<Self, StartError>> {
+        Box::pin(Self::bind_and_run(config, cluster, sockets))
+    }
+
+    async fn bind_and_run(
+        config: GatewayConfig,
+        cluster: &Cluster,
+        sockets: Arc<dyn Sockets>,
+    ) -> Result<Self, StartError> {
         config.check()?;
         let metrics = Metrics::new();
         let tls = Tls::load(&config, &metrics)?;
@@ -131,7 +149,7 @@ impl Gateway {
         };
         let mut listeners = Vec::with_capacity(config.listen.len());
         for listen in &config.listen {
-            let bound = bind(listen.address).await;
+            let bound = sockets.listen(listen.address).await;
             listeners.push(bound.map_err(|error| StartError::Listen {
                 interface: listen.interface.clone(),
                 address: listen.address,
@@ -217,7 +235,8 @@ impl Gateway {
             });
             gateway.tasks.spawn(inbound.listen(listener));
         }
-        let late = LateReplies::new(gateway.metrics.clone(), refusals, refused_frames);
+        let mut late = LateReplies::new(gateway.metrics.clone(), refusals, refused_frames);
+        late.sockets = sockets;
         gateway.start_senders(&config, cluster, &tls, &late)?;
         gateway.start_stages(&config, cluster, &tls);
         Ok(gateway)
@@ -323,7 +342,10 @@ impl Gateway {
                     webhook,
                     denials: self.health.denials.clone(),
                     limits: config.outbound.clone(),
-                    connections_max: budget::connections_per_prefix(config)?,
+                    connections_max: budget::connections_per_prefix(
+                        config,
+                        late.sockets.descriptors_max(),
+                    )?,
                     late: late.clone(),
                     admin: cluster.admin(),
                     stop: self.stop.clone(),

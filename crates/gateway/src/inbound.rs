@@ -44,11 +44,11 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use ordo_hl7::ack::Outcome;
 use ordo_server::tls::TlsPort;
 use ordo_tls::{Io, Session};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -63,11 +63,12 @@ use self::connection_limiter::ConnectionSlot;
 
 use self::answer::Peer;
 use crate::config::{InboundConfig, MessageConfig};
-use crate::connection::{self, Connection, ReadError, WriteError};
+use crate::connection::{Connection, ReadError, WriteError};
 use crate::denials::Denials;
 use crate::metrics::{Direction, Metrics};
 use crate::refusals::Refusals;
 use crate::refused_frames::RefusedFrames;
+use crate::seams::Incoming;
 
 /// The pause after `accept` failed. Descriptors come back as connections end, not by asking at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -140,11 +141,11 @@ impl LogThrottle {
 
 impl<K: Sink> Inbound<K> {
     /// Accepts connections until `stop` is cancelled.
-    pub(crate) async fn listen(self: Arc<Self>, listener: TcpListener) {
+    pub(crate) async fn listen(self: Arc<Self>, mut incoming: Incoming) {
         loop {
             let accepted = tokio::select! {
                 () = self.stop.cancelled() => return,
-                accepted = listener.accept() => accepted,
+                Some(accepted) = incoming.next() => accepted,
             };
             let (stream, peer) = match accepted {
                 Ok(accepted) => accepted,
@@ -162,9 +163,6 @@ impl<K: Sink> Inbound<K> {
                 }
                 continue;
             };
-            if let Err(error) = connection::prepare(&stream) {
-                tracing::debug!(interface = self.interface, %peer, %error, "the options of an MLLP connection could not be set");
-            }
             let inbound = Arc::clone(&self);
             self.tasks.spawn(async move {
                 tokio::select! {
@@ -176,10 +174,10 @@ impl<K: Sink> Inbound<K> {
     }
 
     /// Performs the handshake, if the listener has TLS, and serves the connection.
-    async fn open(&self, stream: TcpStream, peer: SocketAddr, slot: &ConnectionSlot) {
+    async fn open(&self, stream: Box<dyn Io>, peer: SocketAddr, slot: &ConnectionSlot) {
         let _open = self.metrics.connection(Direction::In, &self.interface);
         let accepted = match &self.tls {
-            None => Some((Box::new(stream) as Box<dyn Io>, Session::default())),
+            None => Some((stream, Session::default())),
             // It counts as idle meanwhile, so that stalled handshakes cannot keep other senders out.
             Some(port) => tokio::select! {
                 biased;

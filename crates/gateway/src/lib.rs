@@ -25,6 +25,7 @@ mod outbound;
 mod public_data;
 pub mod refusals;
 mod refused_frames;
+pub mod seams;
 mod template;
 mod tls;
 mod webhook;

@@ -8,7 +8,6 @@ use ordo_tls::{
     Acceptor, Connector, FileStatus, HandshakeError, Io, LoadError, Mode, Protocol, Reload,
     Settings,
 };
-use tokio::net::TcpStream;
 
 use crate::config::{ConfigErrors, GatewayConfig, Problem, SendTls, WebhookConfig};
 use crate::metrics::Metrics;
@@ -135,7 +134,7 @@ impl TlsFiles {
 
 impl TlsClient {
     /// Performs the handshake. The caller reports a failure to [`TlsClient::count_failure`].
-    pub(crate) async fn connect(&self, stream: TcpStream) -> Result<Box<dyn Io>, HandshakeError> {
+    pub(crate) async fn connect(&self, stream: Box<dyn Io>) -> Result<Box<dyn Io>, HandshakeError> {
         Ok(self.connector.connect(stream, &self.server_name).await?.0)
     }
 

@@ -27,8 +27,11 @@ use tonic_types::{ErrorDetails, StatusExt};
 
 use uuid::Uuid;
 
+use tokio::net::TcpStream;
+
 use super::*;
 use crate::mllp::MllpCodec;
+use crate::seams::{Sockets, SystemSockets};
 
 const LIMIT: Duration = Duration::from_secs(10);
 /// Time without any bytes that counts as silence.
@@ -146,8 +149,10 @@ impl Bench {
 
     async fn open(self) -> (Self, SocketAddr) {
         let bench = self;
-        let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-        let address = listener.local_addr().unwrap();
+        let (listener, address) = SystemSockets
+            .listen(([127, 0, 0, 1], 0).into())
+            .await
+            .unwrap();
         tokio::spawn(Arc::clone(&bench.inbound).listen(listener));
         (bench, address)
     }

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rustix::process::{Resource, getrlimit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::config::GatewayConfig;
@@ -18,11 +17,10 @@ const RESERVED: usize = 256;
 pub(super) type Waiter = oneshot::Sender<OwnedSemaphorePermit>;
 
 /// The size of each such prefix's budget. With the pools, they get at least a quarter of the descriptors.
-pub(crate) fn connections_per_prefix(config: &GatewayConfig) -> Result<usize, StartError> {
-    let limit = getrlimit(Resource::Nofile)
-        .current
-        .unwrap_or(u64::MAX)
-        .min(1 << 24) as usize;
+pub(crate) fn connections_per_prefix(
+    config: &GatewayConfig,
+    limit: usize,
+) -> Result<usize, StartError> {
     let mut reserved = RESERVED + config.listen.len() * config.inbound.connections;
     reserved += config
         .stage
@@ -156,7 +154,7 @@ mod tests {
             connections: Connections::Pool(1 << 24),
             ..SendConfig::default()
         });
-        assert!(connections_per_prefix(&config).is_err());
+        assert!(connections_per_prefix(&config, 1_024).is_err());
     }
 
     #[tokio::test]

@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use ordo_tls::{HandshakeError, Io};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, lookup_host};
-use tokio::time::{Instant, timeout_at};
 
-use crate::connection;
+use crate::seams::Sockets;
 use crate::tls::TlsClient;
 
 /// Opens connections to the receiver.
@@ -25,6 +23,7 @@ pub(crate) trait Dial {
 
 /// A receiver's address.
 pub(crate) struct Tcp {
+    pub(crate) sockets: Arc<dyn Sockets>,
     pub(crate) address: String,
     /// Time limit for DNS and TCP. A handshake has its own.
     pub(crate) limit: Duration,
@@ -35,23 +34,9 @@ impl Dial for Tcp {
     type Stream = Box<dyn Io>;
 
     async fn dial(&self) -> Result<Self::Stream, String> {
-        let (address, limit) = (&self.address, self.limit);
-        let deadline = Instant::now() + limit;
-        let resolved = match timeout_at(deadline, lookup_host(address)).await {
-            Ok(Ok(resolved)) => Vec::from_iter(resolved),
-            Ok(Err(error)) => return Err(format!("no connection to {address}: DNS: {error}")),
-            Err(_) => return Err(format!("no connection to {address}: DNS does not answer")),
-        };
-        let stream = match timeout_at(deadline, TcpStream::connect(&resolved[..])).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => return Err(format!("no connection to {address}: {error}")),
-            Err(_) => return Err(format!("no connection to {address} within {limit:?}")),
-        };
-        if let Err(error) = connection::prepare(&stream) {
-            tracing::debug!(address, %error, "the options of a connection could not be set");
-        }
+        let stream = self.sockets.dial(&self.address, self.limit).await?;
         match &self.tls {
-            None => Ok(Box::new(stream)),
+            None => Ok(stream),
             Some(tls) => tls
                 .connect(stream)
                 .await

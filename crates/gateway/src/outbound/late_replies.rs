@@ -49,6 +49,7 @@ const END_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct LateReplies {
     pub(super) history: SentHistory,
+    pub(crate) sockets: Arc<dyn crate::seams::Sockets>,
     pub(super) metrics: Metrics,
     bytes: Arc<Semaphore>,
     calls: Arc<Semaphore>,
@@ -94,6 +95,7 @@ impl LateReplies {
         metrics.evicted_connections(true, 0);
         Self {
             history: SentHistory::default(),
+            sockets: Arc::new(crate::seams::SystemSockets),
             metrics,
             bytes: Arc::new(Semaphore::new(QUEUED_BYTES_MAX)),
             calls: Arc::new(Semaphore::new(CALLS_MAX)),

@@ -96,6 +96,7 @@ impl ReceiverClient<Tcp> {
         late: Arc<LateQueue>,
     ) -> Self {
         let dial = Tcp {
+            sockets: Arc::clone(&late.shared.sockets),
             address: to.address.clone(),
             limit: limits.connect,
             tls,

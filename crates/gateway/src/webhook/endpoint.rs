@@ -18,6 +18,7 @@ use crate::config::{OnStatus, OutboundConfig, WebhookConfig};
 use crate::metrics::Metrics;
 use crate::outbound::dial::{Dial, Tcp};
 use crate::outbound::with_address;
+use crate::seams::SystemSockets;
 use crate::tls::TlsClient;
 
 /// Largest response body that is kept: no interface allows a larger payload.
@@ -97,6 +98,7 @@ impl Endpoint {
     ) -> Self {
         Self {
             tcp: Tcp {
+                sockets: Arc::new(SystemSockets),
                 address: config.url.address(),
                 limit: limits.connect,
                 tls: files.tls.clone(),

@@ -1,0 +1,150 @@
+//! Wards, two gateways, a laboratory and a clerk. All but the gateways keep their own records, from which the gateway's
+//! promise is checked.
+
+mod clerk;
+mod gateways;
+mod judge;
+mod lab;
+mod plan;
+mod wards;
+
+use crate::network::{self, PUBLIC};
+use crate::run::Notes;
+use crate::workload::Clients;
+use lab::Lab;
+use ordo_client::Cluster;
+use plan::Plan;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use turmoil::Sim;
+
+pub const GATEWAYS: [&str; 2] = ["gateway1", "gateway2"];
+pub const LAB: &str = "lab";
+const ORDERS_PORT: u16 = 2575;
+/// The gateways' listener for the laboratory's own messages.
+const RESULTS_PORT: u16 = 2576;
+const WARDS: usize = 4;
+
+const REPEATS: &str = "orders that arrived again";
+const LATE_REJECTIONS: &str = "late rejections matched";
+const HOLDS: &str = "holds confirmed";
+const CANCELS: &str = "ignored orders canceled";
+const OUTAGES: &str = "outages reported as 207";
+
+/// Events that a sweep must have seen to mean anything.
+pub(crate) const COVERAGE: &[&str] = &[REPEATS, LATE_REJECTIONS, HOLDS, CANCELS, OUTAGES];
+
+/// A ward's index, and its count of its orders.
+type Order = (usize, u64);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Phase {
+    Preparing,
+    WarmingUp,
+    Faults,
+    Draining,
+    Judged,
+}
+
+pub struct Hospital {
+    pub plan: Plan,
+    pub lab: Lab,
+    pub phase: Cell<Phase>,
+    /// Each has a gateway stop in good order, and start again.
+    pub restarts: [Notify; 2],
+    hosts: Vec<String>,
+    nodes: Vec<String>,
+    notes: Notes,
+    rng: RefCell<StdRng>,
+    acknowledged: RefCell<BTreeSet<Order>>,
+    /// How often each gateway has started, and that count for each order that asked for no reply.
+    starts: [Cell<u32>; 2],
+    unasked: RefCell<BTreeMap<Order, u32>>,
+    are_wards_done: Cell<bool>,
+}
+
+impl Clients for Rc<Hospital> {
+    fn hosts(&self) -> &[String] {
+        &self.hosts
+    }
+}
+
+impl Hospital {
+    pub fn open(sim: &mut Sim<'_>, nodes: &[String], seed: u64, notes: &Notes) -> Rc<Self> {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let plan = Plan::draw(&mut rng);
+        notes.line(format_args!("{plan:?}"));
+        let hospital = Rc::new(Self {
+            plan,
+            lab: Lab::default(),
+            phase: Cell::new(Phase::Preparing),
+            restarts: Default::default(),
+            hosts: GATEWAYS.map(str::to_owned).into(),
+            nodes: nodes
+                .iter()
+                .map(|name| format!("{name}:{PUBLIC}"))
+                .collect(),
+            notes: notes.clone(),
+            rng: RefCell::new(rng),
+            acknowledged: RefCell::default(),
+            starts: Default::default(),
+            unasked: RefCell::default(),
+            are_wards_done: Cell::new(false),
+        });
+        hospital.host(sim, LAB, lab::run);
+        hospital.host(sim, "wards", wards::run);
+        hospital.host(sim, "clerk", clerk::run);
+        for (at, name) in GATEWAYS.into_iter().enumerate() {
+            hospital.host(sim, name, move |hospital| gateways::run(hospital, at));
+        }
+        hospital
+    }
+
+    fn host<F: Future<Output = turmoil::Result> + 'static>(
+        self: &Rc<Self>,
+        sim: &mut Sim<'_>,
+        name: &str,
+        run: impl Fn(Rc<Self>) -> F + 'static,
+    ) {
+        let hospital = Rc::clone(self);
+        sim.host(name, move || run(Rc::clone(&hospital)));
+    }
+
+    pub fn has_warmed_up(&self) -> bool {
+        self.lab.filed.borrow().iter().all(|filed| filed.len() >= 2)
+    }
+
+    fn cluster(&self) -> Cluster {
+        network::cluster(&self.nodes, self.draw(0..u64::MAX), None)
+    }
+
+    fn draw(&self, range: Range<u64>) -> u64 {
+        self.rng.borrow_mut().random_range(range)
+    }
+
+    async fn pause(&self, ms: Range<u64>) {
+        tokio::time::sleep(Duration::from_millis(self.draw(ms))).await;
+    }
+
+    fn check(&self, check: &str, holds: bool, what: impl std::fmt::Debug) {
+        if !holds {
+            self.notes.violation(check, format_args!("{what:?}"));
+        }
+    }
+}
+
+async fn until(reached: impl Fn() -> bool) {
+    while !reached() {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+fn interface_of(ward: usize) -> String {
+    format!("in/W{ward}")
+}

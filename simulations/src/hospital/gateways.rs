@@ -1,0 +1,68 @@
+//! The real gateway on the simulated network.
+
+use super::{GATEWAYS, Hospital, Phase, until};
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use ordo_gateway::config::GatewayConfig;
+use ordo_gateway::gateway::Gateway;
+use ordo_gateway::seams::{Incoming, Io, Sockets};
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use turmoil::net::{TcpListener, TcpStream};
+
+pub(super) async fn run(hospital: Rc<Hospital>, at: usize) -> turmoil::Result {
+    until(|| hospital.phase.get() > Phase::Preparing).await;
+    loop {
+        let config = GatewayConfig::parse(&hospital.plan.configuration())?;
+        let sockets = Arc::new(SimSockets {
+            descriptors: hospital.plan.descriptors,
+        });
+        hospital.starts[at].update(|count| count + 1);
+        let gateway = Gateway::start_with(config, &hospital.cluster(), sockets).await?;
+        hospital.restarts[at].notified().await;
+        hospital
+            .notes
+            .line(format_args!("FAULT {} is restarted", GATEWAYS[at]));
+        gateway.shutdown().await;
+    }
+}
+
+struct SimSockets {
+    descriptors: usize,
+}
+
+impl Sockets for SimSockets {
+    fn dial<'a>(
+        &'a self,
+        address: &'a str,
+        limit: Duration,
+    ) -> BoxFuture<'a, Result<Box<dyn Io>, String>> {
+        Box::pin(async move {
+            match tokio::time::timeout(limit, TcpStream::connect(address)).await {
+                Ok(Ok(stream)) => Ok(Box::new(stream) as Box<dyn Io>),
+                _ => Err(format!("no connection to {address}")),
+            }
+        })
+    }
+
+    fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<(Incoming, SocketAddr)>> {
+        Box::pin(async move {
+            let incoming =
+                futures_util::stream::unfold(TcpListener::bind(address).await?, |listener| async {
+                    let accepted = listener
+                        .accept()
+                        .await
+                        .map(|(stream, peer)| (Box::new(stream) as Box<dyn Io>, peer));
+                    Some((accepted, listener))
+                });
+            Ok((incoming.boxed(), address))
+        })
+    }
+
+    fn descriptors_max(&self) -> usize {
+        self.descriptors
+    }
+}

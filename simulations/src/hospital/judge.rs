@@ -1,0 +1,132 @@
+//! Compares what the cluster says of each order with what the wards sent and the laboratory filed.
+
+use super::clerk::COPY;
+use super::plan::{ACK_MS_MAX, Manner, Route, order_in};
+use super::{Hospital, LATE_REJECTIONS, Order, REPEATS, WARDS, interface_of};
+use ordo_client::proto::{DeliveryResult, DeliveryState, DestinationState, ReplyKind};
+use ordo_client::{Cluster, MessageSelector, SubscribeTo};
+use std::time::Duration;
+
+pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Result {
+    let admin = cluster.admin();
+    let consumer = cluster.consumer().start()?;
+    if matches!(hospital.plan.manner, Manner::CommitsFirst(_)) {
+        // Every missing reply is overdue by then.
+        tokio::time::sleep(Duration::from_millis(ACK_MS_MAX)).await;
+    }
+    let interfaces = admin.all_interfaces("in/").await?;
+    let states: Vec<&DestinationState> = interfaces
+        .iter()
+        .map(|interface| &interface.destinations[0])
+        .collect();
+    let is_flagged =
+        |state: &&DestinationState| state.overdue_replies + state.unmatched_rejections > 0;
+    let mut has_cancels = false;
+    for ward in 0..WARDS {
+        let name = interface_of(ward);
+        let mut copies = consumer.subscribe(SubscribeTo::interface(&name).destination(COPY));
+        let mut stored = Vec::new();
+        let mut filed = hospital.lab.filed.borrow()[ward].clone();
+        let mut arrived = hospital.lab.arrived.borrow()[ward].clone();
+        let mut latest_start = None;
+        for sequence in 1..=interfaces[ward].last_sequence {
+            let copy = copies.next().await.ok_or("the subscription has ended")??;
+            let order = order_in(copy.payload()).ok_or("a stored message is no order")?;
+            copy.ack();
+            let start = hospital.unasked.borrow().get(&order).copied();
+            if start < latest_start {
+                // The network has held back the last packet of a gateway that has ended. Only a reply would order the two.
+                filed.retain(|number| *number != order.1);
+                arrived.retain(|number| *number != order.1);
+            } else {
+                latest_start = start;
+                stored.push(order.1);
+            }
+            let result = admin
+                .get_message(&name, MessageSelector::Sequence(sequence))
+                .await?
+                .results
+                .remove(0);
+            if result.state() == DeliveryState::Cancelled {
+                // Nothing waits for a message that was canceled while it was under way.
+                has_cancels = true;
+                filed.retain(|number| *number != order.1);
+                continue;
+            }
+            let is_reported = if hospital.plan.is_ambiguous() {
+                states.iter().any(is_flagged)
+            } else {
+                // A reply that a listener has committed cannot be lost.
+                states[ward].overdue_replies > 0
+                    && hospital.plan.manner != Manner::CommitsFirst(Route::Own)
+            };
+            judge_order(hospital, order, &result, is_reported);
+        }
+        hospital.check(
+            "orders_are_stored_in_order",
+            stored.is_sorted_by(|one, next| one < next),
+            (&name, &stored),
+        );
+        hospital.check(
+            "only_the_last_order_arrives_again",
+            arrived.is_sorted(),
+            (&name, &arrived),
+        );
+        hospital.check(
+            "orders_are_filed_in_order",
+            filed.is_sorted(),
+            (&name, &filed),
+        );
+        for order in hospital
+            .acknowledged
+            .borrow()
+            .range((ward, 0)..(ward + 1, 0))
+        {
+            hospital.check("acknowledged_is_stored", stored.contains(&order.1), order);
+        }
+    }
+    if hospital.plan.is_calm && !hospital.plan.is_ambiguous() {
+        let is_false_alarm = |state: &&DestinationState| {
+            state.overdue_replies > 0 || (is_flagged(state) && !has_cancels)
+        };
+        hospital.check(
+            "no_false_alarm",
+            !states.iter().any(is_false_alarm),
+            &states,
+        );
+    }
+    Ok(())
+}
+
+/// `is_reported` says that the status has a problem which may stand for a lost reply to this order.
+fn judge_order(hospital: &Hospital, order: Order, result: &DeliveryResult, is_reported: bool) {
+    let (ward, number) = order;
+    let lab = &hospital.lab;
+    let check = |name, holds| hospital.check(name, holds, (order, result));
+    let copies = lab.arrived.borrow()[ward]
+        .iter()
+        .filter(|arrived| **arrived == number)
+        .count();
+    if copies > 1 {
+        hospital.notes.count(REPEATS);
+    }
+    check(
+        "every_copy_is_counted",
+        copies <= result.times_sent as usize,
+    );
+    let shows_rejected = result.reply() == ReplyKind::Rejected;
+    if lab.rejected.borrow().contains(&order) {
+        check("no_reply_is_lost", shows_rejected || is_reported);
+        if shows_rejected && result.state() == DeliveryState::Delivered {
+            hospital.notes.count(LATE_REJECTIONS);
+        }
+    } else if result.state() == DeliveryState::Delivered || shows_rejected {
+        check("no_reply_is_misfiled", !shows_rejected);
+        check(
+            "delivered_is_filed",
+            lab.filed.borrow()[ward].contains(&number),
+        );
+    } else {
+        check("an_outage_fails_no_order", false);
+    }
+}

@@ -1,0 +1,66 @@
+//! Senders. One that asks for replies resends through either gateway until it has one.
+
+use super::plan::UNASKED;
+use super::{GATEWAYS, Hospital, ORDERS_PORT, Phase, WARDS, until};
+use futures_util::future::join_all;
+use futures_util::{SinkExt, StreamExt};
+use ordo_gateway::mllp::MllpCodec;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::timeout;
+use tokio_util::codec::Framed;
+use turmoil::net::TcpStream;
+
+const PATIENCE: Duration = Duration::from_secs(3);
+
+pub(super) async fn run(hospital: Rc<Hospital>) -> turmoil::Result {
+    until(|| hospital.phase.get() > Phase::Preparing).await;
+    join_all((0..WARDS).map(|ward| send_orders(&hospital, ward))).await;
+    hospital.are_wards_done.set(true);
+    std::future::pending().await
+}
+
+async fn send_orders(hospital: &Hospital, ward: usize) {
+    let mut number = 0;
+    while hospital.phase.get() < Phase::Draining {
+        hospital.pause(100..5_000).await;
+        for _ in 0..hospital.draw(1..6) {
+            number += 1;
+            let text = hospital.plan.text((ward, number));
+            if hospital.plan.modes[ward] == UNASKED {
+                let gateway = ward % GATEWAYS.len();
+                // It does not learn whether the order arrives.
+                let _ = timeout(PATIENCE, write(gateway, ORDERS_PORT, &text)).await;
+                hospital
+                    .unasked
+                    .borrow_mut()
+                    .insert((ward, number), hospital.starts[gateway].get());
+            } else {
+                send_until_accepted(hospital, ORDERS_PORT, &text).await;
+                hospital.acknowledged.borrow_mut().insert((ward, number));
+            }
+        }
+    }
+}
+
+async fn write(gateway: usize, port: u16, text: &str) -> Option<Framed<TcpStream, MllpCodec>> {
+    let stream = TcpStream::connect((GATEWAYS[gateway], port)).await.ok()?;
+    let mut connection = Framed::new(stream, MllpCodec::default());
+    connection.send(text).await.ok()?;
+    Some(connection)
+}
+
+pub(super) async fn send_until_accepted(hospital: &Hospital, port: u16, text: &str) {
+    loop {
+        let gateway = hospital.draw(0..GATEWAYS.len() as u64) as usize;
+        let exchange = async { write(gateway, port, text).await?.next().await?.ok() };
+        if let Ok(Some(reply)) = timeout(PATIENCE, exchange).await
+            && reply
+                .windows(6)
+                .any(|bytes| matches!(bytes, b"MSA|AA" | b"MSA|CA"))
+        {
+            return;
+        }
+        hospital.pause(50..200).await;
+    }
+}

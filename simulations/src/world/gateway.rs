@@ -1,0 +1,134 @@
+//! A run in which two gateways carry orders from wards to a laboratory, while faults hit them, the leader and the links.
+
+use super::{World, machines, network};
+use crate::checker::Watch;
+use crate::faults::{Fault, Way, Who};
+use crate::hospital::{GATEWAYS, Hospital, LAB, Phase};
+use crate::machine::Machine;
+use crate::node::NodeSetup;
+use crate::operator::{Job, Operator};
+use crate::points::Down;
+use crate::run::Notes;
+use ordo_node::config::RaftTiming;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+const FAULTS_MS: u64 = 30_000;
+const WITHIN_MS: u64 = 400_000;
+
+impl World<'_, Rc<Hospital>> {
+    pub(super) fn with_gateways(seed: u64, root: &Path, notes: &Notes) -> Self {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let latency_max = Duration::from_millis(rng.random_range(1..20));
+        let mut sim = network(seed, latency_max);
+        let watch = Watch::new(notes.clone());
+        let hosts = machines(&mut rng, (3, 0), &RaftTiming::default(), root, notes);
+        for host in &hosts {
+            Machine::add(&mut sim, host, watch.clone(), NodeSetup::default());
+        }
+        let names: Vec<String> = hosts.iter().map(|host| host.name.clone()).collect();
+        let operator = Operator::new(&names, rng.random(), None, notes.clone());
+        let hosted = operator.clone();
+        sim.host("operator", move || hosted.clone().run());
+        let hospital = Hospital::open(&mut sim, &names, rng.random(), notes);
+        Self::of((sim, latency_max), watch, rng, hosts, hospital, operator)
+    }
+
+    /// Runs all phases; returns the time that the cluster took to converge, or `None` if a guarantee was broken.
+    pub(super) fn carry_orders(&mut self) -> Option<u64> {
+        let hospital = Rc::clone(&self.workload);
+        self.operator.send(Job::Init);
+        // A gateway has to see how the receiver replies before it can go by that.
+        self.run_until("orders_arrive", WITHIN_MS, |_| hospital.has_warmed_up())?;
+        self.pass(2_000)?;
+        hospital.phase.set(Phase::Faults);
+        let end_ms = self.now_ms() + FAULTS_MS;
+        while self.now_ms() < end_ms {
+            if !hospital.plan.is_calm {
+                self.disturb(&hospital)?;
+            }
+            let pause_ms = self.rng.random_range(0..6_000);
+            self.pass(pause_ms)?;
+        }
+        self.heal();
+        hospital.phase.set(Phase::Draining);
+        let healed_ms = self.converge()?;
+        self.run_until("orders_arrive", WITHIN_MS, |_| {
+            hospital.phase.get() == Phase::Judged
+        })?;
+        self.step()?;
+        if !hospital.plan.loses_packets {
+            for at in 0..self.hosts.len() {
+                self.cut_off(at, Way::Both, true, WITHIN_MS);
+            }
+            self.pass(6_000)?;
+            self.require(
+                "no_connection_without_a_grant",
+                hospital.lab.connections() == 0,
+            )?;
+        }
+        Some(healed_ms)
+    }
+
+    fn disturb(&mut self, hospital: &Hospital) -> Option<()> {
+        let ms = self.rng.random_range(200..9_000);
+        let at = self.rng.random_range(0..GATEWAYS.len());
+        let who = Who::Leader;
+        match self.rng.random_range(0..11) {
+            0 => self.inject(Fault::Crash {
+                who,
+                down: Down::Killed,
+                down_ms: ms,
+            }),
+            1 => self.inject(Fault::Transfer),
+            2 => self.inject(Fault::ClientCrash { down_ms: ms }),
+            3 => self.inject(Fault::ClientCut { ms }),
+            4 => self.inject(Fault::Cut {
+                who,
+                way: Way::Both,
+                clients: true,
+                ms,
+            }),
+            5 => {
+                // The gateway's last answers are lost with both.
+                self.inject(Fault::Crash {
+                    who,
+                    down: Down::PowerLost,
+                    down_ms: ms,
+                });
+                self.pass(ms / 8)?;
+                self.inject(Fault::ClientCrash { down_ms: ms });
+            }
+            6 => hospital.restarts[at].notify_waiters(),
+            // What a receiver loses without a word, no sender can know.
+            _ if !hospital.plan.answers_everything() => {}
+            7 if hospital.plan.loses_packets => {
+                self.notes.line(format_args!(
+                    "FAULT {} is cut off from the laboratory",
+                    GATEWAYS[at]
+                ));
+                let ends = [(GATEWAYS[at], LAB), (LAB, GATEWAYS[at])];
+                self.cut(
+                    ends.map(|(from, to)| (from.to_owned(), to.to_owned()))
+                        .into(),
+                    ms,
+                );
+            }
+            7 | 8 => {
+                self.notes.line("FAULT the laboratory hangs");
+                hospital.lab.is_hung.set(true);
+                self.pass(ms)?;
+                if self.rng.random() {
+                    self.notes.line("FAULT the laboratory restarts");
+                    hospital.lab.restart();
+                }
+                hospital.lab.is_hung.set(false);
+            }
+            _ => hospital.lab.down_until_ms.set(self.now_ms() + ms),
+        }
+        Some(())
+    }
+}
