@@ -32,6 +32,7 @@ section_simulations() {
     nice -n 5 "$target/debug/simulations" --scenario partial --seeds 2 --jobs "$(nproc)"
     nice -n 5 "$target/debug/simulations" --scenario progress --seeds 3 --jobs "$(nproc)"
     nice -n 5 "$target/debug/simulations" --scenario members --seeds 6 --jobs "$(nproc)"
+    nice -n 5 "$target/debug/simulations" --scenario gateway --seeds 8 --jobs "$(nproc)"
 }
 
 section_processes() {

@@ -21,7 +21,7 @@
 //! match = "strict"                 # MSA-2 is MSH-10; "lenient": cut to 20 characters, blanks around it, empty where
 //!                                  # nothing else can be meant, MSA-1 in lower case; "any": MSA-1 alone counts
 //! # await = "commit"               # CA settles a message; "application": AA, AE or AR does. Else as MSH-15 and MSH-16 ask
-//! on_ae = "retry"                  # what AE and CE mean: "retry", "reject" or "unavailable"
+//! # on_ae = "retry"                # what AE and CE mean: "retry", "reject" or "unavailable"
 //! # on_ar = "reject"               # the same for AR and CR; by default "unavailable" with error 206 or 207, else "reject"
 //! connection = "keep"              # between messages; or "per_message"
 //! connections = "each"             # of several interfaces; or the size of a pool for all, or "shared" for a single one
@@ -326,8 +326,12 @@ pub struct SendConfig {
     pub matching: Match,
     /// Reply that settles a message; `None` for the one that its MSH-15 and MSH-16 ask for.
     pub awaits: Option<Await>,
-    /// Meaning of AE and CE.
-    pub on_ae: OnReply,
+    /// Which messages it answers; `None` to go by what it has done.
+    pub replies: Option<Replies>,
+    /// Whether an application reply follows its commits; `None` to go by what it has done.
+    pub application_replies: Option<bool>,
+    /// Meaning of AE and CE; `None` for unavailable while error code 206 or 207 may be an outage, and retry otherwise.
+    pub on_ae: Option<OnReply>,
     /// Meaning of AR and CR; `None` for unavailable if the error code is 206 or 207, and reject otherwise.
     pub on_ar: Option<OnReply>,
     /// Lifetime of a connection.
@@ -382,6 +386,20 @@ pub enum OnReply {
     Reject,
     /// The receiver is down: the message is sent again after a pause, and no attempt is counted.
     Unavailable,
+    /// Only for AE and CE: the message is delivered if all errors are warnings. Other replies count as without a setting.
+    AcceptWarnings,
+}
+
+/// The messages that a receiver answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Replies {
+    /// All, whatever they ask for.
+    Always,
+    /// Those whose MSH-15 and MSH-16 ask for it.
+    AsRequested,
+    /// None.
+    Never,
 }
 
 /// Lifetime of a connection.
@@ -402,8 +420,7 @@ pub enum Connections {
     /// Each interface has a connection of its own.
     #[default]
     Each,
-    /// All share one; one message is out at a time, and a receiver that does not answer is left alone for the pause,
-    /// whichever interface comes next.
+    /// All share one.
     Shared,
     /// All share this many. Each connection and each interface has one message in flight.
     #[serde(untagged)]
@@ -474,7 +491,9 @@ impl Default for SendConfig {
             charset: None,
             matching: Match::default(),
             awaits: None,
-            on_ae: OnReply::Retry,
+            replies: None,
+            application_replies: None,
+            on_ae: None,
             on_ar: None,
             connection: ConnectionUse::default(),
             connections: Connections::default(),

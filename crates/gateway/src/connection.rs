@@ -233,6 +233,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         sleep(grace).await;
     }
 
+    /// After the peer's end: returns true if it has also reset the connection, because something arrived too late for it.
+    pub(crate) async fn is_reset(&mut self) -> bool {
+        matches!(
+            timeout(LINGER_SILENCE, self.stream.write(&[])).await,
+            Ok(Err(_))
+        )
+    }
+
     /// After a read error: the beginning of the frame that broke.
     pub(crate) fn broken_frame(&mut self) -> Option<Bytes> {
         let begun = || (self.buffer.len() > 1).then(|| Bytes::copy_from_slice(&self.buffer[1..]));

@@ -1,5 +1,6 @@
 //! A running gateway.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use ordo_client::{Cluster, Consumer, Producer};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -19,7 +20,8 @@ use crate::inbound::{
     LogThrottle, Numbers, ReplyIds, Route, SHARE_BYTES, Target,
 };
 use crate::metrics::Metrics;
-use crate::outbound::{LateReplies, Outbound, PrefixSender, budget};
+use crate::outbound::dial::Tcp;
+use crate::outbound::{LateReplies, Reporter, Sender, Shared, budget};
 use crate::refusals::Refusals;
 use crate::refused_frames::RefusedFrames;
 use crate::seams::{Sockets, SystemSockets};
@@ -197,6 +199,24 @@ impl Gateway {
             )
         });
         let refused_frames = refused_frames.transpose()?;
+        let tables: Vec<_> = config
+            .send
+            .iter()
+            .filter(|to| to.webhook.is_none())
+            .cloned()
+            .map(Arc::new)
+            .collect();
+        let has_receivers = !tables.is_empty();
+        let reporter = Reporter {
+            tables,
+            cluster: cluster.clone(),
+            metrics: gateway.metrics.clone(),
+            refusals: refusals.clone(),
+            frames: refused_frames.clone(),
+            abort: gateway.abort.clone(),
+        };
+        let (late, reporting) = reporter.start();
+        gateway.tasks.spawn(reporting);
         let ports = listeners.into_iter().zip(&tls.listen);
         for (listen, ((listener, address), port)) in config.listen.iter().zip(ports) {
             let interface = listen.interface.clone();
@@ -224,6 +244,7 @@ impl Gateway {
                 numbers,
                 refusals: refusals.clone(),
                 refused_frames: refused_frames.clone(),
+                late: has_receivers.then(|| late.clone()),
                 router: gateway.router(listen, cluster)?,
                 limiter: ConnectionLimiter::new(config.inbound.connections),
                 metrics: gateway.metrics.clone(),
@@ -235,9 +256,7 @@ impl Gateway {
             });
             gateway.tasks.spawn(inbound.listen(listener));
         }
-        let mut late = LateReplies::new(gateway.metrics.clone(), refusals, refused_frames);
-        late.sockets = sockets;
-        gateway.start_senders(&config, cluster, &tls, &late)?;
+        gateway.start_senders(&config, cluster, &tls, late, &sockets)?;
         gateway.start_stages(&config, cluster, &tls);
         Ok(gateway)
     }
@@ -301,7 +320,8 @@ impl Gateway {
         config: &GatewayConfig,
         cluster: &Cluster,
         tls: &Tls,
-        late: &LateReplies,
+        late: LateReplies,
+        sockets: &Arc<dyn Sockets>,
     ) -> Result<(), StartError> {
         if config.send.is_empty() {
             return Ok(());
@@ -312,66 +332,58 @@ impl Gateway {
             .close_max(config.shutdown)
             .start()?;
         let consumer = Arc::new(consumer);
+        let shared = Shared {
+            consumer: Arc::clone(&consumer),
+            admin: cluster.admin(),
+            limits: config.outbound.clone(),
+            late,
+            denials: self.health.denials.clone(),
+            metrics: self.metrics.clone(),
+            stop: self.stop.clone(),
+            abort: self.abort.clone(),
+        };
+        let per_prefix = budget::connections_per_prefix(config, sockets.descriptors_max())?;
+        let mut habits: BTreeMap<&str, watch::Sender<_>> = BTreeMap::new();
         for ((to, tls), files) in config.send.iter().zip(&tls.send).zip(&tls.send_webhooks) {
-            let webhook = to.webhook.as_ref().zip(files.clone());
-            let webhook = webhook.map(|(webhook, files)| {
-                let metrics = self.metrics.clone();
-                Arc::new(Receiver {
-                    endpoint: Endpoint::new(webhook.clone(), files, &config.outbound, metrics),
-                    destination: to.destination.clone(),
-                    is_prefix: to.prefix().is_some(),
-                    limits: config.outbound.clone(),
-                    admin: cluster.admin(),
-                    denials: self.health.denials.clone(),
-                    metrics: self.metrics.clone(),
-                    abort: self.abort.clone(),
-                })
-            });
             tracing::info!(
                 interface = to.interface,
                 destination = to.destination,
                 address = to.address,
                 tls = to.tls.is_some(),
                 "{} sender",
-                if webhook.is_some() { "webhook" } else { "MLLP" }
+                if to.webhook.is_some() {
+                    "webhook"
+                } else {
+                    "MLLP"
+                }
             );
-            if to.prefix().is_some() {
-                let sender = PrefixSender {
-                    to: to.clone(),
-                    tls: tls.clone(),
-                    webhook,
-                    denials: self.health.denials.clone(),
-                    limits: config.outbound.clone(),
-                    connections_max: budget::connections_per_prefix(
-                        config,
-                        late.sockets.descriptors_max(),
-                    )?,
-                    late: late.clone(),
-                    admin: cluster.admin(),
-                    stop: self.stop.clone(),
-                    abort: self.abort.clone(),
-                    tasks: self.tasks.clone(),
+            if let Some((webhook, files)) = to.webhook.clone().zip(files.clone()) {
+                let endpoint =
+                    Endpoint::new(webhook, files, &config.outbound, self.metrics.clone());
+                let receiver = Receiver {
+                    endpoint,
+                    config: to.clone(),
+                    shared: shared.clone(),
                 };
-                self.tasks.spawn(sender.run(Arc::clone(&consumer)));
+                self.tasks.spawn(Arc::new(receiver).run(self.tasks.clone()));
                 continue;
             }
-            if let Some(webhook) = webhook {
-                let sender = webhook.sender(&to.interface, self.stop.clone());
-                self.tasks.spawn(sender.run(Arc::clone(&consumer)));
-                continue;
-            }
-            let outbound = Outbound::new(
-                to.clone(),
-                tls.clone(),
-                self.health.denials.clone(),
-                config.outbound.clone(),
-                late.clone(),
-                self.stop.clone(),
-                self.abort.clone(),
-            );
-            let (consumer, admin) = (Arc::clone(&consumer), cluster.admin());
-            self.tasks
-                .spawn(async move { outbound.run(&consumer, &admin).await });
+            let tcp = Tcp {
+                sockets: Arc::clone(sockets),
+                address: to.address.clone(),
+                limit: config.outbound.connect,
+                tls: tls.clone(),
+            };
+            let sender = Sender {
+                to: Arc::new(to.clone()),
+                tcp: Arc::new(tcp),
+                capacity: to
+                    .prefix()
+                    .map_or(1, |_| to.connections.pool_size().unwrap_or(per_prefix)),
+                habits: habits.entry(&to.address).or_default().clone(),
+                shared: shared.clone(),
+            };
+            self.tasks.spawn(sender.run());
         }
         self.consumer = Some(consumer);
         Ok(())

@@ -4,6 +4,7 @@
 //! # One message at a time
 //! A connection has one message in flight: its next frame is taken up only after the reply to the last was written.
 //! Many connections may send at once; their messages get sequences in the order in which they were handed over.
+//! A sender that asks for no replies cannot wait for that, so its connection waits for its earlier ones.
 //!
 //! # When a reply is sent
 //! An accept (AA, CA) is written only when the message is on disk on a quorum. A duplicate (same MSH-3, MSH-4, MSH-10
@@ -66,12 +67,16 @@ use crate::config::{InboundConfig, MessageConfig};
 use crate::connection::{Connection, ReadError, WriteError};
 use crate::denials::Denials;
 use crate::metrics::{Direction, Metrics};
+use crate::outbound::LateReplies;
 use crate::refusals::Refusals;
 use crate::refused_frames::RefusedFrames;
 use crate::seams::Incoming;
 
 /// The pause after `accept` failed. Descriptors come back as connections end, not by asking at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause between looks for a free slot.
+const FULL_PAUSE: Duration = Duration::from_millis(2);
 
 /// Most warnings about peers logged in a [`WARNINGS_PERIOD`], for each listener. After that only their number is
 /// logged.
@@ -90,6 +95,8 @@ pub(crate) struct Inbound<K> {
     pub(crate) numbers: Option<Box<dyn Numbers>>,
     pub(crate) refusals: Refusals,
     pub(crate) refused_frames: Option<RefusedFrames>,
+    /// Takes application replies, if the gateway has receivers.
+    pub(crate) late: Option<LateReplies>,
     pub(crate) router: InterfaceRouter<K>,
     pub(crate) limiter: Arc<ConnectionLimiter>,
     pub(crate) metrics: Metrics,
@@ -155,6 +162,10 @@ impl<K: Sink> Inbound<K> {
                     continue;
                 }
             };
+            // A sender that gets no replies would not notice a closed connection. The system's queue keeps its order.
+            while self.limiter.is_full_with_unanswered() && !self.stop.is_cancelled() {
+                sleep(FULL_PAUSE).await;
+            }
             let Some(slot) = self.limiter.acquire() else {
                 self.metrics.refused(&self.interface, "CONNECTIONS");
                 if self.warnings.may_warn(&self.interface) {
@@ -163,6 +174,7 @@ impl<K: Sink> Inbound<K> {
                 }
                 continue;
             };
+            slot.set_host(peer.ip());
             let inbound = Arc::clone(&self);
             self.tasks.spawn(async move {
                 tokio::select! {
@@ -210,15 +222,25 @@ impl<K: Sink> Inbound<K> {
     {
         let interface = self.interface.as_str();
         tracing::debug!(interface, %peer, "MLLP connection begins");
+        let mut is_first = true;
+        let mut is_unanswered = false;
         loop {
             let read = tokio::select! {
                 biased;
-                () = self.stop.cancelled() => break,
+                // Such a sender would not send again what is left unread.
+                () = self.stop.cancelled(), if !(is_unanswered && connection.has_begun()) => break,
                 read = connection.read(slot.idle(self.limits.idle), self.limits.frame) => read,
             };
             let replies = match read {
                 Ok(Some(payload)) => {
-                    slot.busy();
+                    let unanswered = self.unanswered_interface(&payload);
+                    is_unanswered = unanswered.is_some();
+                    slot.handles(unanswered.as_deref(), payload.len());
+                    if std::mem::take(&mut is_first)
+                        && let Some(interface) = &unanswered
+                    {
+                        slot.follow_earlier(interface).await;
+                    }
                     let mut answer = pin!(self.answer(&payload, peer));
                     tokio::select! {
                         biased;

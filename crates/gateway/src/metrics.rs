@@ -69,7 +69,7 @@ ordo_server::metrics! {
         tables: LabelValues,
         waiting: Mutex<Waits>,
         #[metric("connections",
-            "Number of open MLLP connections, by direction. A connection to a receiver is counted from its first response")]
+            "Number of open MLLP connections, by direction")]
         connections: Family<OfTwo, Gauge>,
         #[metric("frames", "Number of MLLP frames received from senders, valid or not")]
         frames: Family<OfInterface, Counter>,
@@ -104,7 +104,7 @@ ordo_server::metrics! {
         unmatched_rejections: Family<OfInterface, Counter>,
         #[metric("dropped_replies", "Number of late replies that were dropped because too many waited to be stored")]
         dropped_replies: Family<[(&'static str, &'static str); 1], Counter>,
-        #[metric("evicted_connections", "Number of connections to receivers that were closed for lack of file descriptors")]
+        #[metric("evicted_connections", "Deprecated, and always 0: interfaces share connections when file descriptors are short")]
         evicted_connections: Family<[(&'static str, &'static str); 1], Counter>,
         #[metric("refused_frames", "Number of refused frames that were stored in inbound.refused_interface, or dropped")]
         refused_frames: Family<[(&'static str, &'static str); 1], Counter>,
@@ -165,7 +165,14 @@ struct Wait {
 
 impl Metrics {
     pub(crate) fn new() -> Self {
-        Self(Arc::default())
+        let metrics = Self(Arc::default());
+        for reply in ["none", "owed"] {
+            metrics
+                .0
+                .evicted_connections
+                .get_or_create_owned(&[("reply", reply)]);
+        }
+        metrics
     }
 
     /// Counts a connection as open until the returned value is dropped.
@@ -311,23 +318,16 @@ impl Metrics {
             .inc();
     }
 
-    /// Counts late replies for which the queue had no capacity.
-    pub(crate) fn dropped_replies(&self, acceptances: u64, rejections: u64) {
-        for (kind, count) in [("acceptance", acceptances), ("rejection", rejections)] {
+    /// Counts late replies for which the queue had no capacity. Returns the number of all so far.
+    pub(crate) fn dropped_replies(&self, acceptances: u64, rejections: u64) -> u64 {
+        let add = |kind, count| {
             self.0
                 .dropped_replies
                 .get_or_create(&[("kind", kind)])
-                .inc_by(count);
-        }
-    }
-
-    /// Counts connections that were closed for lack of file descriptors.
-    pub(crate) fn evicted_connections(&self, is_owed: bool, count: u64) {
-        let labels = [("reply", if is_owed { "owed" } else { "none" })];
-        self.0
-            .evicted_connections
-            .get_or_create(&labels)
-            .inc_by(count);
+                .inc_by(count)
+                + count
+        };
+        add("acceptance", acceptances) + add("rejection", rejections)
     }
 
     /// Number of late rejections that were dropped so far.

@@ -18,8 +18,8 @@
 //! conditions (`NE` with `AL` gets one for every message). A second, deferred acknowledgement of a message is never
 //! sent.
 //!
-//! An acknowledgement (MSH-9.1 is ACK) is [not acknowledged](is_final): two systems would do so for ever. Any other
-//! reply (an MSA follows its header) is acknowledged as its MSH-15 and MSH-16 say, and not at all in original mode.
+//! An acknowledgement (MSH-9.1 is ACK) is [not acknowledged](is_final): two systems would do so for ever. It only
+//! gets the [commit that it asks for](asks_commit). Any other reply (an MSA follows its header) is acknowledged as its MSH-15 and MSH-16 say, and not at all in original mode.
 //!
 //! # What it holds
 //! `MSH`, `MSA` and, where the message was not accepted and is of version 2.5 or later, `ERR`. Separators, encoding
@@ -306,6 +306,16 @@ pub fn is_final(message: &Message<'_>) -> bool {
     let (msh, follows) = (message.msh(), message.segments().nth(1));
     let is_reply = follows.is_some_and(|segment| segment.name() == b"MSA");
     msh.message_type().code == b"ACK" || is_reply && AckMode::of(&msh) == AckMode::Original
+}
+
+/// Returns true if the message is an application acknowledgement whose MSH-15 asks for a commit with this verdict. That
+/// starts no endless exchange, since a commit is never acknowledged.
+pub fn asks_commit(message: &Message<'_>, verdict: Verdict) -> bool {
+    let mode = AckMode::of(&message.msh());
+    let is_of_application = message
+        .first("MSA")
+        .is_some_and(|msa| msa.field(1).raw().trim_ascii().starts_with(b"A"));
+    is_of_application && mode != AckMode::Original && mode.code(verdict).is_some()
 }
 
 /// Code for the reply to the message with header `msh`: as MSH-15 asks, or as MSH-16 does if MSH-15 asks for silence.

@@ -54,6 +54,7 @@ async fn http_endpoints_are_receivers_and_stages() {
             &world
         )),
         Box::pin(deliveries::a_prefix_is_delivered_in_order_over_few_connections(&world)),
+        Box::pin(deliveries::a_hold_names_the_request_under_way_and_a_cancel_ends_it(&world)),
         Box::pin(stages::a_response_replaces_routes_filters_defers_or_rejects(&world)),
         Box::pin(stages::a_wrong_url_and_five_rejections_suspend_a_stage(
             &world

@@ -8,8 +8,8 @@ use ordo_server::config::{Layer, Reader, Table, TlsKey};
 use serde::Deserialize;
 
 use super::{
-    FieldName, GatewayConfig, InboundConfig, KeyField, ListenConfig, MessageConfig, OutboundConfig,
-    Problem, SendConfig, Unknown, security, webhook,
+    FieldName, GatewayConfig, InboundConfig, KeyField, ListenConfig, MessageConfig, OnReply,
+    OutboundConfig, Problem, Replies, SendConfig, Unknown, security, webhook,
 };
 
 /// Ranges are left to `check`, which also sees configurations that were built in code.
@@ -19,6 +19,8 @@ const ADDRESS_ALLOWED: &str = "an IP address and port, such as \"127.0.0.1:2575\
 const MATCH_ALLOWED: &str = "\"strict\", \"lenient\" or \"any\"";
 const AWAIT_ALLOWED: &str = "\"commit\" or \"application\"";
 const ON_REPLY_ALLOWED: &str = "\"retry\", \"reject\" or \"unavailable\"";
+const ON_AE_ALLOWED: &str = "\"retry\", \"reject\", \"unavailable\" or \"accept_warnings\"";
+const REPLIES_ALLOWED: &str = "\"always\", \"as_requested\" or \"never\"";
 const CONNECTION_ALLOWED: &str = "\"keep\" or \"per_message\"";
 const UNKNOWN_ALLOWED: &str =
     "\"refuse\" or { template = \"the name of an interface\", cap = a number }";
@@ -107,8 +109,20 @@ fn read_send(i: usize, mut table: Table<'_>) -> SendConfig {
     send.charset = read_charset(&mut table);
     table.set("match", &mut send.matching, MATCH_ALLOWED);
     table.set("await", &mut send.awaits, AWAIT_ALLOWED);
-    table.set("on_ae", &mut send.on_ae, ON_REPLY_ALLOWED);
+    table.set("replies", &mut send.replies, REPLIES_ALLOWED);
+    table.set(
+        "application_replies",
+        &mut send.application_replies,
+        "true or false",
+    );
+    table.set("on_ae", &mut send.on_ae, ON_AE_ALLOWED);
     table.set("on_ar", &mut send.on_ar, ON_REPLY_ALLOWED);
+    if send.on_ar == Some(OnReply::AcceptWarnings) {
+        table.invalid("on_ar", "\"accept_warnings\"", ON_REPLY_ALLOWED);
+    }
+    if send.replies == Some(Replies::Never) && send.awaits.is_some() {
+        table.invalid("await", "set", "only without replies = \"never\"");
+    }
     table.set("connection", &mut send.connection, CONNECTION_ALLOWED);
     let connections_allowed = "\"each\", \"shared\" or a number";
     table.set("connections", &mut send.connections, connections_allowed);

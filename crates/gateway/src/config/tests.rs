@@ -47,6 +47,8 @@ charset = "Shift_JIS"
 match = "lenient"
 await = "application"
 on_ae = "reject"
+replies = "always"
+application_replies = false
 on_ar = "unavailable"
 connection = "per_message"
 
@@ -103,7 +105,9 @@ fn every_key_is_read() {
     assert_eq!(config.state, Some("/var/lib/ordo-gateway".into()));
     assert_eq!(config.send[0].destination, "default");
     let archive = SendConfig {
-        on_ae: OnReply::Reject,
+        on_ae: Some(OnReply::Reject),
+        replies: Some(Replies::Always),
+        application_replies: Some(false),
         on_ar: Some(OnReply::Unavailable),
         interface: "RAD".to_owned(),
         destination: "archive".to_owned(),
@@ -304,7 +308,7 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
         format!("listen[1].ignored is \"MSH-2\"; allowed: {fields}"),
         format!("listen[1].ignored is \"PID\"; allowed: {fields}"),
         "send[0].address is missing; allowed: \"host:port\", or url instead".to_owned(),
-        "send[0].adress is not a key of the configuration; allowed: interface, destination, address, charset, match, await, on_ae, on_ar, connection, connections, tls, url, secret_file, authorization_file, content_type, timeout_ms, concurrency, retry_after_ms_max, rejects_max, status".to_owned(),
+        "send[0].adress is not a key of the configuration; allowed: interface, destination, address, charset, match, await, replies, application_replies, on_ae, on_ar, connection, connections, tls, url, secret_file, authorization_file, content_type, timeout_ms, concurrency, retry_after_ms_max, rejects_max, status".to_owned(),
         "send[2].match is \"loose\"; allowed: \"strict\", \"lenient\" or \"any\"".to_owned(),
         "send[2].await is \"CA\"; allowed: \"commit\" or \"application\"".to_owned(),
         "send[2].connection is 1; allowed: \"keep\" or \"per_message\"".to_owned(),

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ordo_client::{Accepted, Reason, SendError};
 use ordo_hl7::ack::{
-    ErrorCondition, Outcome, Refusal, Verdict, acknowledge_with, is_final, reject_unreadable_with,
+    ErrorCondition, Outcome, Refusal, Verdict, acknowledge_with, asks_commit, is_final,
+    reject_unreadable_with, reply_code,
 };
 use ordo_hl7::batch::{Frame, MESSAGES_MAX};
 use ordo_hl7::charset::Reading;
@@ -68,6 +69,22 @@ impl<K: Sink> Inbound<K> {
         };
         self.keep(payload, refused, replies.first());
         replies
+    }
+
+    /// The interface of a frame whose sender expects no reply if all goes well.
+    pub(super) fn unanswered_interface(&self, payload: &Bytes) -> Option<String> {
+        let message = match Message::read_in(payload, self.messages.charset) {
+            Err(MshError::Batch) => {
+                return self.unanswered_interface(Frame::open(payload)?.messages.first()?);
+            }
+            read => read.ok()?,
+        };
+        let is_answered = if is_final(&message) {
+            asks_commit(&message, Verdict::Accept)
+        } else {
+            reply_code(&message.msh(), Verdict::Accept).is_some()
+        };
+        (!is_answered).then(|| self.router.name_of(&message.msh()))
     }
 
     /// Puts the replies to a frame's messages into an envelope, if the frame had one.
@@ -138,6 +155,12 @@ impl<K: Sink> Inbound<K> {
                     self.metrics.accepted(interface, took, accepted.duplicate);
                     let sequence = accepted.sequence;
                     tracing::debug!(interface, %peer, sequence, "accepted");
+                    if let Some(late) = &self.late
+                        && read.is_reply
+                    {
+                        late.offer(payload, self.messages.charset, accepted.duplicate)
+                            .await;
+                    }
                     Outcome::Accepted
                 }
                 Err(error) => {
@@ -188,7 +211,17 @@ impl<K: Sink> Inbound<K> {
         message.headers = headers_of(&self.messages.headers, &read);
         let msh = read.msh();
         self.check_number(&msh)?;
-        Ok(Read { msh, id, message })
+        let is_reply = read
+            .segments()
+            .skip(1)
+            .find(|segment| !matches!(segment.name(), b"SFT" | b"UAC" | b"ARV"))
+            .is_some_and(|segment| segment.name() == b"MSA");
+        Ok(Read {
+            msh,
+            id,
+            message,
+            is_reply,
+        })
     }
 
     /// Reads a message in order to reply to it or to name it. A shifted header is read in a character set that puts its
@@ -213,7 +246,7 @@ impl<K: Sink> Inbound<K> {
         let (time, id) = (Hl7Time::now(), self.reply_ids.next());
         let codes = self.messages.reply_codes;
         match self.addressed(payload) {
-            Ok(message) if is_final(&message) => None,
+            Ok(message) if is_final(&message) && !asks_commit(&message, outcome.verdict()) => None,
             Ok(message) => acknowledge_with(codes, &message.msh(), outcome, expected, time, &id),
             Err(error) => {
                 let refusal = outcome.refusal().cloned();
@@ -320,6 +353,7 @@ struct Read<'a> {
     msh: Msh<'a>,
     id: Uuid,
     message: ordo_client::Message,
+    is_reply: bool,
 }
 
 /// Returns true if the interface no longer exists.

@@ -5,7 +5,9 @@
 //! which no frame has begun and no reply is pending, so that nothing is cut off. Its sender connects again when it has
 //! something to send.
 
-use std::collections::HashMap;
+mod succession;
+
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
@@ -30,14 +32,15 @@ pub(crate) struct ConnectionLimiter {
 #[derive(Default)]
 struct LimiterState {
     next: u64,
-    members: HashMap<u64, Member>,
+    members: BTreeMap<u64, Member>,
 }
 
 struct Member {
     /// Start of its idleness; `None` while a frame has begun or is being answered.
     idle_since: Option<Instant>,
-    /// Tells the connection to close and free its slot.
+    /// Tells the connection to close and free its slot. It is also canceled once the connection has ended.
     leave: CancellationToken,
+    sender: succession::Sender,
 }
 
 impl ConnectionLimiter {
@@ -62,6 +65,7 @@ impl ConnectionLimiter {
         let member = Member {
             idle_since: None,
             leave: leave.clone(),
+            sender: succession::Sender::default(),
         };
         state.members.insert(number, member);
         drop(state);
@@ -144,6 +148,7 @@ impl ConnectionSlot {
 impl Drop for SlotGuard {
     fn drop(&mut self) {
         self.limiter.state().members.remove(&self.number);
+        self.leave.cancel();
     }
 }
 

@@ -167,6 +167,14 @@ impl<K: Sink> InterfaceRouter<K> {
         }
     }
 
+    /// The name of a message's interface, which need not exist; empty if its header makes none.
+    pub(super) fn name_of(&self, msh: &Msh<'_>) -> String {
+        match self {
+            Self::One(target) => target.interface.clone(),
+            Self::ByHeader(many) => many.route.interface_of(msh).unwrap_or_default(),
+        }
+    }
+
     /// Forgets an interface that no longer exists, so that it is looked up again, if messages name their interfaces.
     pub(super) fn forget(&self, interface: &str) -> bool {
         match self {

@@ -134,6 +134,7 @@ impl Bench {
             abort,
             tasks,
             refused_frames: Default::default(),
+            late: None,
         };
         Self {
             inbound: Arc::new(inbound),

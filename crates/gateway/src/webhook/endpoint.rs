@@ -16,7 +16,7 @@ use super::headers::{retry_after, set};
 use super::secrets::Secrets;
 use crate::config::{OnStatus, OutboundConfig, WebhookConfig};
 use crate::metrics::Metrics;
-use crate::outbound::dial::{Dial, Tcp};
+use crate::outbound::dial::Tcp;
 use crate::outbound::with_address;
 use crate::seams::SystemSockets;
 use crate::tls::TlsClient;
@@ -207,12 +207,12 @@ impl Endpoint {
 }
 
 impl Slot<'_> {
-    /// Posts a message. Nothing is written before `may_begin` is ready. When `give_up` returns a reason, the connection
+    /// Posts a message. Nothing is written unless `may_begin` agrees. When `give_up` returns a reason, the connection
     /// is closed.
     pub(super) async fn post(
         mut self,
         post: Post,
-        may_begin: impl Future<Output = ()>,
+        may_begin: impl FnOnce() -> bool,
         give_up: impl Future<Output = &'static str>,
     ) -> Result<Response, Failure> {
         let (endpoint, begin) = (self.endpoint, Instant::now());
@@ -233,11 +233,14 @@ impl Slot<'_> {
     async fn exchange(
         &mut self,
         post: Post,
-        may_begin: impl Future<Output = ()>,
+        may_begin: impl FnOnce() -> bool,
     ) -> Result<Response, String> {
         let (endpoint, wants_body) = (self.endpoint, post.wants_body);
         let mut connection = endpoint.connection().await?;
-        may_begin.await;
+        if !may_begin() {
+            endpoint.idle().push(connection);
+            return Err("not begun".to_owned());
+        }
         let limit = endpoint.config.timeout;
         let deadline = Instant::now() + limit;
         let late = |_| format!("no complete response within {limit:?}");

@@ -2,51 +2,48 @@
 //!
 //! Skip markers are acknowledged without a request, as with MLLP.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use futures_util::StreamExt;
 use ordo_client::proto::DeliveredMessage;
 use ordo_client::{
-    Admin, Answer, CallError, ConsumeError, Consumer, Delivery, Position, ReceiverReply,
+    Answer, CallError, ConsumeError, Delivery, GrantState, Position, ReceiverReply, RelayEvent,
     SubscribeTo, Subscription, Uuid,
 };
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use super::endpoint::{Endpoint, Failure, Post, Response};
 use super::headers::{self, set};
 use crate::backoff::Backoff;
-use crate::config::{OnStatus, OutboundConfig};
-use crate::denials::Denials;
-use crate::metrics::{Direction, Metrics, Waiting};
+use crate::config::{OnStatus, SendConfig};
+use crate::metrics::{Direction, Waiting};
+use crate::outbound::directory::listings;
 use crate::outbound::resubscribe::Resubscribe;
-use crate::outbound::{COMES_AGAIN_WITHIN, CREDITS, CUT_OFF, REVOKED};
-
-/// Deliveries requested at once for each interface of a prefix: the next, while one is in flight.
-const CREDITS_PREFIX: u32 = 2;
+use crate::outbound::{
+    self, BEGIN_AGAIN, COMES_AGAIN_WITHIN, CUT_OFF, REVOKED, Shared, is_withdrawn,
+};
 
 /// What the senders of one `[[send]]` share.
 pub(crate) struct Receiver {
     pub(crate) endpoint: Endpoint,
-    pub(crate) destination: String,
-    pub(crate) is_prefix: bool,
-    pub(crate) limits: OutboundConfig,
-    pub(crate) admin: Admin,
-    pub(crate) denials: Denials,
-    pub(crate) metrics: Metrics,
-    pub(crate) abort: CancellationToken,
+    pub(crate) config: SendConfig,
+    pub(crate) shared: Shared,
 }
 
 /// Delivers the messages of one interface.
-pub(crate) struct Sender {
+struct Sender {
     to: Arc<Receiver>,
     interface: String,
     backoff: Backoff,
     /// The message that was tried and is not settled.
     head: Option<Head>,
-    /// Interface id and epoch of the last acknowledged message.
-    acknowledged_in: Option<(Uuid, u64)>,
+    /// The destination is on hold.
+    is_held: bool,
     /// The response to the last try, until it goes with the answer.
     reply: Option<ReceiverReply>,
     stop: CancellationToken,
@@ -62,13 +59,35 @@ struct Head {
 }
 
 impl Receiver {
-    pub(crate) fn sender(self: &Arc<Self>, interface: &str, stop: CancellationToken) -> Sender {
+    /// Runs a sender for each of its interfaces, until the gateway stops.
+    pub(crate) async fn run(self: Arc<Self>, tasks: TaskTracker) {
+        let Shared {
+            admin,
+            denials,
+            stop,
+            ..
+        } = &self.shared;
+        let mut listings = listings(&self.config, admin, denials);
+        let mut running = BTreeMap::new();
+        while let Some(Some(listing)) = stop.run_until_cancelled(listings.next()).await {
+            running.retain(|name, _| listing.names.contains(name));
+            for name in listing.names {
+                running.entry(name).or_insert_with_key(|name: &String| {
+                    let stop = stop.child_token();
+                    tasks.spawn(self.sender(name, stop.clone()).run());
+                    stop.drop_guard()
+                });
+            }
+        }
+    }
+
+    fn sender(self: &Arc<Self>, interface: &str, stop: CancellationToken) -> Sender {
         Sender {
             to: Arc::clone(self),
             interface: interface.to_owned(),
-            backoff: Backoff::new(self.limits.pause_min, self.limits.pause_max),
+            backoff: Backoff::new(self.shared.limits.pause_min, self.shared.limits.pause_max),
             head: None,
-            acknowledged_in: None,
+            is_held: false,
             reply: None,
             stop,
         }
@@ -79,37 +98,38 @@ impl Receiver {
         tokio::select! {
             biased;
             () = delivery.revoked() => REVOKED,
-            () = self.abort.cancelled() => CUT_OFF,
+            () = self.shared.abort.cancelled() => CUT_OFF,
         }
     }
 
     /// Reads the number of consecutive rejections. The cluster counts them, so the count survives a restart or a
     /// takeover, and an operator's skip resets it.
     async fn rejections(&self, interface: &str) -> Result<u32, CallError> {
-        let interface = self.admin.get_interface(interface).await?;
+        let interface = self.shared.admin.get_interface(interface).await?;
         let mut states = interface.destinations.iter();
-        let state = states.find(|state| state.name == self.destination);
+        let state = states.find(|state| state.name == self.config.destination);
         Ok(state.map_or(0, |state| state.failures_in_a_row))
     }
 }
 
 impl Sender {
     /// Delivers until it is stopped; then finishes the request in flight and returns the grant.
-    pub(crate) async fn run(mut self, consumer: Arc<Consumer>) {
-        let mut resubscribe = Resubscribe::new(self.to.denials.clone());
-        let credits = if self.to.is_prefix {
-            CREDITS_PREFIX
-        } else {
-            CREDITS
-        };
+    async fn run(mut self) {
+        let mut resubscribe = Resubscribe::new(self.to.shared.denials.clone());
         loop {
-            let to = SubscribeTo::interface(&self.interface).destination(&self.to.destination);
+            let to =
+                SubscribeTo::interface(&self.interface).destination(&self.to.config.destination);
             let mut delivered = false;
-            let subscription = consumer.subscribe(to.credits(credits));
+            let subscription = self.to.shared.consumer.subscribe(to.relay());
             let Err(error) = self.deliver_all(subscription, &mut delivered).await else {
                 return;
             };
-            let pause = resubscribe.pause(&self.interface, &self.to.destination, &error, delivered);
+            let pause = resubscribe.pause(
+                &self.interface,
+                &self.to.config.destination,
+                &error,
+                delivered,
+            );
             if self.stop.run_until_cancelled(sleep(pause)).await.is_none() {
                 return;
             }
@@ -121,42 +141,111 @@ impl Sender {
         mut subscription: Subscription,
         delivered: &mut bool,
     ) -> Result<(), ConsumeError> {
-        while let Some(Some(delivery)) = self.stop.run_until_cancelled(subscription.next()).await {
-            let delivery = delivery?;
-            *delivered = true;
-            let answer = match delivery.message() {
+        let mut in_hand: Option<Box<Delivery>> = None;
+        loop {
+            tokio::select! {
+                biased;
+                () = self.stop.cancelled() => return Ok(()),
+                event = subscription.next_event() => match event.transpose()? {
+                    None => return Ok(()),
+                    Some(RelayEvent::Delivery(delivery)) => in_hand = Some(delivery),
+                    Some(RelayEvent::Changed(standing)) => {
+                        self.is_held = standing.update.hold_turn != 0;
+                        in_hand.take_if(|delivery| !matches!(standing.grant, GrantState::Granted { epoch, .. } if epoch == delivery.epoch()));
+                    }
+                },
+                () = sleep(BEGIN_AGAIN), if in_hand.is_some() && !self.is_held => {}
+            }
+            if let Some(delivery) = in_hand.take() {
+                *delivered = true;
                 // Boxed, so that the tasks of idle interfaces stay small.
-                Some(message) => Box::pin(self.deliver(&delivery, message)).await,
-                None => Some(Answer::Ack),
-            };
-            let Some(answer) = answer else { break };
-            self.record(&answer);
-            let answered = match self.reply.take() {
-                Some(reply) => delivery.answer_with(answer, reply),
-                None => delivery.answer(answer),
-            };
-            if let Err(error) = answered {
-                tracing::info!(?delivery, %error, "the grant has ended; the message will be delivered again");
+                in_hand = Box::pin(self.attempt(delivery, &mut subscription)).await?;
             }
         }
-        Ok(())
     }
 
-    /// Returns `None` if the sender was stopped before the request began.
-    async fn deliver(&mut self, delivery: &Delivery, message: &DeliveredMessage) -> Option<Answer> {
+    /// Posts a delivery while it follows the subscription. Returns the delivery that is left in hand.
+    async fn attempt(
+        &mut self,
+        delivery: Box<Delivery>,
+        subscription: &mut Subscription,
+    ) -> Result<Option<Box<Delivery>>, ConsumeError> {
+        let mut newer: Option<Box<Delivery>> = None;
+        let mut is_held = self.is_held;
+        let mut is_void = false;
+        let withdrawal = async {
+            while let Some(event) = subscription.next_event().await.transpose()? {
+                match event {
+                    RelayEvent::Changed(standing) => {
+                        is_held = standing.update.hold_turn != 0;
+                        is_void |= !matches!(standing.grant, GrantState::Granted { epoch, .. } if epoch == delivery.epoch());
+                        if is_withdrawn(&standing, delivery.position()) {
+                            break;
+                        }
+                    }
+                    RelayEvent::Delivery(next) => {
+                        let is_same = next.position() == delivery.position()
+                            && next.message() == delivery.message();
+                        newer = Some(next);
+                        if !is_same {
+                            break;
+                        }
+                    }
+                }
+            }
+            Ok::<_, ConsumeError>(())
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = self.deliver(&delivery) => answer,
+            withdrawn = withdrawal => {
+                withdrawn?;
+                self.head = None;
+                self.reply = None;
+                is_void = true;
+                None
+            }
+        };
+        self.is_held = is_held;
+        let Some(answer) = answer else {
+            return Ok(newer.or((!is_void).then_some(delivery)));
+        };
+        self.record(&answer);
+        outbound::answer(&newer.unwrap_or(delivery), answer, self.reply.take());
+        Ok(None)
+    }
+
+    /// Returns `None` if the request may not be begun.
+    async fn deliver(&mut self, delivery: &Delivery) -> Option<Answer> {
+        let Some(message) = delivery.message() else {
+            return Some(Answer::Ack);
+        };
+        if !delivery.may_begin() {
+            return None;
+        }
         let to = Arc::clone(&self.to);
         self.begin(delivery.position());
         let slot = self.stop.run_until_cancelled(to.endpoint.slot()).await?;
-        let (post, begin) = (post_of(delivery, message), Instant::now());
+        let begin = Instant::now();
+        let mut is_refused = false;
+        let may_begin = || {
+            is_refused = !delivery.try_begin();
+            !is_refused
+        };
         let result = slot
-            .post(post, delivery.begin(), to.give_up(delivery))
+            .post(post_of(delivery, message), may_begin, to.give_up(delivery))
             .await;
+        if is_refused {
+            return None;
+        }
         if let Some(head) = &mut self.head {
             head.is_unanswered = result.is_err();
         }
         Some(match result {
             Ok(response) => {
-                to.metrics.acknowledged(&self.interface, begin.elapsed());
+                to.shared
+                    .metrics
+                    .acknowledged(&self.interface, begin.elapsed());
                 self.responded(delivery, &response).await
             }
             Err(failure) => self.failed(delivery, failure),
@@ -194,7 +283,6 @@ impl Sender {
         self.reply = (meaning != OnStatus::Ack).then(|| reply.clone());
         match meaning {
             OnStatus::Ack => {
-                self.acknowledged_in = Some(grant_of(delivery));
                 let (status, reason) = (response.status, response.own_reason());
                 if reason.is_some() || !status.is_success() {
                     let text = reason.or(status.canonical_reason());
@@ -218,9 +306,7 @@ impl Sender {
     async fn rejected(&self, delivery: &Delivery, reason: String) -> Answer {
         let to = &self.to;
         let rejects_max = to.endpoint.config.rejects_max;
-        // The cluster may not have the last acknowledgment yet. Every rejection begins a new epoch, so none has
-        // followed an acknowledgment in this one.
-        let earlier = if rejects_max <= 1 || self.acknowledged_in == Some(grant_of(delivery)) {
+        let earlier = if rejects_max <= 1 {
             Ok(0)
         } else {
             tokio::select! {
@@ -237,7 +323,7 @@ impl Sender {
             Ok(_) => Answer::reject(reason),
             Err(error) => {
                 let reason = format!("{reason}; earlier rejections could not be counted: {error}");
-                Answer::unavailable(to.limits.pause_min, reason)
+                Answer::unavailable(to.shared.limits.pause_min, reason)
             }
         }
     }
@@ -255,14 +341,14 @@ impl Sender {
             "the endpoint is unavailable"
         );
         let repeats = delivery.repeats().saturating_add(1);
-        let is_often = sent && repeats >= self.to.limits.repeats_max;
+        let is_often = sent && repeats >= self.to.shared.limits.repeats_max;
         if let Some(head) = self
             .head
             .as_mut()
             .filter(|head| is_often && !head.is_alarmed)
         {
             head.is_alarmed = true;
-            self.to.metrics.repeat_alarm(interface);
+            self.to.shared.metrics.repeat_alarm(interface);
             tracing::error!(
                 interface,
                 destination,
@@ -274,14 +360,14 @@ impl Sender {
         Answer::Unavailable {
             after,
             sent,
-            hold: is_often && self.to.limits.hold_after_repeats,
+            hold: is_often && self.to.shared.limits.hold_after_repeats,
             reason,
         }
     }
 
     /// Updates the metrics before a try.
     fn begin(&mut self, position: Position) {
-        let metrics = &self.to.metrics;
+        let metrics = &self.to.shared.metrics;
         match &self.head {
             Some(head) if head.position == position => {
                 head.waiting.goes_on();
@@ -303,7 +389,7 @@ impl Sender {
     /// Updates the metrics after a try.
     fn record(&mut self, answer: &Answer) {
         if matches!(answer, Answer::Unavailable { .. }) {
-            self.to.metrics.unavailable(&self.interface);
+            self.to.shared.metrics.unavailable(&self.interface);
         }
         match (answer, &self.head) {
             (Answer::Retry { after, .. } | Answer::Unavailable { after, .. }, Some(head)) => {
@@ -312,10 +398,6 @@ impl Sender {
             _ => self.head = None,
         }
     }
-}
-
-fn grant_of(delivery: &Delivery) -> (Uuid, u64) {
-    (delivery.position().interface_id, delivery.epoch())
 }
 
 fn hold(delivery: &Delivery, reason: String) -> Answer {

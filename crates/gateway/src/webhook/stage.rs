@@ -131,7 +131,7 @@ impl Stage {
             CUT_OFF
         };
         let slot = self.endpoint.slot().await;
-        match slot.post(post_of(&assignment), async {}, cut_off).await {
+        match slot.post(post_of(&assignment), || true, cut_off).await {
             Ok(response) => self.responded(&assignment, response),
             Err(failure) => {
                 tracing::warn!(

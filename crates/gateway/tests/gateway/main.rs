@@ -3,6 +3,7 @@
 
 mod security;
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -11,7 +12,9 @@ use futures_util::{SinkExt, StreamExt};
 use ordo_client::{Reason, Uuid};
 use ordo_demo::lab::{Lab, LabAnswer, LabConfig};
 use ordo_demo::orders::{Order, OrderGenerator};
-use ordo_gateway::config::{FieldName, GatewayConfig, ListenConfig, OutboundConfig, SendConfig};
+use ordo_gateway::config::{
+    FieldName, GatewayConfig, ListenConfig, OnReply, OutboundConfig, SendConfig,
+};
 use ordo_gateway::gateway::{Gateway, StartError};
 use ordo_gateway::mllp::MllpCodec;
 use ordo_gateway::refusals;
@@ -310,6 +313,8 @@ struct Side {
     subscribed: Vec<Subscribe>,
     answers: Vec<(u64, u64, Kind)>,
     unsubscribed: Vec<u32>,
+    /// What is beyond the window of one.
+    unsent: VecDeque<Deliveries>,
 }
 
 impl Side {
@@ -321,6 +326,7 @@ impl Side {
             subscribed: Vec::new(),
             answers: Vec::new(),
             unsubscribed: Vec::new(),
+            unsent: VecDeque::new(),
         };
         side.until_subscribed(1).await;
         side
@@ -340,10 +346,15 @@ impl Side {
             ..DeliverResponse::default()
         };
         for answer in request.answers {
+            let is_ack = matches!(answer.answer, Some(Kind::Ack(_)));
             response.results.push(AnswerResult {
+                checkpoint: answer.sequence - u64::from(!is_ack),
                 subscription: answer.subscription,
                 ..AnswerResult::default()
             });
+            if is_ack {
+                response.deliveries.extend(self.unsent.pop_front());
+            }
             self.answers
                 .push((answer.epoch, answer.sequence, answer.answer.unwrap()));
         }
@@ -386,7 +397,7 @@ impl Side {
     }
 
     /// Grants an epoch and delivers from the sequence after the checkpoint.
-    fn deliver(&self, epoch: u64, checkpoint: u64, contents: Vec<Content>) {
+    fn deliver(&mut self, epoch: u64, checkpoint: u64, contents: Vec<Content>) {
         self.state(State::Granted(SubscriptionGranted {
             epoch,
             checkpoint,
@@ -398,18 +409,17 @@ impl Side {
             content: Some(content),
             ..Delivery::default()
         };
-        let deliveries = contents
+        self.unsent = contents
             .into_iter()
             .zip(checkpoint + 1..)
-            .map(delivery)
+            .map(|numbered| Deliveries {
+                subscription: self.subscription,
+                epoch,
+                deliveries: vec![delivery(numbered)],
+            })
             .collect();
-        let deliveries = Deliveries {
-            subscription: self.subscription,
-            epoch,
-            deliveries,
-        };
         self.stream.send(DeliverResponse {
-            deliveries: vec![deliveries],
+            deliveries: self.unsent.pop_front().into_iter().collect(),
             ..DeliverResponse::default()
         });
     }
@@ -526,7 +536,9 @@ async fn what_the_laboratory_answers_is_reported_to_the_cluster() {
         )),
         _ => LabAnswer::Accept,
     });
-    let gateway = start(sending(lab.address()), &node).await;
+    let mut config = sending(lab.address());
+    config.send[0].on_ae = Some(OnReply::Retry);
+    let gateway = start(config, &node).await;
     let mut side = Side::open(&mut node).await;
     let sent = orders(4);
     side.deliver(1, 0, messages(&sent));
@@ -573,6 +585,32 @@ async fn what_the_laboratory_answers_is_reported_to_the_cluster() {
         panic!("it can't be sent")
     };
     assert!(reject.reason.contains("not HL7: the message begins with"));
+    within(async { tokio::join!(gateway.shutdown(), side.until_end()) }).await;
+}
+
+#[tokio::test]
+async fn a_rejection_that_is_lost_with_the_leader_is_given_to_the_next_one() {
+    let mut node = Node::start().await;
+    let lab = lab().await;
+    lab.answer_with(|message| LabAnswer::Reject(format!("copy {}", message.earlier)));
+    let gateway = start(sending(lab.address()), &node).await;
+    let mut side = Side::open(&mut node).await;
+    side.deliver(1, 0, messages(&orders(1)));
+    loop {
+        let request = side.stream.next().await;
+        if !request.answers.is_empty() {
+            break;
+        }
+        side.take(request);
+    }
+    side.stream
+        .fail(Failure::new(Reason::NotLeader, "an election"));
+    let mut side = Side::open(&mut node).await;
+    side.deliver(2, 0, messages(&orders(1)));
+    let Kind::Reject(reject) = side.answer(2, 1).await else {
+        panic!("AR is a reject")
+    };
+    assert_eq!(reject.reason, "the receiver answered AR: copy 0");
     within(async { tokio::join!(gateway.shutdown(), side.until_end()) }).await;
 }
 

@@ -57,6 +57,8 @@ pub struct ReceivedAck {
     pub text: String,
     /// The reply has error code 206 (application record locked) or 207 (application internal error) of table 0357.
     pub is_outage: bool,
+    /// It has ERR segments, and all of them are warnings or information (ERR-4).
+    pub has_only_warnings: bool,
     /// An ORC segment has an order control code that refuses an order, whatever MSA-1 says.
     pub refuses_order: bool,
     /// Names what the reply has beyond a plain acknowledgement, such as `ERR 102 W`; empty if it has nothing.
@@ -132,6 +134,8 @@ impl ReceivedAck {
             control_id: msa.field(2).raw().to_vec(),
             text: readable(reason, &message.msh()),
             is_outage: is_outage(&message, &msa),
+            has_only_warnings: err
+                .is_some_and(|err| matches!(err.field(4).component(1).trim_ascii(), b"W" | b"I")),
             refuses_order,
             remark: remark.unwrap_or_default(),
             digest: hasher.finish() as u32,

@@ -8,7 +8,7 @@ use ordo_client::Message;
 use ordo_client::proto::InterfaceConfig;
 use ordo_demo::lab::{Lab, LabConfig};
 use ordo_tests::mllp::{Sender, field, framed, gateway, next_frame};
-use ordo_tests::{Nodes, PATIENCE, Process, eventually, free_addresses, get, ordo, until};
+use ordo_tests::{Nodes, PATIENCE, Process, eventually, free_addresses, ordo, until};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -68,7 +68,7 @@ async fn a_commit_binds_an_interface_to_its_connection_and_a_silent_one_delays_n
     create_all(&cluster.admin(), &names, &InterfaceConfig::default()).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let settings = format!(
-        "send = [{{ interface = '*', address = '{}', connections = 4 }}]\n\
+        "send = [{{ interface = '*', address = '{}', connections = 4, application_replies = false }}]\n\
          outbound = {{ pause_ms_min = 10, affinity_ms = 3600000, ack_ms = 600000, ack_ms_max = 600000 }}",
         listener.local_addr().unwrap()
     );
@@ -115,7 +115,7 @@ async fn a_commit_binds_an_interface_to_its_connection_and_a_silent_one_delays_n
         used.insert(deliver("answers", "AA").await);
     }
     assert!(
-        !used.contains(&silent) && (2..=3).contains(&used.len()),
+        !used.contains(&silent) && (1..=3).contains(&used.len()),
         "{used:?}"
     );
     assert_eq!(deliver("commits", "CA-AA").await, bound);
@@ -143,7 +143,7 @@ async fn a_gateway_serves_more_interfaces_than_it_has_file_descriptors() {
     )
     .await;
     let lab = Lab::start(LabConfig::default()).await.unwrap();
-    let addresses = free_addresses(2);
+    let addresses = free_addresses(1);
     let mut command = Command::new("sh");
     command
         .args(["-c", "ulimit -n 100; exec \"$0\" \"$@\" 2>/dev/null"])
@@ -151,7 +151,7 @@ async fn a_gateway_serves_more_interfaces_than_it_has_file_descriptors() {
     command.args(["--cluster", &nodes.addresses(), "gateway"]);
     command.arg(format!("--listen={{MSH-4}}={}", addresses[0]));
     command.arg(format!("--send=W*={}", lab.address()));
-    let _gateway = Process::spawn(command.arg(format!("--http={}", addresses[1]))).unwrap();
+    let _gateway = Process::spawn(&mut command).unwrap();
     for round in 1..=2 {
         let connect = async || Sender::connect(addresses[0]).await.ok();
         let mut sender = eventually("the gateway", connect).await;
@@ -164,7 +164,4 @@ async fn a_gateway_serves_more_interfaces_than_it_has_file_descriptors() {
             until(site, || lab.filed(site) == expected).await;
         }
     }
-    let metrics = get(addresses[1], "/metrics").await.unwrap();
-    assert!(metrics.contains("evicted_connections_total{reply=\"none\"}"));
-    assert!(metrics.contains("evicted_connections_total{reply=\"owed\"} 0"));
 }

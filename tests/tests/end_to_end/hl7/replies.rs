@@ -4,7 +4,7 @@ use crate::support::shell::Shell;
 use ordo_client::proto::{self, Decider, DeliveryState, MessagePart, ReplyKind};
 use ordo_client::{Admin, Message, MessageSelector};
 use ordo_tests::clients::create;
-use ordo_tests::mllp::{framed, gateway};
+use ordo_tests::mllp::{Sender, framed, gateway};
 use ordo_tests::scripted_lab::{ScriptedLab, Step};
 use ordo_tests::{Nodes, eventually};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -172,7 +172,8 @@ async fn rejections_in_a_backlog_in_an_order_response_and_after_a_restart_all_re
         }
         "101" => vec![
             reply_to("50", "AR", ERRORS),
-            reply_to("51", "AE", ERRORS),
+            reply_to("unknown", "AR", ERRORS),
+            reply_to("other", "AE", ERRORS),
             reply_to("101", "AA", ""),
         ],
         id => vec![reply_to(id, "CA", "")],
@@ -242,5 +243,75 @@ async fn rejections_in_a_backlog_in_an_order_response_and_after_a_restart_all_re
     let dismiss = "ordo delivery dismiss RAD --destination lis --unmatched 2";
     shell.says(dismiss, 0, "2 rejections of lis; 1 still").await;
     shell.says(dismiss, 0, "1 rejection of lis; 0 still").await;
-    shell.says("ordo why RAD", 0, "has rejected 32").await;
+    shell.says("ordo why RAD", 0, "has rejected 33").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replies_that_are_lost_with_a_connection_are_overdue_until_they_come_or_are_dismissed() {
+    let shell = Shell::new().await;
+    shell
+        .ok("ordo interface create RAD --destination lis; ordo interface create replies")
+        .await;
+    let producer = shell.nodes.cluster().unwrap().producer().start().unwrap();
+    for id in 1..=3 {
+        let order = format!("MSH|^~\\&|HIS|WARD|LIS|LAB|20240101||ORM^O01|{id}|P|2.5|||AL|AL\r");
+        producer.send("RAD", Message::new(order)).await.unwrap();
+    }
+    let lab = ScriptedLab::start(|order| match order.control_id.as_str() {
+        "1" => vec![reply_to("1", "CA", "")],
+        "2" => vec![reply_to("2", "CA", ""), Step::Close],
+        id => vec![reply_to(id, "CA", ""), reply_to(id, "AA", "")],
+    });
+    let lab = lab.await.unwrap();
+    let settings = format!(
+        "listen = [{{ address = '127.0.0.1:0', interface = 'replies' }}]\n\
+         send = [{{ interface = 'RAD', destination = 'lis', address = '{}', application_replies = true }}]\n\
+         outbound = {{ affinity_ms = 100, pause_ms_min = 10 }}",
+        lab.address()
+    );
+    let first = gateway(&shell.nodes, &settings).await.unwrap();
+    let admin = shell.nodes.cluster().unwrap().admin();
+    let until_overdue = async |count: u64| {
+        eventually("the overdue replies", async || {
+            let destination = admin
+                .get_interface("RAD")
+                .await
+                .unwrap()
+                .destinations
+                .remove(0);
+            (destination.checkpoint == 3
+                && destination.owed_replies == count
+                && destination.overdue_replies == count)
+                .then_some(())
+        })
+        .await;
+    };
+    until_overdue(2).await;
+    first.shutdown().await;
+    let dismiss = "ordo delivery dismiss RAD --destination lis --overdue";
+    shell
+        .until(&format!("ordo status | grep '{dismiss}'"))
+        .await;
+
+    let second = gateway(&shell.nodes, &settings).await.unwrap();
+    let mut sender = Sender::connect(second.listening()[0]).await.unwrap();
+    let rejection =
+        "MSH|^~\\&|LIS|LAB|HIS|WARD|20240101||ACK|R1|P|2.5|||AL|NE\rMSA|AR|1|no such test\r";
+    assert_eq!(sender.send(&rejection.into()).await.unwrap().0, "CA");
+    until_overdue(1).await;
+    shell
+        .says("ordo message show RAD 1", 0, "no such test")
+        .await;
+    shell.says("ordo why RAD", 0, "#2").await;
+    shell
+        .says(dismiss, 0, "dismissed 1 unanswered commit")
+        .await;
+    until_overdue(0).await;
+    let seen: Vec<_> = lab
+        .seen()
+        .into_iter()
+        .map(|order| order.control_id)
+        .collect();
+    assert_eq!(seen, ["1", "2", "3"]);
+    second.shutdown().await;
 }

@@ -184,3 +184,31 @@ pub async fn a_request_is_aborted_when_the_grant_may_have_ended(world: &World) {
     assert_eq!(requests[0]["webhook-id"], requests[1]["webhook-id"]);
     gateway.stop().await;
 }
+
+pub async fn a_hold_names_the_request_under_way_and_a_cancel_ends_it(world: &World) {
+    const NAME: &str = "canceled";
+    world.create(NAME, &[]).await;
+    world.send(NAME, json!(["hang"])).await;
+    world.send_statuses(NAME, &[204]).await;
+    let gateway = world.gateway(&(world.send_table(NAME) + "timeout_ms = '10m'"));
+    eventually("a request", async || world.requests(NAME).pop()).await;
+    let run = async |arguments: &[&str]| {
+        let output = world.nodes.ordo(arguments).await.unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let held = run(&["delivery", "hold", NAME, "--why", "downtime", "-o", "json"]).await;
+    let held: serde_json::Value = serde_json::from_str(&held).unwrap();
+    assert_eq!(held["not_stopped"][0]["interface"], NAME);
+    run(&["cancel", NAME, "1", "--destination", "default"]).await;
+    world
+        .destination(NAME, "the confirmation", |state| {
+            state.hold_confirmation() == proto::HoldConfirmation::Stopped
+        })
+        .await;
+    assert_eq!(column(&world.requests(NAME), "ordo-sequence"), ["1"]);
+    run(&["delivery", "resume", NAME]).await;
+    world.delivered(NAME, 2).await;
+    assert_eq!(column(&world.requests(NAME), "ordo-sequence"), ["1", "2"]);
+    gateway.stop().await;
+}

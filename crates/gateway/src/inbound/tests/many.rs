@@ -97,6 +97,7 @@ pub(super) fn many_into<K: Sink>(
         abort,
         tasks,
         refused_frames: Default::default(),
+        late: None,
     };
     Many {
         inbound,

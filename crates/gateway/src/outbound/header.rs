@@ -1,0 +1,101 @@
+//! What the header of an outgoing message says about the replies to it.
+
+use ordo_hl7::ack::{AckMode, is_final};
+use ordo_hl7::message::Message;
+use ordo_hl7::msh::is_blank;
+
+use super::reply::party_hash;
+use crate::config::{Await, Match, SendConfig};
+use crate::connection::WriteError;
+use crate::mllp::{END_OF_FRAME, START_OF_FRAME};
+
+#[derive(Clone, Debug)]
+pub(super) struct Header {
+    /// MSH-10.
+    pub(super) id: Box<[u8]>,
+    /// The hash of MSH-3 and MSH-4.
+    pub(super) sender: u32,
+    /// It is itself a reply, which nobody needs to answer.
+    pub(super) is_final: bool,
+    /// It asks for no reply that would settle it as accepted.
+    pub(super) is_unasked: bool,
+    /// It asks for a commit before any other reply.
+    pub(super) asks_commit: bool,
+    pub(super) commit: Commit,
+    pub(super) follows: Follows,
+}
+
+/// Effect of a CA.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Commit {
+    Settles,
+    /// It settles the message unless an application reply follows shortly.
+    SettlesAlone,
+    /// It settles nothing, but the message is not sent again.
+    Waits,
+}
+
+/// Whether the message asks for an application reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Follows {
+    Never,
+    Perhaps,
+    /// At least if all goes well.
+    Requested,
+}
+
+impl Header {
+    /// Fails with the reason why the message cannot be sent.
+    pub(super) fn read(payload: &[u8], to: &SendConfig) -> Result<Self, String> {
+        let unsendable = |error| format!("the message can't be sent over MLLP: {error}");
+        let message = Message::read_in(payload, to.charset).map_err(unsendable)?;
+        let msh = message.msh();
+        if to.matching == Match::Strict {
+            msh.check_alignment()
+                .and(msh.control_id())
+                .map_err(unsendable)?;
+        }
+        for byte in [START_OF_FRAME, END_OF_FRAME] {
+            if payload.contains(&byte) {
+                let position = payload.iter().take_while(|other| **other != byte).count();
+                return Err(WriteError::Unframable { byte, position }.to_string());
+            }
+        }
+        let application = msh.application_acknowledgement_type().trim_ascii();
+        let asks_application = matches!(application, b"AL" | b"SU");
+        let accept = if asks_application && is_blank(msh.accept_acknowledgement_type()) {
+            AckMode::Original
+        } else {
+            AckMode::of(&msh)
+        };
+        let declines_commit = matches!(accept, AckMode::Never | AckMode::OnError);
+        let is_final = is_final(&message);
+        let (is_unasked, commit) = match to.awaits {
+            _ if is_final => (false, Commit::Settles),
+            None if accept == AckMode::Original || (declines_commit && asks_application) => {
+                (false, Commit::SettlesAlone)
+            }
+            None | Some(Await::Commit) => (declines_commit, Commit::Settles),
+            Some(Await::Application) if matches!(application, b"NE" | b"ER") => {
+                (declines_commit, Commit::SettlesAlone)
+            }
+            Some(Await::Application) => (false, Commit::Waits),
+        };
+        let follows = if is_final || application == b"NE" {
+            Follows::Never
+        } else if asks_application || accept == AckMode::Original {
+            Follows::Requested
+        } else {
+            Follows::Perhaps
+        };
+        Ok(Self {
+            id: msh.field(10).into(),
+            sender: party_hash(msh.sending_application(), msh.sending_facility()),
+            is_final,
+            is_unasked,
+            asks_commit: matches!(accept, AckMode::Always | AckMode::OnSuccess),
+            commit,
+            follows,
+        })
+    }
+}

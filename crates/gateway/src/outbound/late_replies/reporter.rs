@@ -1,0 +1,356 @@
+//! Looks late replies up in the cluster, and records what they mean.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ordo_client::proto::{
+    AwaitingMessage, AwaitingMessages, NoteDeliveryRequest, ReceiverHabits, ReplyChanges,
+    TrackRepliesRequest,
+};
+use ordo_client::{Cluster, Reason};
+use tokio::sync::{Semaphore, broadcast, mpsc};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::matching::{LOOKUPS_MAX, LOOKUPS_SETTLED, Meaning, covers, is_withdrawn};
+use super::{
+    BROADCAST_MAX, LateReplies, LateReply, PAUSE_MAX, PAUSE_MIN, QUEUED_BYTES_MAX, Queued,
+    persistently,
+};
+use crate::backoff::Backoff;
+use crate::config::SendConfig;
+use crate::metrics::Metrics;
+use crate::outbound::reply::Reply;
+use crate::refusals::{Refusals, Refused};
+use crate::refused_frames::RefusedFrames;
+
+/// Replies at once. The cluster recognizes a repeated report of an unmatched rejection among the last 64.
+const BATCH_MAX: usize = 64;
+/// Time for the remaining replies after the abort.
+const END_MAX: Duration = Duration::from_secs(1);
+const TRACKING_LEVEL: u32 = 7;
+
+pub(crate) struct Reporter {
+    /// The gateway's tables for MLLP.
+    pub(crate) tables: Vec<Arc<SendConfig>>,
+    pub(crate) cluster: Cluster,
+    pub(crate) metrics: Metrics,
+    pub(crate) refusals: Refusals,
+    pub(crate) frames: Option<RefusedFrames>,
+    pub(crate) abort: CancellationToken,
+}
+
+/// The replies that the reporter has taken up.
+struct Backlog {
+    queue: mpsc::UnboundedReceiver<Queued>,
+    /// By the time of their next lookup.
+    waiting: BTreeMap<(Instant, u64), Queued>,
+    numbered: u64,
+    batch: Vec<Queued>,
+}
+
+impl Backlog {
+    fn add(&mut self, queued: Queued, pause: Duration) {
+        self.numbered += 1;
+        self.waiting
+            .insert((Instant::now() + pause, self.numbered), queued);
+    }
+
+    /// Moves the replies that are due to the batch. Two for the same id take turns, so that the second sees the first.
+    fn fill_batch(&mut self) {
+        while let Ok(queued) = self.queue.try_recv() {
+            self.add(queued, Duration::ZERO);
+        }
+        let mut ids = BTreeSet::new();
+        let due = self
+            .waiting
+            .range(..(Instant::now(), u64::MAX))
+            .take(16 * BATCH_MAX);
+        let distinct = due.filter(|(_, queued)| {
+            let query = queued.late.query();
+            ids.insert((query.id_hash, query.sender_hash))
+        });
+        let keys: Vec<_> = distinct.map(|(key, _)| *key).take(BATCH_MAX).collect();
+        self.batch
+            .extend(keys.iter().filter_map(|key| self.waiting.remove(key)));
+    }
+
+    /// A listener has stored the others.
+    fn rejections(&self) -> u64 {
+        let all = self.waiting.values().chain(&self.batch);
+        all.filter(|queued| queued.late.origin.is_some() && queued.late.reply.ack.is_rejection())
+            .count() as u64
+    }
+}
+
+impl Reporter {
+    /// Returns the queue's input, and the task.
+    pub(crate) fn start(self) -> (LateReplies, impl Future<Output = ()>) {
+        self.metrics.dropped_replies(0, 0);
+        let (sender, queue) = mpsc::unbounded_channel();
+        let input = LateReplies {
+            queue: sender,
+            bytes: Arc::new(Semaphore::new(QUEUED_BYTES_MAX)),
+            tables: self.tables.clone().into(),
+            at_listeners: broadcast::Sender::new(BROADCAST_MAX),
+            metrics: self.metrics.clone(),
+        };
+        (input, self.run(queue))
+    }
+
+    async fn run(self, queue: mpsc::UnboundedReceiver<Queued>) {
+        let mut backlog = Backlog {
+            queue,
+            waiting: BTreeMap::new(),
+            numbered: 0,
+            batch: Vec::new(),
+        };
+        // The senders end at the abort, and may add their last replies then.
+        let aborted = async {
+            self.abort.cancelled().await;
+            sleep(END_MAX).await;
+        };
+        tokio::select! {
+            () = self.report_all(&mut backlog) => {}
+            () = self.check_level() => {}
+            () = aborted => {}
+        }
+        backlog.fill_batch();
+        let rejections = backlog.rejections();
+        if rejections > 0 {
+            self.metrics.dropped_replies(0, rejections);
+            tracing::error!(
+                rejections,
+                "stopping before all late rejections were stored; check the last messages at the receiver"
+            );
+        }
+    }
+
+    /// Says what an older cluster lacks. Never returns.
+    async fn check_level(&self) {
+        let admin = self.cluster.admin();
+        if !self.tables.is_empty()
+            && let Ok(false) = persistently(|| admin.has_level(TRACKING_LEVEL)).await
+        {
+            tracing::warn!(
+                "below feature level {TRACKING_LEVEL}, the cluster does not keep how receivers reply or which replies they owe: a late reply matches only on its own connection, and a missing one is neither awaited nor reported; upgrade all nodes, then run `ordo cluster level raise`"
+            );
+        }
+        std::future::pending().await
+    }
+
+    async fn report_all(&self, backlog: &mut Backlog) {
+        loop {
+            let is_closed = backlog.queue.is_closed();
+            backlog.fill_batch();
+            if backlog.batch.is_empty() {
+                let next = backlog.waiting.keys().next().map(|(at, _)| *at);
+                if is_closed && next.is_none() {
+                    return;
+                }
+                tokio::select! {
+                    queued = backlog.queue.recv(), if !is_closed => if let Some(queued) = queued { backlog.add(queued, Duration::ZERO) },
+                    () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
+                }
+                continue;
+            }
+            let batch = &backlog.batch;
+            let queries: Vec<_> = batch.iter().map(|queued| queued.late.query()).collect();
+            let admin = self.cluster.admin();
+            // Nodes before version 0.6 await nothing.
+            let mut results = persistently(|| admin.find_awaited_replies(queries.clone()))
+                .await
+                .unwrap_or_default();
+            results.resize_with(queries.len(), Default::default);
+            let mut reports = Vec::new();
+            for (queued, found) in backlog.batch.iter_mut().zip(results) {
+                queued.lookups += 1;
+                if is_closed && queued.lookups > LOOKUPS_SETTLED {
+                    queued.lookups = LOOKUPS_MAX;
+                }
+                reports.push(self.report(&queued.late, found, queued.lookups));
+            }
+            let are_done = join_all(reports).await;
+            for (mut queued, is_done) in
+                std::mem::take(&mut backlog.batch).into_iter().zip(are_done)
+            {
+                // Most replies that a listener cannot match at once are only passing through.
+                if !queued.late.reply.ack.is_rejection() || queued.lookups >= LOOKUPS_SETTLED {
+                    queued.listener = None;
+                }
+                if !is_done {
+                    let pause = Backoff::new(PAUSE_MIN, PAUSE_MAX).after(queued.lookups - 1);
+                    backlog.add(queued, pause);
+                }
+            }
+        }
+    }
+
+    /// The tables whose receiver may have sent a reply.
+    fn tables_of<'a>(&'a self, late: &'a LateReply) -> impl Iterator<Item = &'a SendConfig> {
+        self.tables.iter().map(Arc::as_ref).filter(|table| {
+            late.origin
+                .as_ref()
+                .is_none_or(|origin| origin.to.address == table.address)
+        })
+    }
+
+    /// Returns false if the reply has to be looked up again.
+    async fn report(&self, late: &LateReply, mut found: AwaitingMessages, lookups: u32) -> bool {
+        let table_of = |message: &_| self.tables_of(late).find(|table| covers(table, message));
+        late.narrow(&mut found, |message| table_of(message).is_some());
+        let is_alone = self
+            .tables_of(late)
+            .enumerate()
+            .all(|(earlier, table)| earlier == 0 && table.prefix().is_none());
+        let reply = &late.reply;
+        let (messages, is_matched) = match late.meaning(found, lookups, is_alone) {
+            Meaning::Open => return false,
+            Meaning::Repetition => return true,
+            Meaning::Unknown => {
+                if let Some(origin) = &late.origin {
+                    self.report_unmatched(reply, &origin.to, &origin.interface)
+                        .await;
+                }
+                return true;
+            }
+            Meaning::One(message) => (vec![message], true),
+            Meaning::Several(messages) => (messages, false),
+        };
+        let first = &messages[0];
+        let Some(to) = table_of(first) else {
+            return true;
+        };
+        let mut is_stored = is_matched && is_withdrawn(first);
+        if is_matched && !is_stored {
+            match self.note(reply, to, first).await {
+                Ok(()) => is_stored = true,
+                Err(error)
+                    if error.refusal().reason == Reason::NotAcknowledged
+                        && lookups < LOOKUPS_MAX =>
+                {
+                    return false;
+                }
+                Err(error) => {
+                    tracing::warn!(interface = first.interface, destination = to.destination, sequence = first.sequence, %error, "could not store the receiver's late reply in the message's history")
+                }
+            }
+        }
+        if !is_stored {
+            self.report_unmatched(reply, to, &first.interface).await;
+        }
+        // One message fewer awaits a reply, even if it is not known which. The others then get no reply in their histories.
+        for rival in messages[1..].iter().filter(|rival| !rival.is_doubtful) {
+            let changes = ReplyChanges {
+                doubtful: vec![rival.sequence],
+                ..Default::default()
+            };
+            self.track(rival, changes).await;
+        }
+        if first.awaited.is_some() && !reply.only_commits() {
+            let shows_habit = to.application_replies.is_none()
+                && !is_withdrawn(first)
+                && !reply.is_rejection(to)
+                && late.hint.as_ref().is_none_or(|hint| hint.was_committed);
+            let habits = ReceiverHabits {
+                replies_later: shows_habit.then_some(true),
+                answers_unasked: None,
+            };
+            let changes = ReplyChanges {
+                closed: vec![first.sequence],
+                habits: Some(habits),
+                ..Default::default()
+            };
+            self.track(first, changes).await;
+        }
+        true
+    }
+
+    async fn note(
+        &self,
+        reply: &Reply,
+        to: &SendConfig,
+        message: &AwaitingMessage,
+    ) -> Result<(), ordo_client::CallError> {
+        let request = NoteDeliveryRequest {
+            sequence: message.sequence,
+            epoch: message.epoch,
+            interface_id: message.interface_id.clone(),
+            reply: Some(reply.to_proto(to)),
+            ..note_of(reply, to, &message.interface)
+        };
+        let admin = self.cluster.admin();
+        persistently(|| admin.note_delivery(request.clone())).await?;
+        self.metrics
+            .late_reply(&message.interface, reply.ack.code.as_str());
+        if request.is_rejection {
+            tracing::error!(
+                interface = message.interface,
+                destination = to.destination,
+                sequence = message.sequence,
+                code = request.code,
+                "the receiver refused a message that it had accepted earlier; check the message at the receiver"
+            );
+        }
+        Ok(())
+    }
+
+    async fn track(&self, message: &AwaitingMessage, changes: ReplyChanges) {
+        let request = TrackRepliesRequest {
+            interface: message.interface.clone(),
+            destination: message.destination.clone(),
+            interface_id: message.interface_id.clone(),
+            epoch: message.epoch,
+            changes: Some(changes),
+        };
+        let admin = self.cluster.admin();
+        if let Err(error) = persistently(|| admin.track_replies(request.clone())).await {
+            tracing::warn!(interface = message.interface, sequence = message.sequence, %error, "could not record that a reply has come");
+        }
+    }
+
+    /// Counts a rejection at the destination, and keeps it as refused frames are kept.
+    async fn report_unmatched(&self, reply: &Reply, to: &SendConfig, interface: &str) {
+        if !reply.is_rejection(to) {
+            return;
+        }
+        let destination = &to.destination;
+        let address = &to.address;
+        let code = reply.ack.code;
+        tracing::error!(interface, destination, address, %code, "the receiver sent a rejection that matches no message; check at the receiver which one it refused");
+        self.metrics.unmatched_rejection(interface);
+        // The list of refusals has none of a receiver's words.
+        let reason =
+            format!("a rejection ({code}) from destination {destination} matches no message");
+        let mut refused = Refused::now(interface, address, &reply.ack.control_id, &reason);
+        self.refusals.add(refused.clone());
+        let request = NoteDeliveryRequest {
+            unmatched_id: self.cluster.random_uuid().as_u64_pair().1,
+            ..note_of(reply, to, interface)
+        };
+        let admin = self.cluster.admin();
+        let counted = persistently(|| admin.note_delivery(request.clone())).await;
+        if let Err(error) = &counted {
+            tracing::warn!(interface, destination, %error, "could not count an unmatched rejection in the cluster");
+        }
+        if let Some(frames) = &self.frames {
+            refused.reason = format!("{reason}: {}", reply.sentence());
+            frames
+                .add_rejection(&reply.body, &refused, counted.is_ok())
+                .await;
+        }
+    }
+}
+
+fn note_of(reply: &Reply, to: &SendConfig, interface: &str) -> NoteDeliveryRequest {
+    NoteDeliveryRequest {
+        interface: interface.to_owned(),
+        destination: to.destination.clone(),
+        code: reply.to_proto(to).code,
+        text: reply.ack.text.clone(),
+        is_rejection: reply.is_rejection(to),
+        ..NoteDeliveryRequest::default()
+    }
+}

@@ -1,0 +1,325 @@
+//! The state machine of one `[[send]]`. It has no I/O and no clock: the driver sets the time, passes on what has happened,
+//! and takes the [outputs](Output).
+//!
+//! An input changes a row and marks it. [`Machine::advance`] then looks at the marked rows, and each derives from its state
+//! what to do and when to be looked at again. A look too many is therefore harmless.
+
+/// Logs an event of an interface, with its receiver and its current message.
+macro_rules! log {
+    ($level:ident, $machine:expr, $id:expr, $($event:tt)+) => {
+        tracing::$level!(
+            interface = &*$machine.interfaces[$id].name,
+            destination = $machine.to.destination,
+            address = $machine.to.address,
+            sequence = $machine.interfaces[$id].current.map(|position| position.sequence),
+            $($event)+
+        )
+    };
+}
+
+mod answers;
+mod connections;
+mod interfaces;
+mod replies;
+mod tables;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use ordo_client::proto::{ReceiverHabits, ReplyChanges, ReplyQuery, TrackRepliesRequest};
+use ordo_client::{Answer, Position, ReceiverReply};
+use tokio::time::Instant;
+
+use self::tables::{Connection, Interface, Rank};
+use super::header::Header;
+use super::late_replies::LateReply;
+use crate::config::{ConnectionUse, Connections, OutboundConfig, Replies, SendConfig};
+use crate::metrics::Metrics;
+
+/// An index that the driver chooses.
+pub(super) type InterfaceId = usize;
+/// Never used twice.
+pub(super) type ConnectionId = u64;
+
+/// A message to deliver.
+#[derive(Clone, Debug)]
+pub(super) struct Job {
+    pub(super) position: Position,
+    pub(super) epoch: u64,
+    pub(super) edits: u32,
+    pub(super) attempts: u32,
+    pub(super) repeats: u32,
+    pub(super) header: Header,
+}
+
+#[derive(Debug)]
+pub(super) enum Output {
+    Dial(ConnectionId, InterfaceId),
+    /// Write the interface's delivery, if it may still be begun.
+    Write(ConnectionId, InterfaceId),
+    Close(ConnectionId),
+    /// Acknowledge the delivery, with the code and text for its history.
+    Accept(InterfaceId, Option<(String, String)>, ReceiverReply),
+    Answer(InterfaceId, Answer, Option<ReceiverReply>),
+    /// Drop the delivery without an answer.
+    Drop(InterfaceId),
+    /// The delivery takes too long, for this reason.
+    Delay(InterfaceId, String),
+    /// The receiver has answered a held message after all.
+    EndHold(InterfaceId),
+    /// The receiver is back before the end of these interfaces' pauses.
+    Resume(BTreeSet<Arc<str>>),
+    Track(TrackRepliesRequest),
+    Late(Box<LateReply>),
+    /// Ask the cluster which other messages a reply may mean. The number identifies the question.
+    FindRivals(InterfaceId, u64, ReplyQuery),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Row {
+    Interface(InterfaceId),
+    Connection(ConnectionId),
+}
+
+/// What the receiver has done so far. The cluster keeps the first two.
+#[derive(Default)]
+struct Receiver {
+    answers_unasked: bool,
+    replies_later: bool,
+    /// It has committed the last message that asked for it.
+    commits: bool,
+    /// It sends replies that name no message.
+    is_nameless: bool,
+    /// It has closed a connection shortly after a reply.
+    closes: bool,
+    /// No late reply has come since one was waited for.
+    was_awaited_in_vain: bool,
+    /// The senders that it has named in its replies to them.
+    addressed: BTreeSet<u32>,
+    /// It has done so in a late reply too.
+    addresses_late: bool,
+    /// The last attempt to connect has failed.
+    is_refusing: bool,
+    /// Some interfaces were paused because it could not be reached.
+    was_down: bool,
+    /// When the newest message that it has accepted was begun.
+    accepted_begun_at: Option<Instant>,
+    /// The first two messages for which it has reported an internal error since it last accepted one.
+    failing: Vec<Position>,
+}
+
+pub(super) struct Machine {
+    to: Arc<SendConfig>,
+    limits: OutboundConfig,
+    /// Most connections at once.
+    capacity: usize,
+    metrics: Metrics,
+    pub(super) now: Instant,
+    interfaces: Vec<Interface>,
+    connections: BTreeMap<ConnectionId, Connection>,
+    receiver: Receiver,
+    /// The interfaces that wait for any connection.
+    queue: VecDeque<InterfaceId>,
+    free: BTreeSet<(Rank, Instant, ConnectionId)>,
+    /// The connections that are open, and neither spent nor stalled.
+    healthy: BTreeSet<ConnectionId>,
+    dialing: usize,
+    /// No connection is opened before this time; nor, while one is healthy, before the second.
+    dial_at: Instant,
+    grow_at: Instant,
+    /// Number of interfaces that are this gateway's to deliver.
+    ours: usize,
+    /// The last number of a flight, a connection or a question.
+    numbered: u64,
+    is_stopping: bool,
+    marked: VecDeque<Row>,
+    timers: BTreeSet<(Instant, Row)>,
+    pub(super) outputs: VecDeque<Output>,
+}
+
+impl Machine {
+    pub(super) fn new(
+        to: Arc<SendConfig>,
+        limits: OutboundConfig,
+        capacity: usize,
+        metrics: Metrics,
+        now: Instant,
+    ) -> Self {
+        let receiver = Receiver {
+            answers_unasked: to.replies == Some(Replies::Always),
+            replies_later: to.application_replies == Some(true),
+            commits: to.application_replies == Some(true),
+            ..Receiver::default()
+        };
+        Self {
+            to,
+            limits,
+            capacity,
+            metrics,
+            now,
+            receiver,
+            interfaces: Vec::new(),
+            connections: BTreeMap::new(),
+            queue: VecDeque::new(),
+            free: BTreeSet::new(),
+            healthy: BTreeSet::new(),
+            dialing: 0,
+            dial_at: now,
+            grow_at: now,
+            ours: 0,
+            numbered: 0,
+            is_stopping: false,
+            marked: VecDeque::new(),
+            timers: BTreeSet::new(),
+            outputs: VecDeque::new(),
+        }
+    }
+
+    /// Does what follows from the inputs and the time. Returns when that has to be done again at the latest.
+    pub(super) fn advance(&mut self) -> Option<Instant> {
+        while let Some(&(at, row)) = self.timers.first()
+            && at <= self.now
+        {
+            self.timers.pop_first();
+            if let Some(wake_at) = self.timer_of(row) {
+                *wake_at = None;
+            }
+            self.mark(row);
+        }
+        loop {
+            match self.marked.pop_front() {
+                Some(Row::Interface(id)) => self.examine_interface(id),
+                Some(Row::Connection(id)) => self.examine_connection(id),
+                None if self.dispatch() => {}
+                None => break,
+            }
+        }
+        let dials = [self.dial_at, self.grow_at]
+            .into_iter()
+            .filter(|at| *at > self.now && !self.queue.is_empty());
+        dials.chain(self.timers.first().map(|(at, _)| *at)).min()
+    }
+
+    /// Begins no further message, and closes each connection once nothing more is expected on it.
+    pub(super) fn stop(&mut self) {
+        self.is_stopping = true;
+        self.marked
+            .extend((0..self.interfaces.len()).map(Row::Interface));
+        self.marked
+            .extend(self.connections.keys().copied().map(Row::Connection));
+    }
+
+    pub(super) fn has_stopped(&self) -> bool {
+        self.is_stopping && self.connections.is_empty()
+    }
+
+    /// What is known about the receiver.
+    pub(super) fn habits(&self) -> ReceiverHabits {
+        ReceiverHabits {
+            answers_unasked: self.receiver.answers_unasked.then_some(true),
+            replies_later: self.receiver.replies_later.then_some(true),
+        }
+    }
+
+    /// Takes what the receiver was seen to do, unless the configuration says how it replies.
+    pub(super) fn learn(&mut self, habits: ReceiverHabits) {
+        let before = self.habits();
+        self.receiver.answers_unasked |= habits.answers_unasked() && self.to.replies.is_none();
+        self.receiver.replies_later |=
+            habits.replies_later() && self.to.application_replies.is_none();
+        if before == self.habits() {
+            return;
+        }
+        self.receiver.commits |= self.receiver.replies_later;
+        // The others tell the cluster with their next answer.
+        for id in 0..self.interfaces.len() {
+            if self.interfaces[id].binding.is_some() {
+                self.track(id, 0);
+            }
+        }
+    }
+
+    /// Tells the cluster of new habits, and of the replies that are no longer waited for.
+    fn track(&mut self, id: InterfaceId, abandoned_through: u64) {
+        let changes = ReplyChanges {
+            habits: self.untold_habits(id),
+            abandoned_through,
+            ..Default::default()
+        };
+        if changes != ReplyChanges::default() {
+            self.emit(Output::Track(TrackRepliesRequest {
+                interface: self.interfaces[id].name.to_string(),
+                destination: self.to.destination.clone(),
+                epoch: self.interfaces[id].update.epoch,
+                changes: Some(changes),
+                ..Default::default()
+            }));
+        }
+    }
+
+    /// What the cluster does not know yet, or has otherwise than the configuration.
+    fn untold_habits(&self, id: InterfaceId) -> Option<ReceiverHabits> {
+        let stored = self.interfaces[id].update.habits?;
+        let change = |known: bool, stored: bool| (known != stored).then_some(known);
+        let changes = ReceiverHabits {
+            answers_unasked: change(self.receiver.answers_unasked, stored.answers_unasked()),
+            replies_later: change(self.receiver.replies_later, stored.replies_later()),
+        };
+        (changes != ReceiverHabits::default()).then_some(changes)
+    }
+
+    /// Returns true if the receiver's silence means that it has taken this message.
+    fn is_silence_consent(&self, header: &Header) -> bool {
+        header.is_final
+            || self.to.replies == Some(Replies::Never)
+            || (header.is_unasked && !self.receiver.answers_unasked)
+    }
+
+    fn is_one_per_connection(&self) -> bool {
+        self.receiver.is_nameless || self.to.connection == ConnectionUse::PerMessage
+    }
+
+    fn is_pool(&self) -> bool {
+        self.to.connections != Connections::Each
+    }
+
+    fn emit(&mut self, output: Output) {
+        self.outputs.push_back(output);
+    }
+
+    fn mark(&mut self, row: Row) {
+        self.marked.push_back(row);
+    }
+
+    /// Returns true if a time has come, and otherwise has the row looked at then.
+    fn has_come(&mut self, at: Instant, row: Row) -> bool {
+        if at <= self.now {
+            return true;
+        }
+        // An earlier timer stays, so that a steady flow of messages sets none.
+        if let Some(wake_at) = self.timer_of(row)
+            && wake_at.is_none_or(|earlier| at < earlier)
+        {
+            if let Some(later) = wake_at.replace(at) {
+                self.timers.remove(&(later, row));
+            }
+            self.timers.insert((at, row));
+        }
+        false
+    }
+
+    fn timer_of(&mut self, row: Row) -> Option<&mut Option<Instant>> {
+        match row {
+            Row::Interface(id) => Some(&mut self.interfaces[id].wake_at),
+            Row::Connection(id) => Some(&mut self.connections.get_mut(&id)?.wake_at),
+        }
+    }
+
+    fn connection(&mut self, id: ConnectionId) -> &mut Connection {
+        self.connections
+            .get_mut(&id)
+            .expect("a connection has its row until its socket has ended")
+    }
+}

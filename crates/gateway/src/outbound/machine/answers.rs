@@ -1,0 +1,352 @@
+//! Turns the end of a try into the answer to the cluster. The receiver's own words go there, and into no log.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ordo_client::proto::{AwaitedReply, ReceiverHabits};
+use ordo_client::{Answer, Position, ReceiverReply};
+use ordo_hl7::ack::Verdict;
+
+use super::tables::{Binding, Flight, Outcome};
+use super::{InterfaceId, Job, Machine, Output, Row};
+use crate::backoff::Backoff;
+use crate::config::{OnReply, Replies};
+use crate::outbound::header::{Follows, Header};
+use crate::outbound::late_replies::WITHDRAWN;
+use crate::outbound::reply::{Reply, id_hash};
+use crate::outbound::with_address;
+
+/// Time for which an internal error counts as an outage although only one message has had it.
+const SUSPECT_FOR: Duration = Duration::from_secs(300);
+/// Longest pause meanwhile, so that this time is kept to.
+const SUSPECT_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A pause with less than this left is not worth ending.
+const RESUMED_FROM: Duration = Duration::from_secs(2);
+
+impl Machine {
+    /// Answers with the receiver's reply, or with its silence.
+    pub(super) fn settle(&mut self, id: InterfaceId, reply: Option<Reply>) {
+        let interface = &mut self.interfaces[id];
+        let Some((job, flight)) = interface.job.take().zip(interface.flight.take()) else {
+            return;
+        };
+        interface.is_suspect = false;
+        interface.unanswered = None;
+        self.metrics
+            .acknowledged(&interface.name, self.now - flight.begun_at);
+        let outcome = match &reply {
+            None => Outcome::Silent,
+            Some(reply) if reply.verdict(&self.to) != Verdict::Accept => Outcome::Refused,
+            Some(reply) if reply.is_of_application() || reply.ack.refuses_order => {
+                Outcome::Accepted
+            }
+            Some(_) => Outcome::Committed,
+        };
+        let may_be_unfiled = matches!(outcome, Outcome::Silent | Outcome::Committed);
+        let awaited = may_be_unfiled
+            .then(|| self.awaited_after(id, &job.header, reply.as_ref()))
+            .flatten();
+        self.record(id, &flight, reply.as_ref(), outcome, awaited);
+        if outcome == Outcome::Committed || (outcome == Outcome::Accepted && job.header.asks_commit)
+        {
+            self.receiver.commits = outcome == Outcome::Committed;
+        }
+        match reply {
+            Some(reply) if outcome == Outcome::Refused => {
+                self.refuse(id, &job, &reply, flight.is_reported)
+            }
+            reply => self.accept(id, &flight, reply, awaited),
+        }
+        if may_be_unfiled {
+            let is_owed = self.receiver.replies_later
+                && awaited.is_some_and(|awaited| awaited.due_after_ms > 0);
+            self.interfaces[id].binding = Some(Binding {
+                sequence: job.position.sequence,
+                since: self.now,
+                is_requested: outcome == Outcome::Committed
+                    && job.header.follows == Follows::Requested,
+                is_owed,
+            });
+            if let Some(connection) = self.connections.get_mut(&flight.connection) {
+                connection.bound.insert(id);
+            }
+        }
+    }
+
+    /// Takes a skip marker. If its message was written, returns what keeps a reply to that from being taken for another's.
+    pub fn skip(&mut self, id: InterfaceId, position: Position) -> Option<ReceiverReply> {
+        self.withdraw(id);
+        let header = self.interfaces[id].unanswered.take()?;
+        let awaited = AwaitedReply {
+            replier_hash: WITHDRAWN,
+            is_addressed: header.sender != 0 && !self.receiver.addressed.is_empty(),
+            due_after_ms: 0,
+            ..self.awaited_after(id, &header, None)?
+        };
+        (self.receiver.commits && self.interfaces[id].current == Some(position)).then(|| {
+            ReceiverReply {
+                awaited: Some(awaited),
+                ..Default::default()
+            }
+        })
+    }
+
+    /// What the cluster has to keep so that any gateway can match the application's reply.
+    fn awaited_after(
+        &self,
+        id: InterfaceId,
+        header: &Header,
+        commit: Option<&Reply>,
+    ) -> Option<AwaitedReply> {
+        let may_come =
+            header.follows != Follows::Never || (self.receiver.replies_later && !header.is_final);
+        let due_after = if header.follows == Follows::Requested {
+            self.limits.ack_max
+        } else {
+            Duration::ZERO
+        };
+        // The receiver will cut or pad the id as it has in the commit.
+        let id_written = match commit {
+            Some(commit) if !self.receiver.is_nameless => &commit.ack.control_id[..],
+            _ => &header.id,
+        };
+        (may_come && self.to.replies != Some(Replies::Never) && self.interfaces[id].is_tracked())
+            .then(|| AwaitedReply {
+                id_hash: id_hash(id_written),
+                sender_hash: header.sender,
+                replier_hash: commit.map_or(0, |commit| commit.replier),
+                is_addressed: header.sender != 0
+                    && commit.is_some_and(|commit| commit.addressee == header.sender),
+                due_after_ms: u32::try_from(due_after.as_millis()).unwrap_or(u32::MAX),
+            })
+    }
+
+    /// Notes on its connection how a flight has ended.
+    fn record(
+        &mut self,
+        id: InterfaceId,
+        flight: &Flight,
+        reply: Option<&Reply>,
+        outcome: Outcome,
+        awaited: Option<AwaitedReply>,
+    ) {
+        let Some(connection) = self.connections.get_mut(&flight.connection) else {
+            return;
+        };
+        connection.used_at = self.now;
+        let mut recent = connection.recent.iter_mut();
+        if let Some(sent) = recent.rfind(|sent| sent.flight == flight.number) {
+            sent.outcome = outcome;
+            sent.digest = reply.map(|reply| reply.ack.digest);
+            sent.awaited = awaited;
+        }
+        if let Some(place) = connection.awaiting.iter().position(|other| *other == id) {
+            connection.awaiting.remove(place);
+            // A slow receiver gets to the later messages only now.
+            for later in &connection.awaiting[place..] {
+                if let Some(flight) = &mut self.interfaces[*later].flight {
+                    flight.since = Some(self.now);
+                }
+            }
+        }
+        self.mark(Row::Connection(flight.connection));
+    }
+
+    fn accept(
+        &mut self,
+        id: InterfaceId,
+        flight: &Flight,
+        reply: Option<Reply>,
+        awaited: Option<AwaitedReply>,
+    ) {
+        self.answers_again(id);
+        let mut kept = ReceiverReply::default();
+        let mut note = None;
+        if let Some(reply) = &reply {
+            self.receiver.failing.clear();
+            self.receiver.accepted_begun_at =
+                self.receiver.accepted_begun_at.max(Some(flight.begun_at));
+            self.learn(ReceiverHabits {
+                answers_unasked: Some(flight.job.header.is_unasked),
+                replies_later: None,
+            });
+            // The remark of a CA stands after a plain AA.
+            let mut said = std::iter::once(reply).chain(&flight.commit);
+            if let Some(remarked) = said.find(|said| !said.body.is_empty()) {
+                kept = ReceiverReply {
+                    code: reply.to_proto(&self.to).code,
+                    is_rejection: reply.ack.refuses_order,
+                    ..remarked.to_proto(&self.to)
+                };
+                note = Some((kept.code.clone(), remarked.ack.text.clone()));
+            } else if reply.only_commits() {
+                note = Some((reply.ack.code.to_string(), String::new()));
+            }
+        }
+        if kept.is_rejection {
+            log!(error, self, id, "the receiver refused an order");
+        }
+        kept.is_absent = reply.is_none();
+        kept.is_late = flight.is_reported;
+        kept.awaited = awaited;
+        kept.habits = self.untold_habits(id);
+        self.emit(Output::Accept(id, note, kept));
+    }
+
+    fn refuse(&mut self, id: InterfaceId, job: &Job, reply: &Reply, is_late: bool) {
+        let mut pause_max = self.limits.pause_max;
+        let meaning = match (reply.verdict(&self.to), self.to.on_ae, self.to.on_ar) {
+            (Verdict::Reject, _, Some(meaning)) => meaning,
+            (Verdict::Reject, ..) if reply.ack.is_outage => OnReply::Unavailable,
+            (Verdict::Reject, ..) => OnReply::Reject,
+            (_, None | Some(OnReply::AcceptWarnings), _)
+                if reply.ack.is_outage && self.may_be_outage(id, job) =>
+            {
+                pause_max = SUSPECT_PAUSE_MAX;
+                OnReply::Unavailable
+            }
+            (_, meaning, _) => meaning.unwrap_or(OnReply::Retry),
+        };
+        let sequence = job.position.sequence;
+        log!(warn, self, id, code = %reply.ack.code, ?meaning, "the receiver did not accept a message");
+        let answer = match meaning {
+            OnReply::Unavailable => {
+                let address = &self.to.address;
+                let reason = format!("{address}: message #{sequence}: {}", reply.sentence());
+                // It has said that it did not take the message, so sending it again is no repeat.
+                Answer::unavailable(self.next_pause(id).min(pause_max), reason)
+            }
+            OnReply::Reject => Answer::reject(reply.sentence()),
+            OnReply::Retry | OnReply::AcceptWarnings => {
+                Answer::retry(self.pause_after(job.attempts), reply.sentence())
+            }
+        };
+        if meaning != OnReply::Unavailable {
+            self.answers_again(id);
+        }
+        let reply = ReceiverReply {
+            is_late,
+            ..reply.to_proto(&self.to)
+        };
+        self.emit(Output::Answer(id, answer, Some(reply)));
+    }
+
+    /// Judges an internal error. It is the message's fault if the receiver has accepted another one since the last try, or
+    /// if no other message has had one for five minutes.
+    fn may_be_outage(&mut self, id: InterfaceId, job: &Job) -> bool {
+        let interface = &mut self.interfaces[id];
+        let receiver = &mut self.receiver;
+        let (first, last) = interface.internal_errors.unwrap_or((self.now, self.now));
+        interface.internal_errors = Some((first, self.now));
+        if receiver.failing.len() < 2 && !receiver.failing.contains(&job.position) {
+            receiver.failing.push(job.position);
+        }
+        // The gateway before this one may have given up the first such message.
+        let is_first = receiver.failing.len() == 1
+            && (interface.has_predecessor || !interface.update.has_failed_last);
+        receiver.accepted_begun_at <= Some(last) && !(is_first && self.now >= first + SUSPECT_FOR)
+    }
+
+    /// Answers a try that got no reply. `sent` says that the message may have reached the receiver.
+    pub(super) fn fail(&mut self, id: InterfaceId, reason: &str, sent: bool) {
+        let answered_through = self.home(id).map(|(_, home)| home.answered_through);
+        let is_unserved = answered_through == Some(0) && !self.interfaces[id].is_suspect;
+        if self.is_pool() && is_unserved && !self.healthy.is_empty() {
+            // The receiver may serve fewer connections than it accepts.
+            self.grow_at = self.now + self.limits.pause_max + self.limits.ack_max;
+        }
+        log!(warn, self, id, sent, reason, "the receiver is unavailable");
+        let interface = &mut self.interfaces[id];
+        let Some(job) = &interface.job else { return };
+        let repeats = job.repeats.saturating_add(1);
+        let is_often = sent && repeats >= self.limits.repeats_max;
+        if is_often && !std::mem::replace(&mut interface.is_alarmed, true) {
+            self.metrics.repeat_alarm(&interface.name);
+            log!(
+                error,
+                self,
+                id,
+                repeats,
+                "a message was resent repeats_max times without a response; later messages wait until the receiver responds or an operator acts"
+            );
+        }
+        let hold = is_often && self.limits.hold_after_repeats;
+        self.report(id, with_address(&self.to.address, reason), sent, hold);
+    }
+
+    /// Answers a delivery for which there is no connection.
+    pub(super) fn pause(&mut self, id: InterfaceId, reason: &str) {
+        let after = self.report(id, with_address(&self.to.address, reason), false, false);
+        self.interfaces[id].paused_until = Some(self.now + after);
+        self.receiver.was_down = true;
+    }
+
+    /// Holds a message that the receiver has committed, and whose application owes the reply that would settle it.
+    pub(super) fn hold_committed(&mut self, id: InterfaceId, what: &str) {
+        let interface = &mut self.interfaces[id];
+        interface.repeats_waited = u32::MAX;
+        self.metrics.unanswered(&interface.name);
+        log!(
+            error,
+            self,
+            id,
+            "the receiver committed a message (CA) but sent no application acknowledgement; the message is held until one arrives or an operator acts (see `ordo held`)"
+        );
+        let reason = format!(
+            "committed, unanswered: the receiver committed the message (CA) {what}; it is not resent automatically"
+        );
+        self.report(id, reason, true, true);
+    }
+
+    /// Answers that the receiver is unavailable, and returns the pause.
+    fn report(&mut self, id: InterfaceId, reason: String, sent: bool, hold: bool) -> Duration {
+        let after = self.next_pause(id);
+        self.stop_awaiting(id);
+        self.interfaces[id].job = None;
+        if let Some(flight) = &mut self.interfaces[id].flight {
+            flight.is_reported = true;
+            flight.is_held |= hold;
+        }
+        self.pass_on_provisional(id);
+        let answer = Answer::Unavailable {
+            after,
+            sent,
+            hold,
+            reason,
+        };
+        self.emit(Output::Answer(id, answer, None));
+        after
+    }
+
+    fn answers_again(&mut self, id: InterfaceId) {
+        if std::mem::take(&mut self.interfaces[id].failures) > 0 {
+            log!(info, self, id, "the receiver is available again");
+        }
+        if std::mem::take(&mut self.receiver.was_down) {
+            let paused = self
+                .interfaces
+                .iter()
+                .filter(|interface| interface.paused_until > Some(self.now + RESUMED_FROM));
+            let names: BTreeSet<_> = paused
+                .map(|interface| Arc::clone(&interface.name))
+                .collect();
+            if !names.is_empty() {
+                self.emit(Output::Resume(names));
+            }
+        }
+    }
+
+    /// Counts a failure, and returns the pause after it.
+    fn next_pause(&mut self, id: InterfaceId) -> Duration {
+        let interface = &mut self.interfaces[id];
+        self.metrics.unavailable(&interface.name);
+        let earlier = interface.failures;
+        interface.failures = earlier.saturating_add(1);
+        self.pause_after(earlier)
+    }
+
+    fn pause_after(&self, failures: u32) -> Duration {
+        Backoff::new(self.limits.pause_min, self.limits.pause_max).after(failures)
+    }
+}

@@ -1,0 +1,491 @@
+//! The scheduler: opens, shares and closes connections. A single interface, `"shared"`, a pool and `"each"` differ in their
+//! capacity, and in whether an interface gets a new connection while another one is free.
+
+use std::time::Duration;
+
+use ordo_hl7::msh::is_blank;
+use tokio::time::Instant;
+
+use super::tables::{Connection, Flight, Outcome, Phase, Rank, Sent};
+use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row};
+use crate::outbound::BEGIN_AGAIN;
+use crate::outbound::header::Commit;
+use crate::outbound::reply::significant;
+use crate::outbound::socket::End;
+
+/// Connections that are being opened at once.
+const DIALING_MAX: usize = 128;
+/// Longest pause between two attempts to connect while messages wait.
+const DIAL_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Messages without a reply on one connection.
+const AWAITING_MAX: usize = 4;
+/// Messages that a connection remembers; if their replies are pending; and if the cluster does not keep those.
+const RECENT_MAX: usize = 16;
+const PENDING_MAX: usize = 64;
+const UNTRACKED_MAX: usize = 1_024;
+/// Time after a reply within which receivers that want one connection for each message close it.
+const SHORTLY: Duration = Duration::from_secs(1);
+/// Multiple of `silence_ms` for which the first late reply of a receiver is waited for.
+pub(super) const PARTING_SILENCES: u32 = 10;
+/// A suspect message gets a working connection at every so many tries, in case the receiver serves no new one.
+const SUSPECT_TRIES: u32 = 4;
+const CLOSED: &str = "the receiver closed the connection";
+const REPLACED: &str = "no acknowledgement before the connection was replaced";
+
+/// Whether a reply to a message could be told from all others on a connection.
+enum Fit {
+    From(Instant),
+    /// Not while another interface waits there.
+    Busy,
+    Never,
+}
+
+impl Machine {
+    pub fn connected(&mut self, id: ConnectionId) {
+        self.receiver.is_refusing = false;
+        if self.connection(id).phase == Phase::Dialing {
+            self.connection(id).phase = Phase::Open;
+            self.dialing -= 1;
+        }
+        self.mark(Row::Connection(id));
+    }
+
+    /// The socket has written its message, or has found that it may not be begun.
+    pub fn wrote(&mut self, id: ConnectionId, is_written: bool) {
+        let now = self.now;
+        self.mark(Row::Connection(id));
+        let Some(sent) = self.connection(id).writing.take() else {
+            return;
+        };
+        let owner = sent.interface;
+        self.mark(Row::Interface(owner));
+        let interface = &mut self.interfaces[owner];
+        let pending_max = if interface.is_tracked() {
+            PENDING_MAX
+        } else {
+            UNTRACKED_MAX
+        };
+        let is_awaited = interface.listens_to(&sent);
+        if is_awaited && let Some(flight) = &mut interface.flight {
+            flight.since = Some(now);
+            if !is_written {
+                interface.flight = None;
+                return self.postpone(owner, BEGIN_AGAIN);
+            }
+            if flight.job.repeats > 0 {
+                self.metrics.repeated(&interface.name);
+            }
+            interface.orphaned_at = None;
+            interface.unanswered = Some(sent.job.header.clone());
+            interface.repeats_waited = flight.job.repeats;
+            interface.late_at = interface.late_at.min(Some(now + self.limits.ack));
+        }
+        if !is_written {
+            return;
+        }
+        let connection = self.connections.get_mut(&id).expect("it has just written");
+        connection.awaiting.extend(is_awaited.then_some(owner));
+        connection.count += 1;
+        connection.user = owner;
+        connection.used_at = now;
+        let length = connection.recent.len();
+        let is_dispensable = |sent: &Sent| match sent.outcome {
+            Outcome::Unanswered => !self.interfaces[sent.interface].listens_to(sent),
+            _ => !sent.is_pending() || length >= pending_max,
+        };
+        let excess = (length + 1).saturating_sub(RECENT_MAX);
+        if let Some(oldest) = connection.recent.range(..excess).position(is_dispensable) {
+            connection.recent.remove(oldest);
+        }
+        connection.recent.push_back(sent);
+    }
+
+    /// The socket has ended, or was never connected.
+    pub fn ended(&mut self, id: ConnectionId, end: &End) {
+        self.unlist(id);
+        let now = self.now;
+        let connection = self.connection(id);
+        let phase = connection.phase;
+        let has_worked = connection.answered_through > 0;
+        let is_first = connection.count == 1;
+        let is_shortly = connection.replied_at.is_some_and(|at| now < at + SHORTLY);
+        let awaiting = connection.awaiting.clone();
+        let writing = connection.writing.take();
+        let reason = match phase {
+            Phase::Closing(reason) => Some(reason),
+            _ => end.error.as_deref(),
+        };
+        self.receiver.closes |= is_shortly && !matches!(phase, Phase::Closing(_));
+        for interface in awaiting {
+            self.interfaces[interface].is_suspect |=
+                has_worked && !matches!(phase, Phase::Closing(_));
+            self.cut_off(interface, reason, end, is_first);
+        }
+        if let Some(sent) = writing
+            && self.interfaces[sent.interface].listens_to(&sent)
+        {
+            self.interfaces[sent.interface].flight = None;
+            if end.was_writing || !has_worked {
+                // No receiver takes a frame without its end as a message.
+                self.fail(sent.interface, reason.unwrap_or(CLOSED), false);
+            }
+            self.mark(Row::Interface(sent.interface));
+        }
+        let Some(connection) = self.connections.remove(&id) else {
+            return;
+        };
+        if let Some(at) = connection.wake_at {
+            self.timers.remove(&(at, Row::Connection(id)));
+        }
+        for interface in connection.bound {
+            self.interfaces[interface].orphaned_at = Some(now);
+        }
+        let mut waiting = connection.queue;
+        let is_unused = connection.count == 0 && !matches!(phase, Phase::Closing(_));
+        if is_unused {
+            self.dialing -= usize::from(phase == Phase::Dialing);
+            self.receiver.is_refusing = true;
+            self.dial_at = now + self.limits.pause_min.min(DIAL_PAUSE_MAX);
+        }
+        let is_down = is_unused && self.healthy.is_empty();
+        if is_down {
+            // One attempt speaks for all that wait, so that each shows the outage.
+            waiting.append(&mut self.queue);
+            let user = connection.user;
+            log!(warn, self, user, reason, "the receiver is unavailable");
+        }
+        for interface in waiting {
+            self.dequeue(interface);
+            if is_down && self.interfaces[interface].wants_to_send() {
+                self.pause(interface, reason.unwrap_or(CLOSED));
+            }
+        }
+    }
+
+    /// Decides about a message whose connection has ended while it waited.
+    fn cut_off(&mut self, id: InterfaceId, reason: Option<&str>, end: &End, is_first: bool) {
+        let Some(flight) = &self.interfaces[id].flight else {
+            return;
+        };
+        // A receiver that has not read everything resets the connection. After earlier messages, an end is a failure.
+        let is_consent =
+            reason.is_none() && is_first && self.is_silence_consent(&flight.job.header);
+        if flight.commit.is_some() && flight.job.header.commit == Commit::Waits {
+            self.hold_committed(id, "and had not answered when the connection ended");
+        } else if flight.commit.is_some() || is_consent {
+            self.settle(id, flight.commit.clone());
+        } else if flight.provisional.is_none() || reason.is_some() || !is_first {
+            let reason = match (reason, &flight.unrecognized) {
+                (Some(reason), _) => reason.to_owned(),
+                (None, Some(unrecognized)) => {
+                    format!("{unrecognized}; then {CLOSED}")
+                }
+                (None, None) => {
+                    format!("{CLOSED} without an acknowledgement")
+                }
+            };
+            self.interfaces[id].orphaned_at = Some(self.now);
+            self.fail(id, &reason, !end.is_refusal);
+        }
+    }
+
+    pub fn close_all(&mut self, reason: &'static str) {
+        for id in self.connections.keys().copied().collect::<Vec<_>>() {
+            self.close(id, reason);
+        }
+    }
+
+    pub(super) fn close(&mut self, id: ConnectionId, reason: &'static str) {
+        let before = std::mem::replace(&mut self.connection(id).phase, Phase::Closing(reason));
+        self.dialing -= usize::from(before == Phase::Dialing);
+        self.unlist(id);
+        self.emit(Output::Close(id));
+    }
+
+    pub(super) fn drain(&mut self, id: ConnectionId) {
+        match self.connection(id).phase {
+            Phase::Dialing => self.close(id, REPLACED),
+            Phase::Open => {
+                self.connection(id).phase = Phase::Draining;
+                self.mark(Row::Connection(id));
+            }
+            Phase::Draining | Phase::Closing(_) => {}
+        }
+    }
+
+    /// Frees the connection of a flight. One that has been silent ever since takes no further message.
+    pub(super) fn stop_awaiting(&mut self, id: InterfaceId) {
+        if let Some(flight) = &self.interfaces[id].flight
+            && let Some(connection) = self.connections.get_mut(&flight.connection)
+            && connection.awaiting.contains(&id)
+        {
+            connection.awaiting.retain(|other| *other != id);
+            connection.is_spent |= connection.answered_through < flight.number;
+            self.mark(Row::Connection(flight.connection));
+        }
+    }
+
+    fn unlist(&mut self, id: ConnectionId) {
+        self.healthy.remove(&id);
+        if let Some((rank, since)) = self.connection(id).free.take() {
+            self.free.remove(&(rank, since, id));
+        }
+    }
+
+    fn dequeue(&mut self, id: InterfaceId) {
+        self.interfaces[id].is_queued = false;
+        self.mark(Row::Interface(id));
+    }
+
+    pub(super) fn assign(&mut self, interface: InterfaceId, id: ConnectionId) {
+        self.connection(id).queue.push_back(interface);
+        self.mark(Row::Connection(id));
+    }
+
+    pub(super) fn may_dial(&self) -> bool {
+        self.connections.len() < self.capacity
+            && self.now >= self.dial_at
+            && (self.now >= self.grow_at || (self.healthy.is_empty() && self.dialing == 0))
+            && !(self.receiver.is_refusing && self.dialing > 0)
+    }
+
+    pub(super) fn dial(&mut self, interface: InterfaceId) -> ConnectionId {
+        self.numbered += 1;
+        self.dialing += 1;
+        self.connections
+            .insert(self.numbered, Connection::new(interface, self.now));
+        self.emit(Output::Dial(self.numbered, interface));
+        self.numbered
+    }
+
+    /// Finds a connection for the first interface in the queue. Returns false if that has to wait.
+    pub(super) fn dispatch(&mut self) -> bool {
+        let Some(&id) = self.queue.front() else {
+            return false;
+        };
+        let interface = &self.interfaces[id];
+        if self.is_stopping || !interface.wants_to_send() || self.must_wait(id) {
+            self.queue.pop_front();
+            self.dequeue(id);
+            return true;
+        }
+        let free = self.free.first().copied();
+        let is_suspect = interface.is_suspect && !interface.failures.is_multiple_of(SUSPECT_TRIES);
+        let is_attractive = free.is_some_and(|(rank, _, free)| {
+            let connection = &self.connections[&free];
+            rank < Rank::Spent
+                && (connection.count == 0
+                    || (self.is_pool() && !is_suspect && connection.bound.is_empty()))
+        });
+        let chosen = if !is_attractive && self.may_dial() {
+            if self.dialing >= DIALING_MAX {
+                return false;
+            }
+            self.dial(id)
+        } else {
+            match free {
+                Some((Rank::Stalled, ..)) if !self.healthy.is_empty() || self.dialing > 0 => {
+                    return false;
+                }
+                Some((.., free)) => free,
+                None => return false,
+            }
+        };
+        self.queue.pop_front();
+        self.assign(id, chosen);
+        true
+    }
+
+    /// Returns true if replies have become owed since the interface got in line for any connection.
+    fn must_wait(&self, id: InterfaceId) -> bool {
+        self.interfaces[id].update.owes_replies
+            && self.receiver.replies_later
+            && !self.limits.affinity.is_zero()
+    }
+
+    pub(super) fn examine_connection(&mut self, id: ConnectionId) {
+        let Some(connection) = self.connections.get(&id) else {
+            return;
+        };
+        let last = connection.recent.back().map(|sent| sent.outcome);
+        let is_last_awaited = last == Some(Outcome::Unanswered);
+        let is_used_up = self.is_one_per_connection() && last.is_some() && !is_last_awaited;
+        if self.is_stopping || is_used_up {
+            self.drain(id);
+        }
+        self.unlist(id);
+        let connection = &self.connections[&id];
+        if !matches!(connection.phase, Phase::Open | Phase::Draining) {
+            return;
+        }
+        let awaiting = connection.awaiting.len();
+        let stalled_at = connection.used_at + self.limits.ack;
+        let is_busy = connection.writing.is_some()
+            || (awaiting > 0 && is_last_awaited && !self.has_come(stalled_at, Row::Connection(id)));
+        let connection = &self.connections[&id];
+        let rank = if connection.is_spent {
+            Rank::Spent
+        } else if awaiting > 0 && is_last_awaited && !is_busy {
+            Rank::Stalled
+        } else if connection.answered_through > 0 {
+            Rank::Working
+        } else {
+            Rank::Untried
+        };
+        if rank < Rank::Spent {
+            self.healthy.insert(id);
+        }
+        if is_busy {
+            return;
+        }
+        let unread = connection.recent.iter().filter(|sent| {
+            sent.flight > connection.answered_through && sent.outcome == Outcome::Unanswered
+        });
+        if connection.phase == Phase::Draining {
+            if awaiting == 0 || !self.is_stopping {
+                self.close_if_drained(id);
+            }
+        } else if rank == Rank::Stalled && unread.count() >= AWAITING_MAX {
+            // The receiver is not reading it.
+        } else if let Some(&next) = connection.queue.front() {
+            self.serve(id, next, rank);
+        } else {
+            self.connection(id).free = Some((rank, self.now));
+            self.free.insert((rank, self.now, id));
+        }
+    }
+
+    /// Many receivers reply only on the connection that brought the message, and some serve only one connection.
+    fn close_if_drained(&mut self, id: ConnectionId) {
+        let connection = &self.connections[&id];
+        let limits = &self.limits;
+        let is_pending =
+            !connection.bound.is_empty() && connection.recent.iter().any(Sent::is_pending);
+        let since = |bound: &InterfaceId| Some(self.interfaces[*bound].binding?.since);
+        let last_bound = connection.bound.iter().filter_map(since).max();
+        let mut patience = if !is_pending {
+            Duration::ZERO
+        } else if self.receiver.replies_later {
+            limits.affinity.max(limits.silence)
+        } else if self.is_stopping || self.receiver.was_awaited_in_vain {
+            limits.silence
+        } else {
+            limits.silence * PARTING_SILENCES
+        };
+        let is_reusable = !self.is_one_per_connection() && !connection.is_spent;
+        if is_reusable && !self.is_stopping && self.ours > 0 {
+            patience = patience.max(limits.affinity);
+        }
+        let until = last_bound.map_or(self.now, |since| connection.quiet_since(since) + patience);
+        if self.has_come(until, Row::Connection(id)) {
+            self.receiver.was_awaited_in_vain |= is_pending;
+            self.close(id, REPLACED);
+        }
+    }
+
+    fn serve(&mut self, id: ConnectionId, next: InterfaceId, rank: Rank) {
+        let interface = &self.interfaces[next];
+        let may_send =
+            interface.wants_to_send() && (interface.home == Some(id) || !self.must_wait(next));
+        if let Some(job) = &interface.job
+            && may_send
+        {
+            let job = Job::clone(job);
+            match self.fit(&self.connections[&id], &job, rank) {
+                Fit::Never => return self.drain(id),
+                Fit::Busy => self.postpone(next, SHORTLY),
+                Fit::From(at) if self.has_come(at, Row::Connection(id)) => {
+                    self.write(id, next, job)
+                }
+                Fit::From(_) => return,
+            }
+        }
+        self.connection(id).queue.pop_front();
+        self.dequeue(next);
+        self.mark(Row::Connection(id));
+    }
+
+    fn fit(&self, connection: &Connection, job: &Job, rank: Rank) -> Fit {
+        let header = &job.header;
+        let Some(last) = connection.recent.back() else {
+            return Fit::From(self.now);
+        };
+        if connection.is_spent {
+            return Fit::Never;
+        }
+        // A slow receiver is given its time, and sees nothing twice.
+        let other_connection = if connection.awaiting.is_empty() {
+            Fit::Never
+        } else {
+            Fit::Busy
+        };
+        if self.is_one_per_connection()
+            || is_blank(&header.id)
+            || (rank == Rank::Stalled && self.is_silence_consent(header))
+        {
+            return other_connection;
+        }
+        let quiet_at = connection.replied_at.map_or(self.now, |at| {
+            at.min(connection.used_at) + self.limits.silence
+        });
+        // Such a receiver would never read what is written while it closes.
+        let mut needs_quiet = self.receiver.closes;
+        let matching = self.to.matching;
+        let id = significant(&header.id, matching);
+        let is_twin = |sent: &&Sent| significant(&sent.job.header.id, matching) == id;
+        for twin in connection.recent.iter().filter(is_twin) {
+            let is_same = twin.job.position == job.position && twin.job.edits == job.edits;
+            if self.tells_apart(twin.job.header.sender, header.sender) {
+                continue;
+            }
+            let is_open = twin.outcome == Outcome::Unanswered
+                || (twin.is_pending()
+                    && !(header.asks_commit && twin.outcome == Outcome::Committed));
+            // Only a repeated reply could be mistaken. A new connection rules that out, but would cost others their order.
+            let is_needed = !connection.bound.is_empty() || !connection.awaiting.is_empty();
+            if (is_open && !is_same) || !is_needed {
+                return other_connection;
+            }
+            needs_quiet |= twin.flight == last.flight;
+        }
+        Fit::From(if needs_quiet { quiet_at } else { self.now })
+    }
+
+    fn write(&mut self, id: ConnectionId, owner: InterfaceId, job: Job) {
+        self.numbered += 1;
+        let number = self.numbered;
+        if self.interfaces[owner].home != Some(id) {
+            self.unbind(owner);
+        }
+        let connection = self.connection(id);
+        connection.writing = Some(Sent {
+            flight: number,
+            interface: owner,
+            job: job.clone(),
+            outcome: Outcome::Unanswered,
+            is_addressed: false,
+            digest: None,
+            awaited: None,
+        });
+        if connection.replied_at.is_some() {
+            self.receiver.closes = false;
+        }
+        let interface = &mut self.interfaces[owner];
+        interface.home = Some(id);
+        interface.flight = Some(Box::new(Flight {
+            number,
+            connection: id,
+            job,
+            begun_at: self.now,
+            since: None,
+            commit: None,
+            provisional: None,
+            question: None,
+            unrecognized: None,
+            is_reported: false,
+            is_held: false,
+            late: None,
+        }));
+        self.emit(Output::Write(id, owner));
+    }
+}

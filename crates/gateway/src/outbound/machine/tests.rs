@@ -1,0 +1,439 @@
+//! Scripts of what a receiver does, and what the machine makes of it.
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+use std::time::Duration;
+
+use ordo_client::proto::RelayUpdate;
+use ordo_client::{GrantState, Uuid};
+
+use super::*;
+use crate::config::GatewayConfig;
+use crate::outbound::budget::connections_per_prefix;
+use crate::outbound::socket::End;
+
+const INTERNAL_ERROR: &str = "\rERR|||207|E";
+
+/// A machine with three granted interfaces, whose sockets connect and write at once.
+struct Script {
+    machine: Machine,
+    /// The connection of each interface's last message.
+    connections: [ConnectionId; 3],
+    /// The senders of the messages that the cluster finds for a reply.
+    rivals: Vec<u32>,
+    /// MSH-5 and MSH-6 of the replies.
+    addressee: &'static str,
+}
+
+fn config(settings: &str) -> GatewayConfig {
+    GatewayConfig::parse(&format!(
+        "cluster = ['127.0.0.1:1']\n[[send]]\ninterface = '*'\naddress = '127.0.0.1:2'\n{settings}"
+    ))
+    .unwrap()
+}
+
+impl Script {
+    fn new(settings: &str) -> Self {
+        let mut config = config(settings);
+        let to = Arc::new(config.send.remove(0));
+        let capacity = to.connections.pool_size().unwrap_or(10);
+        let machine = Machine::new(
+            to,
+            config.outbound,
+            capacity,
+            Metrics::new(),
+            Instant::now(),
+        );
+        let mut script = Self {
+            machine,
+            connections: [0; 3],
+            rivals: Vec::new(),
+            addressee: "|",
+        };
+        for id in 0..3 {
+            script.machine.add(format!("W{id}").into());
+            script.update(id, RelayUpdate::default());
+        }
+        script
+    }
+
+    /// Returns the outputs in a word each.
+    fn outputs(&mut self) -> String {
+        let mut words = Vec::new();
+        loop {
+            self.machine.advance();
+            let Some(output) = self.machine.outputs.pop_front() else {
+                return words.join(" ");
+            };
+            words.push(match output {
+                Output::Dial(connection, _) => {
+                    self.machine.connected(connection);
+                    "dial"
+                }
+                Output::Write(connection, id) => {
+                    self.connections[id] = connection;
+                    self.machine.wrote(connection, true);
+                    "write"
+                }
+                Output::Close(connection) => {
+                    self.machine.ended(connection, &End::default());
+                    "close"
+                }
+                Output::Accept(..) | Output::Answer(_, Answer::Ack, _) => "accept",
+                Output::Answer(_, Answer::Retry { .. }, _) => "retry",
+                Output::Answer(_, Answer::Reject { .. }, _) => "reject",
+                Output::Answer(_, Answer::Unavailable { hold: true, .. }, _) => "hold",
+                Output::Answer(_, Answer::Unavailable { sent: true, .. }, _) => "repeat",
+                Output::Answer(..) => "unavailable",
+                Output::Drop(_) => "drop",
+                Output::Delay(..) => "delay",
+                Output::EndHold(_) | Output::Resume(_) => "resume",
+                Output::Track(request)
+                    if request.changes.as_ref().unwrap().abandoned_through > 0 =>
+                {
+                    "abandon"
+                }
+                Output::Track(..) => continue,
+                Output::FindRivals(id, question, _) => {
+                    self.machine.found_rivals(id, question, &self.rivals);
+                    continue;
+                }
+                Output::Late(_) => "late",
+            });
+        }
+    }
+
+    fn update(&mut self, id: InterfaceId, update: RelayUpdate) -> String {
+        let update = RelayUpdate {
+            epoch: 1,
+            habits: Some(update.habits.unwrap_or_default()),
+            ..update
+        };
+        self.machine.follow(
+            id,
+            &GrantState::Granted {
+                epoch: 1,
+                checkpoint: 0,
+            },
+            update,
+        );
+        self.outputs()
+    }
+
+    /// The control id is the sequence, and `modes` are MSH-15 and MSH-16.
+    fn job(&self, id: InterfaceId, sequence: u64, modes: &str) -> Job {
+        let payload =
+            format!("MSH|^~\\&|HIS|W{id}|LIS|LAB|1||ORM^O01|{sequence}|P|2.5|||{modes}\r");
+        Job {
+            position: Position {
+                interface_id: Uuid::from_u128(id as u128),
+                incarnation: 1,
+                sequence,
+            },
+            epoch: 1,
+            edits: 0,
+            attempts: 0,
+            repeats: 0,
+            header: Header::read(payload.as_bytes(), &self.machine.to).unwrap(),
+        }
+    }
+
+    fn deliver(&mut self, id: InterfaceId, sequence: u64, modes: &str) -> String {
+        self.machine.deliver(id, self.job(id, sequence, modes));
+        self.outputs()
+    }
+
+    fn reply(&mut self, id: InterfaceId, msa: &str) -> String {
+        let frame = format!(
+            "MSH|^~\\&|LIS|LAB|{}|1||ACK|1|P|2.5\rMSA|{msa}\r",
+            self.addressee
+        );
+        self.machine
+            .received(self.connections[id], Ok(frame.as_bytes()));
+        self.outputs()
+    }
+
+    fn hang_up(&mut self, id: InterfaceId) -> String {
+        self.machine.ended(self.connections[id], &End::default());
+        self.outputs()
+    }
+
+    fn wait(&mut self, seconds: u64) -> String {
+        self.machine.now += Duration::from_secs(seconds);
+        self.outputs()
+    }
+
+    fn internal_error(&mut self, id: InterfaceId, sequence: u64) -> String {
+        self.deliver(id, sequence, "");
+        self.reply(id, &format!("AE|{sequence}{INTERNAL_ERROR}"))
+    }
+}
+
+#[test]
+fn the_reply_and_the_settings_decide_the_answer() {
+    for (settings, msa, expected) in [
+        ("", "AA|1", "accept"),
+        ("", "AE|1", "retry"),
+        ("", "CE|1", "retry"),
+        ("", "AR|1", "reject"),
+        ("", "CR|1\rERR|||206|E", "unavailable"),
+        ("", "AE|1\rERR|||102|W", "retry"),
+        ("on_ae = 'accept_warnings'", "AE|1\rERR|||102|W", "accept"),
+        (
+            "on_ae = 'accept_warnings'",
+            "AE|1\rERR|||102|W\rERR|||101|E",
+            "retry",
+        ),
+        ("on_ae = 'accept_warnings'", "AE|1", "retry"),
+        ("on_ae = 'retry'", "AE|1\rERR|||207|E", "retry"),
+        ("on_ae = 'reject'", "AE|1", "reject"),
+        ("on_ar = 'reject'", "AR|1\rERR|||207|E", "reject"),
+        ("on_ar = 'unavailable'", "AR|1", "unavailable"),
+        ("", "AA|2", "late"),
+        ("", "aa|1", "late"),
+        ("match = 'lenient'", "aa| 1 ", "accept"),
+        ("match = 'lenient'", "AA|", "accept close"),
+        ("match = 'any'", "AA|2", "accept close"),
+        ("connection = 'per_message'", "AA|1", "accept close"),
+    ] {
+        let mut script = Script::new(settings);
+        assert_eq!(script.deliver(0, 1, ""), "dial write");
+        assert_eq!(script.reply(0, msa), expected, "{settings}: {msa:?}");
+    }
+}
+
+#[test]
+fn the_settings_and_the_header_decide_what_a_commit_and_silence_mean() {
+    // What follows a commit at once and a second later, and what follows a second of silence.
+    for (settings, modes, expected) in [
+        ("", "|", ["", "accept", ""]),
+        ("", "AL|AL", ["accept", "", ""]),
+        ("", "NE|AL", ["", "accept", ""]),
+        ("", "|AL", ["", "accept", ""]),
+        ("", "ER|NE", ["accept", "", "accept"]),
+        ("replies = 'always'", "NE|NE", ["accept", "", ""]),
+        ("replies = 'never'", "AL|AL", ["accept", "", "accept"]),
+        ("await = 'commit'", "|", ["accept", "", ""]),
+        ("await = 'commit'", "NE|AL", ["accept", "", "accept"]),
+        ("await = 'application'", "AL|AL", ["", "", ""]),
+        ("await = 'application'", "AL|ER", ["", "accept", ""]),
+    ] {
+        let mut committing = Script::new(settings);
+        let mut silent = Script::new(settings);
+        committing.deliver(0, 1, modes);
+        silent.deliver(0, 1, modes);
+        assert_eq!(
+            [
+                committing.reply(0, "CA|1"),
+                committing.wait(1),
+                silent.wait(1)
+            ],
+            expected,
+            "{settings}: {modes}"
+        );
+    }
+}
+
+#[test]
+fn only_an_unrequested_acceptance_ends_the_trust_in_silence() {
+    for (settings, msa, expected) in [
+        ("", "AA|1", ""),
+        ("", "AR|1", "accept"),
+        ("replies = 'as_requested'", "AA|1", "accept"),
+    ] {
+        let mut script = Script::new(settings);
+        script.deliver(0, 1, "NE|NE");
+        script.reply(0, msa);
+        script.deliver(1, 1, "NE|NE");
+        assert_eq!(script.wait(9), expected, "{settings}: {msa}");
+    }
+}
+
+#[test]
+fn a_repeated_reply_settles_neither_the_next_message_nor_the_next_try() {
+    let mut script = Script::new("");
+    script.deliver(0, 1, "");
+    script.reply(0, "AA|1");
+    assert_eq!(script.deliver(0, 2, ""), "write");
+    assert_eq!(script.reply(0, "AA|1"), "");
+    assert_eq!(script.reply(0, "AR|1"), "late");
+    assert_eq!(script.reply(0, "AR|1"), "");
+    assert_eq!(script.reply(0, "AE|2"), "retry");
+    assert_eq!(script.deliver(0, 2, ""), "close dial write");
+}
+
+#[test]
+fn a_reply_after_the_timeout_settles_its_message_unless_that_was_edited() {
+    for (edits, expected) in [(0, "accept"), (1, "close dial write")] {
+        let mut script = Script::new("");
+        script.deliver(0, 1, "");
+        assert_eq!(script.wait(299), "delay");
+        assert_eq!(script.wait(1), "repeat");
+        assert_eq!(script.reply(0, "AA|1"), "");
+        script.machine.deliver(
+            0,
+            Job {
+                edits,
+                repeats: 1,
+                ..script.job(0, 1, "")
+            },
+        );
+        assert_eq!(script.outputs(), expected);
+    }
+}
+
+#[test]
+fn a_committed_message_is_held_until_its_application_replies() {
+    let mut script = Script::new("await = 'application'");
+    script.deliver(0, 1, "AL|AL");
+    script.reply(0, "CA|1");
+    assert_eq!(script.wait(30), "hold");
+    assert_eq!(script.reply(0, "AR|1"), "resume");
+    assert_eq!(script.deliver(0, 1, "AL|AL"), "reject");
+    script.deliver(0, 2, "AL|AL");
+    script.reply(0, "CA|2");
+    script.machine.stop();
+    assert_eq!(script.wait(1), "hold close");
+    assert!(script.machine.has_stopped());
+}
+
+#[test]
+fn a_receiver_that_never_replies_may_close_after_each_message() {
+    let mut script = Script::new("");
+    for (sequence, modes, expected) in [
+        (1, "NE|NE", "accept"),
+        (2, "NE|NE", "accept"),
+        (3, "", "repeat"),
+    ] {
+        assert_eq!(script.deliver(0, sequence, modes), "dial write");
+        assert_eq!(script.hang_up(0), expected);
+    }
+}
+
+#[test]
+fn a_reply_without_a_commit_settles_nothing_while_another_message_awaits_it() {
+    let mut script = Script::new("application_replies = true");
+    script.deliver(0, 1, "AL|AL");
+    assert_eq!(script.reply(0, "AR|1"), "");
+    assert_eq!(script.wait(1), "reject");
+    script.rivals = vec![7];
+    script.deliver(0, 2, "AL|AL");
+    script.reply(0, "AA|2");
+    assert_eq!(script.wait(1), "late");
+    assert_eq!(script.hang_up(0), "repeat");
+    let canceled = script.machine.skip(0, script.job(0, 2, "").position);
+    assert!(canceled.unwrap().awaited.is_some());
+}
+
+#[test]
+fn a_repeated_acceptance_for_another_ward_settles_nothing() {
+    let mut script = Script::new("application_replies = true");
+    script.addressee = "HIS|W0";
+    script.deliver(0, 1, "AL|AL");
+    script.reply(0, "CA|1");
+    script.deliver(1, 1, "AL|AL");
+    script.reply(1, "AA|1");
+    assert_eq!(script.wait(1), "late");
+}
+
+#[test]
+fn an_unknown_receiver_that_commits_and_closes_is_waited_for_once() {
+    let mut script = Script::new("");
+    script.deliver(0, 1, "AL|AL");
+    script.reply(0, "CA|1");
+    script.hang_up(0);
+    assert_eq!(script.deliver(0, 2, "AL|AL"), "");
+    assert_eq!(script.wait(10), "dial write");
+    script.reply(0, "CA|2");
+    script.hang_up(0);
+    assert_eq!(script.deliver(0, 3, "AL|AL"), "dial write");
+}
+
+#[test]
+fn the_next_message_waits_for_owed_replies_until_the_cluster_has_raised_the_problem() {
+    let mut script = Script::new("application_replies = true");
+    script.update(
+        0,
+        RelayUpdate {
+            owes_replies: true,
+            ..Default::default()
+        },
+    );
+    assert_eq!(script.deliver(0, 2, "AL|AL"), "dial");
+    assert_eq!(script.wait(29), "");
+    assert_eq!(script.wait(1), "abandon");
+    assert_eq!(script.update(0, RelayUpdate::default()), "write");
+}
+
+#[test]
+fn an_internal_error_is_an_outage_for_five_minutes_and_without_a_limit_at_the_next_message() {
+    let mut script = Script::new("");
+    for (sequence, seconds, expected) in [
+        (1, 0, "unavailable"),
+        (1, 299, "unavailable"),
+        (1, 1, "retry"),
+        (2, 0, "unavailable"),
+        (2, 86_400, "unavailable"),
+    ] {
+        script.wait(seconds);
+        assert_eq!(script.internal_error(0, sequence), expected);
+    }
+    script.wait(1);
+    script.deliver(1, 1, "");
+    script.reply(1, "AA|1");
+    assert_eq!(script.internal_error(0, 2), "retry");
+}
+
+#[test]
+fn the_next_gateway_knows_that_an_outage_has_already_cost_a_message() {
+    let mut script = Script::new("");
+    script.update(
+        0,
+        RelayUpdate {
+            has_failed_last: true,
+            ..Default::default()
+        },
+    );
+    script.internal_error(0, 2);
+    script.wait(86_400);
+    assert_eq!(script.internal_error(0, 2), "unavailable");
+}
+
+#[test]
+fn ignored_messages_do_not_stop_a_pool() {
+    let mut script = Script::new("connections = 2");
+    script.deliver(0, 1, "");
+    script.deliver(1, 2, "");
+    assert_eq!(script.deliver(2, 3, ""), "");
+    assert_eq!(script.wait(30), "delay delay write");
+    assert_eq!(script.reply(2, "AA|3"), "accept");
+    assert_eq!(script.deliver(2, 4, ""), "write");
+}
+
+#[test]
+fn a_hold_begins_nothing_and_no_connection_outlasts_the_last_grant() {
+    let mut script = Script::new("connections = 'shared'");
+    script.deliver(0, 1, "");
+    script.deliver(1, 2, "");
+    script.update(
+        1,
+        RelayUpdate {
+            hold_turn: 1,
+            ..Default::default()
+        },
+    );
+    assert_eq!(script.reply(0, "AA|1"), "accept");
+    assert_eq!(script.update(1, RelayUpdate::default()), "write");
+    for id in 0..3 {
+        script
+            .machine
+            .follow(id, &GrantState::Ended, RelayUpdate::default());
+    }
+    assert_eq!(script.outputs(), "drop close");
+}
+
+#[test]
+fn file_descriptors_bound_the_connections() {
+    assert_eq!(connections_per_prefix(&config(""), 1_024).unwrap(), 768);
+    let error = connections_per_prefix(&config("connections = 800"), 1_024).unwrap_err();
+    assert!(error.to_string().contains("768"), "{error}");
+}

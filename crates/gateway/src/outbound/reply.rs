@@ -1,0 +1,168 @@
+//! A receiver's reply, and how it names its message. The cluster stores the hashes, so they must never change.
+
+use bytes::Bytes;
+use ordo_client::ReceiverReply;
+use ordo_client::proto::ReplyQuery;
+use ordo_hl7::ack::{AckCode, AckError, ReceivedAck, Verdict};
+use ordo_hl7::msh::{Msh, is_blank};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::config::{Match, OnReply, SendConfig};
+
+/// Characters of MSH-10 kept by receivers whose field has the length of versions before 2.7.
+const CUT_CHARACTERS: usize = 20;
+/// Bytes of a reply that the protocol allows.
+const REPLY_BYTES_MAX: usize = 16 << 10;
+pub(super) const LENIENT: &str = "match = \"lenient\" would accept it";
+
+#[derive(Clone, Debug)]
+pub(super) struct Reply {
+    /// The text of an acceptance includes its remark.
+    pub(super) ack: ReceivedAck,
+    pub(super) is_lower_case: bool,
+    /// The hashes of MSH-5 and MSH-6, and of MSH-3 and MSH-4.
+    pub(super) addressee: u32,
+    pub(super) replier: u32,
+    /// Empty for a plain acceptance.
+    pub(super) body: Bytes,
+    body_bytes: u32,
+}
+
+impl Reply {
+    pub(super) fn read(
+        frame: &[u8],
+        charset: Option<ordo_hl7::charset::Charset>,
+    ) -> Result<Self, AckError> {
+        let (mut ack, is_lower_case) = match ReceivedAck::read(frame) {
+            Err(AckError::CodeInLowerCase) => (ReceivedAck::read_in_any_case(frame)?, true),
+            read => (read?, false),
+        };
+        if ack.code.verdict() == Verdict::Accept && !ack.remark.is_empty() {
+            ack.text = if ack.text.is_empty() {
+                ack.remark.clone()
+            } else {
+                format!("{} ({})", ack.text, ack.remark)
+            };
+        }
+        let msh = Msh::scan_in(frame, charset)?;
+        let kept = if ack.is_rejection() || !ack.text.is_empty() {
+            frame
+        } else {
+            &[]
+        };
+        Ok(Self {
+            ack,
+            is_lower_case,
+            addressee: party_hash(msh.receiving_application(), msh.receiving_facility()),
+            replier: party_hash(msh.sending_application(), msh.sending_facility()),
+            body: Bytes::copy_from_slice(&kept[..kept.len().min(REPLY_BYTES_MAX)]),
+            body_bytes: u32::try_from(kept.len()).unwrap_or(u32::MAX),
+        })
+    }
+
+    pub(super) fn query(&self) -> ReplyQuery {
+        ReplyQuery {
+            id_hash: id_hash(&self.ack.control_id),
+            sender_hash: self.addressee,
+        }
+    }
+
+    pub(super) fn is_of_application(&self) -> bool {
+        self.ack.code.as_str().starts_with('A')
+    }
+
+    pub(super) fn only_commits(&self) -> bool {
+        self.ack.code == AckCode::CommitAccept && !self.ack.refuses_order
+    }
+
+    pub(super) fn verdict(&self, to: &SendConfig) -> Verdict {
+        match self.ack.code.verdict() {
+            Verdict::Error
+                if self.ack.has_only_warnings && to.on_ae == Some(OnReply::AcceptWarnings) =>
+            {
+                Verdict::Accept
+            }
+            verdict => verdict,
+        }
+    }
+
+    /// Returns true if it refuses the message, or an order in it.
+    pub(super) fn is_rejection(&self, to: &SendConfig) -> bool {
+        self.ack.refuses_order || self.verdict(to) != Verdict::Accept
+    }
+
+    /// The form in which the cluster keeps it. There, a bare AE always means a rejection.
+    pub(super) fn to_proto(&self, to: &SendConfig) -> ReceiverReply {
+        let code = self.ack.code;
+        ReceiverReply {
+            code: if self.verdict(to) == code.verdict() {
+                code.to_string()
+            } else {
+                format!("{code} (warnings)")
+            },
+            body: self.body.clone(),
+            body_bytes: self.body_bytes,
+            ..ReceiverReply::default()
+        }
+    }
+
+    /// It has the receiver's own words, so it is not for logs.
+    pub(super) fn sentence(&self) -> String {
+        let ReceivedAck { code, text, .. } = &self.ack;
+        if text.is_empty() {
+            format!("the receiver answered {code} without a reason")
+        } else {
+            format!("the receiver answered {code}: {text}")
+        }
+    }
+}
+
+/// Identifies an application and its facility; 0 if both are blank.
+pub(super) fn party_hash(application: &[u8], facility: &[u8]) -> u32 {
+    if is_blank(application) && is_blank(facility) {
+        return 0;
+    }
+    (xxh3_64_with_seed(facility.trim_ascii(), id_hash(application)) as u32).max(1)
+}
+
+pub(super) fn id_hash(id: &[u8]) -> u64 {
+    xxh3_64(id.trim_ascii())
+}
+
+/// The part of a control id that a reply is sure to have.
+pub(super) fn significant(id: &[u8], matching: Match) -> &[u8] {
+    if matching == Match::Strict {
+        return id;
+    }
+    let id = id.trim_ascii();
+    id[..id.len().min(CUT_CHARACTERS)].trim_ascii()
+}
+
+/// Returns true if MSA-2 is this MSH-10 apart from blanks around it, or its beginning: 20 characters, or 20 bytes if
+/// the receiver counts those.
+pub(super) fn is_alike(msa_2: &[u8], id: &[u8]) -> bool {
+    let msa_2 = msa_2.trim_ascii();
+    let id = id.trim_ascii();
+    let is_cut_at = |bytes: usize| bytes < id.len() && msa_2 == id[..bytes].trim_ascii();
+    let characters = str::from_utf8(id)
+        .ok()
+        .and_then(|id| id.char_indices().nth(CUT_CHARACTERS));
+    msa_2 == id
+        || is_cut_at(CUT_CHARACTERS)
+        || characters.is_some_and(|(bytes, _)| is_cut_at(bytes))
+}
+
+/// Explains why a reply with this MSA-2 was not taken for the message with this MSH-10, and which setting would take it.
+pub(super) fn mismatch(reply: &Reply, id: &[u8], matching: Match) -> String {
+    let msa_2 = &reply.ack.control_id[..];
+    let several = "it may refer to another message sent on this connection";
+    match matching {
+        _ if msa_2 == id => "the reply is addressed to another sender".to_owned(),
+        Match::Strict if is_blank(msa_2) => format!("MSA-2 of the reply is empty; {LENIENT}"),
+        Match::Lenient if is_blank(msa_2) => format!("MSA-2 of the reply is empty, and {several}"),
+        Match::Strict if msa_2.trim_ascii() == id.trim_ascii() => format!("MSA-2 of the reply is MSH-10 with different surrounding spaces; {LENIENT}"),
+        Match::Strict if is_alike(msa_2, id) => format!("MSA-2 of the reply is MSH-10 cut to {CUT_CHARACTERS} characters; {LENIENT}"),
+        Match::Strict | Match::Lenient => "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would accept it".to_owned(),
+        Match::Any => format!("MSA-2 of the reply is not MSH-10, and {several}"),
+    }
+}
