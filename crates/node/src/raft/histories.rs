@@ -11,6 +11,7 @@
 
 mod findings;
 mod following;
+mod former_members;
 mod outsiders;
 
 pub use findings::Exclusion;
@@ -24,7 +25,7 @@ use crate::identity::markers::Marker;
 use crate::identity::{Identity, IdentityError};
 use findings::{Conflict, OlderCopy};
 use ordo_storage::log::Log;
-use ordo_storage::{LogId, StateStore, last_of};
+use ordo_storage::{LogId, Membership, StateStore, last_of};
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind as Kind};
 use outsiders::Outsider;
@@ -217,7 +218,16 @@ impl Histories {
         let found = kept
             .filter(|kept| disk.store.applied().contradicts(*kept, history.fingerprint))
             .map(|kept| Conflict::new([NodeName::of(&self.identity), from], kept.index));
-        let is_member = from.is_in(disk.store.applied().membership.membership());
+        let own = NodeName::of(&self.identity);
+        let applied = disk.store.applied();
+        let is_member = from.is_in(applied.membership.membership());
+        // Its membership is one that this history has left, and not one that only another history has.
+        let was_removed = history
+            .membership
+            .map(convert::log_id)
+            .is_some_and(|set_by| {
+                Some(set_by) < *applied.membership.log_id() && !applied.contradicts(set_by, None)
+            });
         for mut conflict in history
             .conflicts
             .iter()
@@ -225,40 +235,28 @@ impl Histories {
             .chain(found)
         {
             // Removed nodes can form a quorum under an old membership, and must not stop a member.
-            if !is_member {
+            if !is_member && (was_removed || conflict.stopped != Some(own)) {
                 conflict.stopped = None;
             }
             self.add(disk, conflict);
-            if conflict.nodes == Conflict::new([NodeName::of(&self.identity), from], 0).nodes
-                && !is_member
-            {
-                self.add_outsider(disk, from, history);
+            if conflict.nodes == Conflict::new([own, from], 0).nodes && !is_member {
+                self.lock().findings.outsiders.add(Outsider {
+                    node: from,
+                    process_id: history.process_id,
+                    index: history.kept.unwrap_or_default().index,
+                    is_given_up: false,
+                    was_removed,
+                });
             }
         }
-        self.learn_outsiders(disk, is_member, &history.outsiders);
+        // A former member may be the only node that an outsider can find.
+        let is_witness = is_member || !self.involves(from);
+        self.learn_outsiders(disk, is_witness, &history.outsiders);
         self.check_own_past(disk, from, &history.shown);
         found.map(Conflict::to_proto)
     }
 
-    fn add_outsider(&self, disk: &Disk, node: NodeName, history: &proto::History) {
-        let applied = disk.store.applied();
-        // Its membership is one that this history has left. A node that only another history has added keeps running.
-        let was_removed = history
-            .membership
-            .map(convert::log_id)
-            .is_some_and(|set_by| {
-                Some(set_by) < *applied.membership.log_id() && !applied.contradicts(set_by, None)
-            });
-        self.lock().findings.outsiders.add(Outsider {
-            node,
-            process_id: history.process_id,
-            index: history.kept.unwrap_or_default().index,
-            is_given_up: false,
-            was_removed,
-        });
-    }
-
-    fn learn_outsiders(&self, disk: &Disk, from_member: bool, outsiders: &[proto::Outsider]) {
+    fn learn_outsiders(&self, disk: &Disk, from_witness: bool, outsiders: &[proto::Outsider]) {
         let members = disk.store.applied().membership;
         let findings = &mut self.lock().findings;
         for outsider in outsiders.iter().filter_map(Outsider::from_proto) {
@@ -266,7 +264,7 @@ impl Histories {
                 if outsider.was_removed {
                     findings.removed_with_index.get_or_insert(outsider.index);
                 }
-            } else if from_member && !outsider.node.is_in(members.membership()) {
+            } else if from_witness && !outsider.node.is_in(members.membership()) {
                 findings.outsiders.add(outsider);
             }
         }
@@ -280,6 +278,19 @@ impl Histories {
         Err(format!(
             "the leader knows of no node {node_id} that has another history and is not a member"
         ))
+    }
+
+    /// Notes the members that have left since `before`.
+    pub(crate) fn note_departures(&self, before: &Membership, current: &Membership, now_ms: u64) {
+        self.lock()
+            .findings
+            .former_members
+            .update(before, current, now_ms);
+    }
+
+    /// The ids and peer addresses of nodes that were members until recently.
+    pub(super) fn former_members(&self) -> Vec<(u64, String)> {
+        self.lock().findings.former_members.places()
     }
 
     /// Returns true if a node is known to be part of a conflict.

@@ -2,7 +2,7 @@
 //!
 //! A copy of node 1's disk from the time when it was the only voter is a quorum by itself, and has no member to ask. Once
 //! node 1 was removed or replaced, no member calls it either. Both sides therefore look at who is at the addresses that
-//! they know, which include those of `[[peers]]`.
+//! they know, which include those of `[[peers]]` and of former members.
 
 use super::ask_resources::exchange;
 use super::calls::{Peers, Purpose, identify};
@@ -23,7 +23,9 @@ impl Strangers {
         members: &StoredMembership,
         answers: impl Fn(u64) -> bool,
     ) -> Self {
+        let former = peers.histories.former_members();
         let mut places: BTreeSet<(&u64, &String)> = peers.configured.iter().collect();
+        places.extend(former.iter().map(|(node_id, peer)| (node_id, peer)));
         for (node_id, member) in members.nodes() {
             if answers(*node_id) {
                 places.remove(&(node_id, &member.peer));

@@ -15,8 +15,16 @@ const STRANGERS_EVERY: Duration = Duration::from_secs(2);
 pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) -> Result<(), ServeError> {
     let peers = &context.peers;
     let mut throttle = LogThrottle::default();
+    let mut before = membership(&context.raft);
     while !stop.is_cancelled() {
         stop.run_until_cancelled(context.tick(TICK)).await;
+        let current = membership(&context.raft);
+        peers.histories.note_departures(
+            before.membership(),
+            current.membership(),
+            (context.wall)(),
+        );
+        before = current;
         peers
             .histories
             .review(|since| peers.confirmations.reach(&context.raft, since));

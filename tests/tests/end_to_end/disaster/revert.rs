@@ -333,22 +333,45 @@ impl Shell {
             .await;
         shell.serve(0).await;
         shell.ok("ordo interface release --all --ingest").await;
-        shell.kill_all();
-        let data = shell.nodes.nodes[0].data.clone();
-        copy_directory(&data, &shell.path("snapshot")).unwrap();
-        shell.serve(0).await;
         for place in [1, 2] {
             std::fs::remove_dir_all(&shell.nodes.nodes[place].data).unwrap();
-            shell.add(place).await;
-            shell
-                .until(&format!("ordo cluster promote {}", place + 1))
+        }
+        shell.copy_first_disk().await;
+        shell.add_voters(&[1, 2]).await;
+        shell.until("ordo cluster remove 1").await;
+        shell.revert_first_disk();
+        shell
+    }
+
+    /// Node 1 is the only voter, and its disk was copied. No `[[peers]]` names another node.
+    async fn with_one_voter() -> Self {
+        let mut shell = Self::configured(3, 0);
+        shell.start_cluster(1).await;
+        shell.ok("ordo interface create lab").await;
+        shell.copy_first_disk().await;
+        shell
+    }
+
+    async fn copy_first_disk(&mut self) {
+        self.kill_all();
+        copy_directory(&self.nodes.nodes[0].data, &self.path("snapshot")).unwrap();
+        self.serve(0).await;
+    }
+
+    /// Leaves all nodes stopped.
+    fn revert_first_disk(&mut self) {
+        self.kill_all();
+        let data = &self.nodes.nodes[0].data;
+        std::fs::remove_dir_all(data).unwrap();
+        std::fs::rename(self.path("snapshot"), data).unwrap();
+    }
+
+    async fn add_voters(&mut self, places: &[usize]) {
+        for place in places {
+            self.add(*place).await;
+            self.until(&format!("ordo cluster promote {}", place + 1))
                 .await;
         }
-        shell.until("ordo cluster remove 1").await;
-        shell.kill_all();
-        std::fs::remove_dir_all(&data).unwrap();
-        std::fs::rename(shell.path("snapshot"), &data).unwrap();
-        shell
     }
 }
 
@@ -381,4 +404,49 @@ async fn a_copy_that_has_led_alone_stops_when_it_finds_the_cluster_and_stops_no_
     shell.nodes.start(2).await;
     shell.outsider_stops_and_is_reported_until_given_up().await;
     shell.produce("together").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_members_find_a_reverted_node_at_its_former_address() {
+    let mut shell = Shell::with_one_voter().await;
+    shell.add_voters(&[1, 2]).await;
+    shell.until("ordo cluster remove 1").await;
+    let findings = shell.nodes.nodes[1].data.join("CONFLICTS");
+    ordo_tests::until("the stored address", || findings.exists()).await;
+    shell.revert_first_disk();
+    shell.serve(0).await;
+    shell.produce("alone").await;
+    shell.nodes.start(1).await;
+    shell.nodes.start(2).await;
+    shell.outsider_stops_and_is_reported_until_given_up().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_has_led_alone_is_stopped_by_members_that_it_does_not_know() {
+    let mut shell = Shell::with_one_voter().await;
+    shell.add_voters(&[1, 2]).await;
+    shell.nodes.agree().await;
+    shell.revert_first_disk();
+    shell.serve(0).await;
+    shell.produce("alone").await;
+    shell.nodes.start(1).await;
+    shell.nodes.start(2).await;
+    assert_eq!(shell.nodes.nodes[0].ended().await.code(), Some(10));
+    shell.until("ordo status | grep 'node 1 has stopped'").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_member_passes_on_a_conflict_that_only_it_can_find() {
+    let mut shell = Shell::with_one_voter().await;
+    shell.add_voters(&[1]).await;
+    shell.produce("lost").await;
+    shell.nodes.nodes[1].stop().await.unwrap();
+    shell.revert_first_disk();
+    shell.serve(0).await;
+    shell.add_voters(&[2]).await;
+    shell.until("ordo cluster remove 1").await;
+    shell.nodes.start(1).await;
+    shell
+        .until("ordo status | grep 'a node 2 that is not a member'")
+        .await;
 }

@@ -1,5 +1,6 @@
 //! What a node has found out about reverted disks. It keeps that in the file CONFLICTS, so that a restart changes nothing.
 
+use super::former_members::FormerMembers;
 use super::outsiders::Outsiders;
 use crate::identity::IdentityError;
 use crate::identity::markers::Marker;
@@ -101,6 +102,8 @@ pub(crate) struct Findings {
     pub(super) conflicts: Vec<Conflict>,
     #[serde(default)]
     pub(super) outsiders: Outsiders,
+    #[serde(default)]
+    pub(super) former_members: FormerMembers,
     /// An index at which this node conflicts with a cluster that has removed it.
     pub(super) removed_with_index: Option<u64>,
 }

@@ -1,0 +1,46 @@
+//! Where former members were. One that is reverted to a time before the others joined cannot find them, so they look for it.
+
+use ordo_storage::Membership;
+use serde::{Deserialize, Serialize};
+
+const FORMER_MEMBERS_MAX: usize = 16;
+/// The address may be given to another service, so it is not called forever.
+const KEPT_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct FormerMember {
+    node_id: u64,
+    peer: String,
+    left_at_ms: u64,
+}
+
+/// Newest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FormerMembers(Vec<FormerMember>);
+
+impl FormerMembers {
+    /// Adds the addresses that only `before` has, and drops those that are too old or in use again.
+    pub(super) fn update(&mut self, before: &Membership, current: &Membership, now_ms: u64) {
+        let is_vacant = |peer: &str| current.nodes().all(|(_, member)| member.peer != peer);
+        self.0
+            .retain(|former| is_vacant(&former.peer) && now_ms < former.left_at_ms + KEPT_MS);
+        for (node_id, member) in before.nodes().filter(|(_, member)| is_vacant(&member.peer)) {
+            self.0.insert(
+                0,
+                FormerMember {
+                    node_id: *node_id,
+                    peer: member.peer.clone(),
+                    left_at_ms: now_ms,
+                },
+            );
+        }
+        self.0.truncate(FORMER_MEMBERS_MAX);
+    }
+
+    pub(super) fn places(&self) -> Vec<(u64, String)> {
+        self.0
+            .iter()
+            .map(|former| (former.node_id, former.peer.clone()))
+            .collect()
+    }
+}
