@@ -270,7 +270,8 @@ impl SubscriptionState {
             .filter(|handled| grant.covers(handled) && handled.sequence < through);
         if handled.is_some() {
             state.handled = Some(grant.position(through));
-            if note.is_some() || reply.is_some() {
+            // A position would not count a relay's copy.
+            if note.is_some() || reply.is_some() || self.to.is_relay {
                 state
                     .replies
                     .push_back((through, note.unwrap_or_default(), reply));

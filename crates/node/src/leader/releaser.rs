@@ -93,11 +93,13 @@ impl Releaser {
                     if interface.sends_to(destination, now.cluster) {
                         // The leader before may have sent it.
                         queue.last_sent = (destination.epoch, interface.sendable_through(number));
-                    } else if destination.suspended_until <= now.cluster
-                        && destination.checkpoint < interface.watermark
-                        && destination.operator_hold().is_some()
+                    }
+                    // It may have been under way when an operator hold began, or its pause over by the last leader's clock.
+                    if destination.checkpoint < interface.watermark
+                        && !destination.is_held()
+                        && (destination.operator_hold().is_some()
+                            || interface.sends_to(destination, destination.suspended_until))
                     {
-                        // It may have been under way when the hold began.
                         queue.unanswered = Some(head_of(destination));
                     }
                     releaser.settle(state, key, now);
