@@ -188,7 +188,9 @@ impl Shell {
         let mut shell = Self::configured(3, 3);
         shell.configure("[raft]\nkeep_entries = 0\n");
         shell.start_cluster(3).await;
-        shell.ok("ordo interface create lab").await;
+        shell
+            .ok("ordo interface create lab --keep-payload 1h")
+            .await;
         shell.produce("both").await;
         shell.nodes.agree().await;
         for place in [1, 2] {
@@ -224,6 +226,12 @@ impl Shell {
     }
 }
 
+fn runbook_line(part: &str) -> String {
+    let manual = include_str!("../../../../docs/operating/restore.md");
+    let line = manual.lines().find(|line| line.contains(part)).unwrap();
+    line.replace("2026-01-05T08:00Z", "2020-01-01T00:00Z")
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn after_the_revert_of_one_node_the_runbook_lists_and_delivers_what_only_another_has() {
     let mut shell = Shell::with_two_histories().await;
@@ -231,12 +239,7 @@ async fn after_the_revert_of_one_node_the_runbook_lists_and_delivers_what_only_a
     receiver.receive(&shell, "new1").await;
     shell.first_node_stops_for_its_history().await;
 
-    let manual = include_str!("../../../../docs/operating/restore.md");
-    let list = manual
-        .lines()
-        .find(|line| line.contains("list() {"))
-        .unwrap();
-    let list = list.replace("2026-01-05T08:00Z", "2020-01-01T00:00Z");
+    let list = runbook_line("list() {");
     shell.ok("ordo delivery hold --all --reason reverted").await;
     shell.ok(&format!("{list}; list >running.txt")).await;
     shell.kill_all();
@@ -275,6 +278,26 @@ async fn two_histories_outlast_snapshots_and_restarts_until_the_operator_gives_o
     }
     assert!(shell.metric("ordo_history_conflict").await >= 1.0);
 
+    // The receiver got `old1` as sequence 2, which is `new1` here.
+    let interface = shell.json("ordo interface show lab").await;
+    let position = Position {
+        interface_id: text(&interface["interface_id"]).parse().unwrap(),
+        incarnation: 1,
+        sequence: 2,
+    };
+    let mut receiver = Receiver {
+        position: Some(position),
+        payloads: Vec::new(),
+    };
+    shell.produce("new2").await;
+    receiver.receive(&shell, "new2").await;
+    let skipped = shell.ok(&runbook_line("grep 'stored position'")).await;
+    assert!(
+        skipped.split_whitespace().any(|word| word == "2"),
+        "{skipped}"
+    );
+    shell.ok("ordo resend lab 2").await;
+
     std::fs::remove_dir_all(&shell.nodes.nodes[0].data).unwrap();
     shell.nodes.start(0).await;
     let add = format!(
@@ -286,9 +309,8 @@ async fn two_histories_outlast_snapshots_and_restarts_until_the_operator_gives_o
     shell.until("ordo cluster promote 1").await;
     shell.until("! ordo status | grep histories").await;
     shell.produce("old1 old2").await;
-    let mut receiver = Receiver::default();
     receiver.receive(&shell, "old2").await;
-    assert_eq!(receiver.payloads, ["both", "new1", "old1", "old2"]);
+    assert_eq!(receiver.payloads, ["new2", "new1", "old1", "old2"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
