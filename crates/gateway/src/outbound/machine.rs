@@ -90,6 +90,8 @@ struct Receiver {
     replies_later: bool,
     /// It has committed the last message that asked for it.
     commits: bool,
+    /// It has answered the last forwarded reply.
+    answers_final: bool,
     /// It sends replies that name no message.
     is_nameless: bool,
     /// It has closed a connection shortly after a reply.
@@ -108,6 +110,15 @@ struct Receiver {
     accepted_begun_at: Option<Instant>,
     /// The first two messages for which it has reported an internal error since it last accepted one.
     failing: Vec<Position>,
+    /// The last such error came from its application, about which a commit says nothing.
+    is_application_failing: bool,
+}
+
+impl Receiver {
+    fn has_accepted(&mut self, begun_at: Instant) {
+        self.failing.clear();
+        self.accepted_begun_at = self.accepted_begun_at.max(Some(begun_at));
+    }
 }
 
 pub(super) struct Machine {

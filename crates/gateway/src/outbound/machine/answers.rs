@@ -35,6 +35,9 @@ impl Machine {
         interface.unanswered = None;
         self.metrics
             .acknowledged(&interface.name, self.now - flight.begun_at);
+        if job.header.is_final {
+            self.receiver.answers_final = reply.is_some();
+        }
         let outcome = match &reply {
             None => Outcome::Silent,
             Some(reply) if reply.verdict(&self.to) != Verdict::Accept => Outcome::Refused,
@@ -164,9 +167,12 @@ impl Machine {
         let mut kept = ReceiverReply::default();
         let mut note = None;
         if let Some(reply) = &reply {
-            self.receiver.failing.clear();
-            self.receiver.accepted_begun_at =
-                self.receiver.accepted_begun_at.max(Some(flight.begun_at));
+            let is_unfiled = reply.only_commits()
+                && self.receiver.is_application_failing
+                && flight.job.header.follows != Follows::Never;
+            if !is_unfiled && !flight.job.header.is_final {
+                self.receiver.has_accepted(flight.begun_at);
+            }
             self.learn(ReceiverHabits {
                 answers_unasked: Some(flight.job.header.is_unasked),
                 replies_later: None,
@@ -203,6 +209,7 @@ impl Machine {
             (_, None | Some(OnReply::AcceptWarnings), _)
                 if reply.ack.is_outage && self.may_be_outage(id, job) =>
             {
+                self.receiver.is_application_failing = reply.is_of_application();
                 pause_max = SUSPECT_PAUSE_MAX;
                 OnReply::Unavailable
             }

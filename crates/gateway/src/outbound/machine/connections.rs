@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::tables::{Connection, Flight, Outcome, Phase, Rank, Sent};
 use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row};
+use crate::config::Replies;
 use crate::outbound::BEGIN_AGAIN;
 use crate::outbound::header::Commit;
 use crate::outbound::reply::significant;
@@ -359,8 +360,14 @@ impl Machine {
     fn close_if_drained(&mut self, id: ConnectionId) {
         let connection = &self.connections[&id];
         let limits = &self.limits;
-        let is_pending =
-            !connection.bound.is_empty() && connection.recent.iter().any(Sent::is_pending);
+        // A forwarded reply has been given no time at all.
+        let is_unfiled = |sent: &Sent| {
+            sent.is_pending()
+                || (sent.job.header.is_final
+                    && sent.outcome == Outcome::Silent
+                    && sent.flight > connection.answered_through)
+        };
+        let is_pending = !connection.bound.is_empty() && connection.recent.iter().any(is_unfiled);
         let since = |bound: &InterfaceId| Some(self.interfaces[*bound].binding?.since);
         let last_bound = connection.bound.iter().filter_map(since).max();
         let mut patience = if !is_pending {
@@ -438,7 +445,12 @@ impl Machine {
             if self.tells_apart(twin.job.header.sender, header.sender) {
                 continue;
             }
+            // The receiver may yet answer what did not ask for it.
+            let may_be_answered = twin.outcome == Outcome::Silent
+                && twin.flight > connection.answered_through
+                && matches!(self.to.replies, None | Some(Replies::Always));
             let is_open = twin.outcome == Outcome::Unanswered
+                || (may_be_answered && !self.is_silence_consent(header))
                 || (twin.is_pending()
                     && !(header.asks_commit && twin.outcome == Outcome::Committed));
             // Only a repeated reply could be mistaken. A new connection rules that out, but would cost others their order.

@@ -200,6 +200,8 @@ impl Machine {
             limits.ack
         } else if flight.provisional.is_some() && !(header.asks_commit && self.receiver.commits) {
             Duration::ZERO
+        } else if header.is_final && self.receiver.answers_final {
+            limits.silence * PARTING_SILENCES
         } else if header.is_final {
             limits.silence.min(FINAL_SILENCE)
         } else if is_taken {

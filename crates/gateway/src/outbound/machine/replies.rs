@@ -259,6 +259,10 @@ impl Machine {
         } else {
             Outcome::Accepted
         };
+        self.receiver.answers_final |= sent.job.header.is_final;
+        if hint.was_committed && !is_rejection {
+            self.receiver.has_accepted(self.now);
+        }
         self.receiver.addresses_late |= hint.addressee == Some(reply.addressee);
         let was_unasked = before == Outcome::Silent && sent.job.header.is_unasked;
         self.learn(ReceiverHabits {

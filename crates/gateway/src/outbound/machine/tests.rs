@@ -11,6 +11,8 @@ use crate::config::GatewayConfig;
 use crate::outbound::budget::connections_per_prefix;
 use crate::outbound::socket::End;
 
+/// In place of the modes, it makes a message a forwarded reply.
+const FORWARDED: &str = "\rMSA|AA|9";
 const INTERNAL_ERROR: &str = "\rERR|||207|E";
 
 /// A machine with three granted interfaces, whose sockets connect and write at once.
@@ -333,6 +335,43 @@ fn a_repeated_acceptance_for_another_ward_settles_nothing() {
     script.deliver(1, 1, "AL|AL");
     script.reply(1, "AA|1");
     assert_eq!(script.wait(1), "late");
+}
+
+#[test]
+fn an_unrequested_reply_settles_no_other_wards_message_with_that_id() {
+    for modes in [FORWARDED, "NE|NE"] {
+        let mut script = Script::new("connections = 1");
+        script.deliver(0, 1, modes);
+        assert_eq!(script.wait(1), "accept");
+        assert_eq!(script.deliver(1, 1, ""), "");
+        assert_eq!(script.reply(0, "AA|1"), "late close dial write");
+    }
+}
+
+#[test]
+fn a_receiver_that_answers_forwarded_replies_is_given_time_to_file_them() {
+    let mut script = Script::new("connection = 'per_message'");
+    script.deliver(0, 1, FORWARDED);
+    assert_eq!(script.wait(1), "accept");
+    assert_eq!(script.deliver(0, 2, FORWARDED), "");
+    assert_eq!(script.reply(0, "AA|1"), "late close dial write");
+    assert_eq!(script.wait(9), "");
+    assert_eq!(script.wait(1), "accept");
+}
+
+#[test]
+fn only_the_application_shows_that_its_outage_is_over() {
+    let mut script = Script::new("");
+    script.internal_error(0, 1);
+    script.wait(1);
+    script.deliver(1, 1, "AL|AL");
+    script.reply(1, "CA|1");
+    script.deliver(2, 1, FORWARDED);
+    script.reply(2, "AA|1");
+    assert_eq!(script.internal_error(0, 1), "unavailable");
+    script.wait(1);
+    script.reply(1, "AA|1");
+    assert_eq!(script.internal_error(0, 1), "retry");
 }
 
 #[test]
