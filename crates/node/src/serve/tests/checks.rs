@@ -21,10 +21,14 @@ async fn every_node_reports_a_setting_and_a_clock_that_differ_until_they_agree()
     };
     cluster.stop(2).await;
     cluster.raft.compare_interval_ms = 0;
-    let (mut seams, ahead_ms) = (Seams::default(), Arc::new(AtomicU64::new(3_600_000)));
-    let (wall, ahead) = (Arc::clone(&seams.wall), Arc::clone(&ahead_ms));
-    seams.wall = Arc::new(move || wall() + ahead.load(Ordering::Relaxed));
-    cluster.start_node(2, seams).await;
+    let ahead_ms = Arc::new(AtomicU64::new(3_600_000));
+    // A start that has to be tried again gets new seams.
+    let set_clock = |_: &mut Config, seams: &mut Seams| {
+        let wall = Arc::clone(&seams.wall);
+        let ahead = Arc::clone(&ahead_ms);
+        seams.wall = Arc::new(move || wall() + ahead.load(Ordering::Relaxed));
+    };
+    cluster.start_adjusted(2, Seams::default(), set_clock).await;
     until("both notice", || {
         all(&cluster, Kind::SettingsDiffer, true) && all(&cluster, Kind::ClocksDiffer, true)
     })
