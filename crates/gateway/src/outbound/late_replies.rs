@@ -59,6 +59,8 @@ pub(super) struct Hint {
     pub(super) addressee: Option<u32>,
     /// The reply can mean no other.
     pub(super) is_certain: bool,
+    /// Another recent message has its sender and its control id.
+    pub(super) has_twin: bool,
     /// False if the reply would add nothing to its history.
     pub(super) is_news: bool,
     pub(super) was_committed: bool,

@@ -38,6 +38,9 @@ use super::late_replies::LateReply;
 use crate::config::{ConnectionUse, Connections, OutboundConfig, Replies, SendConfig};
 use crate::metrics::Metrics;
 
+/// Senders that are remembered for a receiver.
+const SENDERS_MAX: usize = 100_000;
+
 /// An index that the driver chooses.
 pub(super) type InterfaceId = usize;
 /// Never used twice.
@@ -98,7 +101,8 @@ struct Receiver {
     closes: bool,
     /// No late reply has come since one was waited for.
     was_awaited_in_vain: bool,
-    /// The senders that it has named in its replies to them.
+    /// The senders of its messages, and those that it has named in its replies to them.
+    senders: BTreeSet<u32>,
     addressed: BTreeSet<u32>,
     /// It has done so in a late reply too.
     addresses_late: bool,

@@ -125,11 +125,13 @@ impl LateReply {
                 }
             }
         }
+        let is_plain =
+            messages.iter().all(is_named) && self.hint.as_ref().is_some_and(|hint| !hint.has_twin);
         match &messages[..] {
             [] if may_wait => Meaning::Open,
             [] => Meaning::Unknown,
             // The acknowledgment of another message with this id may be under way.
-            _ if !is_alone && lookups < LOOKUPS_SETTLED => Meaning::Open,
+            _ if !is_alone && !is_plain && lookups < LOOKUPS_SETTLED => Meaning::Open,
             [only] if !more && !has_rival && !only.is_doubtful => Meaning::One(messages.remove(0)),
             _ => Meaning::Several(messages),
         }

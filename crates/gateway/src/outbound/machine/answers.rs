@@ -114,13 +114,17 @@ impl Machine {
             Some(commit) if !self.receiver.is_nameless => &commit.ack.control_id[..],
             _ => &header.id,
         };
+        // What has had no reply, and asks for none, is no rival for a reply that names another sender.
+        let is_addressed = match commit {
+            Some(commit) => commit.addressee == header.sender,
+            None => header.follows == Follows::Never && !self.receiver.addressed.is_empty(),
+        };
         (may_come && self.to.replies != Some(Replies::Never) && self.interfaces[id].is_tracked())
             .then(|| AwaitedReply {
                 id_hash: id_hash(id_written),
                 sender_hash: header.sender,
                 replier_hash: commit.map_or(0, |commit| commit.replier),
-                is_addressed: header.sender != 0
-                    && commit.is_some_and(|commit| commit.addressee == header.sender),
+                is_addressed: header.sender != 0 && is_addressed,
                 due_after_ms: u32::try_from(due_after.as_millis()).unwrap_or(u32::MAX),
             })
     }

@@ -8,7 +8,7 @@ use ordo_client::{GrantState, Standing};
 
 use super::connections::PARTING_SILENCES;
 use super::tables::{Connection, Interface, Phase};
-use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row};
+use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row, SENDERS_MAX};
 use crate::outbound::header::Commit;
 use crate::outbound::{REVOKED, is_withdrawn, with_address};
 
@@ -111,6 +111,9 @@ impl Machine {
 
     /// Takes a delivery. After a change of leader, that may be the one in hand again.
     pub fn deliver(&mut self, id: InterfaceId, job: Job) {
+        if self.receiver.senders.len() < SENDERS_MAX {
+            self.receiver.senders.insert(job.header.sender);
+        }
         let interface = &mut self.interfaces[id];
         if interface.current != Some(job.position) {
             interface.has_predecessor = interface

@@ -8,14 +8,11 @@ use ordo_hl7::ack::AckError;
 use ordo_hl7::msh::is_blank;
 
 use super::tables::{Outcome, Sent};
-use super::{ConnectionId, InterfaceId, Machine, Output, Row};
+use super::{ConnectionId, InterfaceId, Machine, Output, Row, SENDERS_MAX};
 use crate::config::Match;
 use crate::outbound::header::Commit;
 use crate::outbound::late_replies::{Hint, LateReply, Origin};
 use crate::outbound::reply::{LENIENT, Reply, is_alike, mismatch};
-
-/// Senders of which it is remembered that the receiver names them.
-const ADDRESSED_MAX: usize = 100_000;
 
 impl Machine {
     /// Takes a frame, or the reason why some bytes are none.
@@ -106,10 +103,12 @@ impl Machine {
             return (is_alone.then_some(0).into_iter().collect(), true);
         }
         if places.len() > 1 || may_be_stray {
+            let names_sender =
+                self.receiver.addresses_late || self.receiver.senders.contains(&reply.addressee);
             let is_for_other = |sent: &Sent| {
                 let differs = reply.addressee != 0 && reply.addressee != sent.job.header.sender;
                 self.tells_apart(reply.addressee, sent.job.header.sender)
-                    || (differs && sent.is_addressed && self.receiver.addresses_late)
+                    || (differs && sent.is_addressed && names_sender)
             };
             places.retain(|place| !is_for_other(&connection.recent[*place]));
         }
@@ -141,7 +140,7 @@ impl Machine {
         }
         if is_first && !is_provisional {
             sent.is_addressed = reply.addressee == header.sender && header.sender != 0;
-            if sent.is_addressed && self.receiver.addressed.len() < ADDRESSED_MAX {
+            if sent.is_addressed && self.receiver.addressed.len() < SENDERS_MAX {
                 self.receiver.addressed.insert(header.sender);
             }
             connection.answered_through = connection.answered_through.max(flight.number);
@@ -217,6 +216,11 @@ impl Machine {
     fn follow_up(&mut self, id: ConnectionId, place: usize, reply: Reply, is_certain: bool) {
         let is_rejection = reply.is_rejection(&self.to);
         let connection = self.connections.get_mut(&id).expect("it has just received");
+        let header = &connection.recent[place].job.header;
+        let is_twin = |sent: &&Sent| {
+            sent.job.header.sender == header.sender && sent.job.header.id == header.id
+        };
+        let has_twin = connection.recent.iter().filter(is_twin).count() > 1;
         let sent = &mut connection.recent[place];
         let before = sent.outcome;
         let is_news = sent.digest != Some(reply.ack.digest)
@@ -241,6 +245,7 @@ impl Machine {
             },
             addressee: sent.is_addressed.then_some(sent.job.header.sender),
             is_certain,
+            has_twin,
             is_news,
             was_committed: before == Outcome::Committed,
         };

@@ -375,6 +375,28 @@ fn only_the_application_shows_that_its_outage_is_over() {
 }
 
 #[test]
+fn a_reply_that_names_a_ward_is_about_no_other_wards_message() {
+    let mut script = Script::new("application_replies = true");
+    script.addressee = "HIS|W0";
+    script.deliver(0, 1, "AL|ER");
+    script.reply(0, "CA|1");
+    script.deliver(1, 1, "NE|NE");
+    let machine = &mut script.machine;
+    machine.received(
+        script.connections[0],
+        Ok(b"MSH|^~\\&|LIS|LAB|HIS|W1|1||ACK|1|P|2.5\rMSA|AR|1\r"),
+    );
+    machine.now += Duration::from_secs(1);
+    machine.advance();
+    let [Output::Late(late), Output::Accept(1, _, silent)] = machine.outputs.make_contiguous()
+    else {
+        panic!("{:?}", machine.outputs)
+    };
+    assert!(late.hint.is_none());
+    assert!(silent.awaited.unwrap().is_addressed);
+}
+
+#[test]
 fn an_unknown_receiver_that_commits_and_closes_is_waited_for_once() {
     let mut script = Script::new("");
     script.deliver(0, 1, "AL|AL");

@@ -3,6 +3,7 @@
 use ordo_client::proto::AwaitedReply;
 
 use super::*;
+use crate::outbound::late_replies::Hint;
 use crate::outbound::reply::{Reply, party_hash};
 
 /// A message of this ward, with the replier of its commit; 0 if it had none.
@@ -20,16 +21,20 @@ fn message(destination: &str, ward: &str, replier_hash: u32) -> AwaitingMessage 
     }
 }
 
-/// The meaning of the laboratory's reply to ward A at a listener.
-fn meaning(messages: &[&AwaitingMessage], more: bool, lookups: u32) -> Meaning {
+/// The laboratory's reply to ward A, at a listener.
+fn rejection() -> LateReply {
     let reply = Reply::read(b"MSH|^~\\&|LIS|LAB|HIS|A|1||ACK|1|P|2.5\rMSA|AR|1\r", None).unwrap();
-    let late = LateReply {
+    LateReply {
         reply,
         origin: None,
         hint: None,
         is_resent: false,
         rival: None,
-    };
+    }
+}
+
+fn meaning(messages: &[&AwaitingMessage], more: bool, lookups: u32) -> Meaning {
+    let late = rejection();
     let mut found = AwaitingMessages {
         messages: messages.iter().copied().cloned().collect(),
         more,
@@ -62,4 +67,28 @@ fn a_twin_counts_while_its_acknowledgment_may_be_under_way_and_after_its_withdra
         meaning(&[&withdrawn, &committed], false, LOOKUPS_SETTLED),
         Meaning::Several(vec![committed, withdrawn])
     );
+}
+
+#[test]
+fn a_reply_on_its_messages_connection_is_stored_at_once_unless_that_had_a_twin() {
+    let committed = message("lis", "A", party_hash(b"LIS", b"LAB"));
+    for (has_twin, expected) in [
+        (false, Meaning::One(committed.clone())),
+        (true, Meaning::Open),
+    ] {
+        let mut late = rejection();
+        late.hint = Some(Hint {
+            message: committed.clone(),
+            addressee: Some(late.reply.addressee),
+            is_certain: false,
+            has_twin,
+            is_news: true,
+            was_committed: true,
+        });
+        let found = AwaitingMessages {
+            messages: vec![committed.clone()],
+            more: false,
+        };
+        assert_eq!(late.meaning(found, 1, false), expected);
+    }
 }
