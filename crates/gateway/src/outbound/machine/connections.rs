@@ -466,6 +466,7 @@ impl Machine {
     fn write(&mut self, id: ConnectionId, owner: InterfaceId, job: Job) {
         self.numbered += 1;
         let number = self.numbered;
+        let begun_at = self.now;
         if self.interfaces[owner].home != Some(id) {
             self.unbind(owner);
         }
@@ -474,6 +475,7 @@ impl Machine {
             flight: number,
             interface: owner,
             job: job.clone(),
+            begun_at,
             outcome: Outcome::Unanswered,
             is_addressed: false,
             digest: None,
@@ -488,7 +490,7 @@ impl Machine {
             number,
             connection: id,
             job,
-            begun_at: self.now,
+            begun_at,
             since: None,
             commit: None,
             provisional: None,

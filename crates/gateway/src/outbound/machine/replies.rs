@@ -266,7 +266,7 @@ impl Machine {
         };
         self.receiver.answers_final |= sent.job.header.is_final;
         if hint.was_committed && !is_rejection {
-            self.receiver.has_accepted(self.now);
+            self.receiver.has_accepted(sent.begun_at);
         }
         self.receiver.addresses_late |= hint.addressee == Some(reply.addressee);
         let was_unasked = before == Outcome::Silent && sent.job.header.is_unasked;

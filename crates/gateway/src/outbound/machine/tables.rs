@@ -194,6 +194,7 @@ pub(super) struct Sent {
     pub(super) flight: u64,
     pub(super) interface: InterfaceId,
     pub(super) job: Job,
+    pub(super) begun_at: Instant,
     pub(super) outcome: Outcome,
     /// Its first reply named its sender.
     pub(super) is_addressed: bool,

@@ -370,7 +370,13 @@ fn only_the_application_shows_that_its_outage_is_over() {
     script.reply(2, "AA|1");
     assert_eq!(script.internal_error(0, 1), "unavailable");
     script.wait(1);
+    // It may have filed this one before the last try.
     script.reply(1, "AA|1");
+    assert_eq!(script.internal_error(0, 1), "unavailable");
+    script.wait(1);
+    script.deliver(1, 2, "AL|AL");
+    script.reply(1, "CA|2");
+    script.reply(1, "AA|2");
     assert_eq!(script.internal_error(0, 1), "retry");
 }
 
