@@ -1,7 +1,7 @@
 //! The operator, who holds and cancels, and checks that this takes effect.
 
 use super::judge::judge;
-use super::plan::IGNORED;
+use super::plan::{AFFINITY_MS, IGNORED};
 use super::{CANCELS, HOLDS, Hospital, Phase, WARDS, interface_of, until};
 use ordo_client::proto::{CancelMessageRequest, DestinationConfig, InterfaceConfig};
 use ordo_client::{Admin, CallError, Cluster, Message};
@@ -179,8 +179,19 @@ async fn send_ignored(hospital: &Hospital, cluster: &Cluster) -> turmoil::Result
     for (ward, accepted) in ignored.iter().enumerate() {
         cancel(hospital, &admin, ward, accepted.sequence).await?;
     }
+    // The silent connection is replaced, so replies that are still owed for earlier orders are waited for.
+    let state = admin
+        .get_interface(&interface_of(0))
+        .await?
+        .destinations
+        .remove(0);
+    let seconds = if state.owed_replies > 0 {
+        4 + AFFINITY_MS / 1_000
+    } else {
+        4
+    };
     send(0, IGNORED + 2).await?;
-    arrives("a_cancel_ends_the_wait", 0, IGNORED + 2, 4).await;
+    arrives("a_cancel_ends_the_wait", 0, IGNORED + 2, seconds).await;
     hospital.notes.count(CANCELS);
     Ok(())
 }

@@ -8,6 +8,7 @@ use rand::rngs::StdRng;
 pub(super) const UNASKED: &str = "NE|NE";
 /// The number of the order that the laboratory ignores.
 pub(super) const IGNORED: u64 = 1_000;
+pub(super) const AFFINITY_MS: u64 = 8_000;
 pub(super) const ACK_MS_MAX: u64 = 20_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,7 +132,7 @@ impl Plan {
              ack_ms = 3000
              ack_ms_max = {ACK_MS_MAX}
              silence_ms = 300
-             affinity_ms = 8000
+             affinity_ms = {AFFINITY_MS}
              pause_ms_min = 200
              pause_ms_max = 2000"
         )
