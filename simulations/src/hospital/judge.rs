@@ -55,10 +55,11 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
             }
             let is_reported = if hospital.plan.is_ambiguous() {
                 states.iter().any(is_flagged)
+            } else if hospital.plan.manner == Manner::CommitsFirst(Route::Own) {
+                // A reply that a listener has committed cannot be lost. If it is resent and names no ward, it is unmatched.
+                !hospital.plan.addresses_replies && states[ward].unmatched_rejections > 0
             } else {
-                // A reply that a listener has committed cannot be lost.
                 states[ward].overdue_replies > 0
-                    && hospital.plan.manner != Manner::CommitsFirst(Route::Own)
             };
             judge_order(hospital, order, &result, is_reported);
         }
