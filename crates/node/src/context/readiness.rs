@@ -49,7 +49,7 @@ impl Context {
         if self.has_caught_up.load(Ordering::Relaxed) {
             return Ok(());
         }
-        match (applied(&metrics), committed(&metrics)) {
+        match (applied(&metrics), self.committed(&metrics)) {
             (applied, Some(committed)) if applied >= committed => Ok(()),
             (applied, Some(committed)) => Err(format!(
                 "this node is catching up: it has applied {applied} of {committed} log entries"
@@ -85,7 +85,7 @@ impl Context {
         loop {
             let (applied, committed) = {
                 let metrics = metrics.borrow_watched();
-                (applied(&metrics), committed(&metrics))
+                (applied(&metrics), self.committed(&metrics))
             };
             goal = goal.filter(|(_, since)| since.elapsed() <= CAUGHT_UP_WITHIN);
             goal = goal.or_else(|| Some((committed?, Instant::now())));
@@ -98,14 +98,15 @@ impl Context {
             }
         }
     }
+
+    /// The leader's commit index. It is not saved, so it may be too low until the leader has committed an entry of its own.
+    fn committed(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
+        let announced = self.peers.histories.announced_commit();
+        let id = metrics.cluster_committed.max(announced)?;
+        (id.leader_id.term == metrics.current_term).then_some(id.index)
+    }
 }
 
 fn applied(metrics: &RaftMetrics<TypeConfig>) -> u64 {
     metrics.last_applied.map_or(0, |id| id.index)
-}
-
-/// The leader's commit index. It is not saved, so it may be too low until the leader has committed an entry of its own.
-fn committed(metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
-    let id = metrics.cluster_committed?;
-    (id.leader_id.term == metrics.current_term).then_some(id.index)
 }

@@ -59,6 +59,8 @@ struct State {
     reverted: BTreeSet<u64>,
     /// The end of the log that a leader wanted to replace, and when, until the node that wrote it has answered.
     doubted: Option<(LogId, Instant)>,
+    /// The highest commit that a leader has announced. Consensus is told only of those within this node's log.
+    announced_commit: Option<LogId>,
 }
 
 /// What a node has on its disk. The vote is read last, because the log shrinks only under a higher one.
@@ -120,6 +122,16 @@ impl Histories {
             return Err(refusal(own, other));
         }
         Ok(())
+    }
+
+    pub(super) fn note_commit(&self, commit: Option<LogId>) {
+        let announced = &mut self.lock().announced_commit;
+        *announced = commit.max(*announced);
+    }
+
+    /// The highest commit that another node has announced as the leader.
+    pub(crate) fn announced_commit(&self) -> Option<LogId> {
+        self.lock().announced_commit
     }
 
     /// What this node tells another.

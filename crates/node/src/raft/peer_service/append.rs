@@ -10,7 +10,7 @@ use crate::resources::cluster::ClusterResources;
 use futures_util::{StreamExt, stream};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
-use ordo_storage::{EntryPayload, TypeConfig, exclude_each_other};
+use ordo_storage::{EntryPayload, LogId, TypeConfig, exclude_each_other};
 use ordo_wire::internal::v1 as proto;
 use prost::Message;
 use std::sync::Arc;
@@ -53,6 +53,7 @@ impl PeerService {
             watched: self.succession.appends_from(from.node_id),
             resources: Arc::clone(&self.resources),
             log_end: Some(self.raft.metrics().borrow_watched().last_log_index),
+            accepted: None,
             requests: request.into_inner(),
         };
         if is_heartbeat && self.store.is_receiving_snapshot() {
@@ -72,7 +73,7 @@ impl PeerService {
         let liveness = Arc::clone(&peers.liveness);
         let report = move |silent_since| {
             // If a whole request has come meanwhile, or none is being read, the delay is the disk's and not the link's.
-            if (*reading_since.borrow())? > silent_since {
+            if (*reading_since.borrow())? >= silent_since {
                 return None;
             }
             liveness.append_arrives();
@@ -98,6 +99,8 @@ struct Appends {
     resources: Arc<ClusterResources>,
     /// The end of the log, which is known for the stream's first request only.
     log_end: Option<Option<u64>>,
+    /// The end of the last request that continued this node's log.
+    accepted: Option<LogId>,
     requests: Streaming<proto::AppendRequest>,
 }
 
@@ -146,7 +149,7 @@ impl Appends {
             request.entries.clear();
         }
         let synced = request.leader_synced;
-        let request = convert::append(request)
+        let mut request = convert::append(request)
             .map_err(Status::from)
             .and_then(|request| check_vote(self.from, &request.vote).map(|()| request))
             .inspect_err(|error| {
@@ -181,6 +184,25 @@ impl Appends {
         self.fence
             .has(self.process_id, request.vote.leader_id, synced);
         self.watched.received();
+        self.peers.histories.note_commit(request.leader_commit);
+        self.limit_commit(&mut request, last);
         Some(request)
+    }
+
+    /// Lets a request commit only entries that this node, whose log ends at `last`, will have.
+    ///
+    /// openraft would remember a commit of entry 63 while the log ends at 35, and pass it on as a leader. If another
+    /// node is reverted, the next leader may write other entries from 36 on, which would all count as committed.
+    fn limit_commit(
+        &mut self,
+        request: &mut AppendEntriesRequest<TypeConfig>,
+        last: Option<LogId>,
+    ) {
+        let previous = request.prev_log_id;
+        if previous <= last || previous == self.accepted {
+            let end = request.entries.last().map(|entry| entry.log_id);
+            self.accepted = end.or(previous);
+        }
+        request.leader_commit = request.leader_commit.min(self.accepted);
     }
 }
