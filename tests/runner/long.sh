@@ -101,6 +101,7 @@ section_day() {
 }
 
 section_python-long() {
+    postgres_server
     ordo_python_venv
     build --quiet
     ORDO_TEST_PROGRAM=${ORDO_TEST_PROGRAM:-$target/debug/ordo} sdk/python/check test -m long ${only:+-v -v "${only[@]}"}

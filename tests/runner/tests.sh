@@ -75,6 +75,7 @@ section_web() { # [FILE]...
 }
 
 section_python() {
+    postgres_server
     ordo_python_venv
     build --quiet
     ORDO_TEST_PROGRAM=${ORDO_TEST_PROGRAM:-$target/debug/ordo} sdk/python/check ${only:+test -v -v "${only[@]}"}

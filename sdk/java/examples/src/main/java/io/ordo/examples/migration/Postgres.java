@@ -16,7 +16,7 @@ import java.util.stream.Stream;
 import org.springframework.util.FileSystemUtils;
 
 /** A PostgreSQL server on loopback, with its data in a temporary directory. */
-final class Postgres {
+public final class Postgres {
   /** PostgreSQL refuses to run as root. */
   private static final boolean ROOT = "root".equals(System.getProperty("user.name"));
 
@@ -28,7 +28,7 @@ final class Postgres {
   /** Apart from the scope's directory, since it may have another owner. */
   private final Path directory = Files.createTempDirectory("ordo-postgres-");
 
-  Postgres(Scope scope) throws Exception {
+  public Postgres(Scope scope) throws Exception {
     this.scope = scope;
     scope.open(() -> () -> FileSystemUtils.deleteRecursively(directory));
     Path passwordFile = Files.writeString(directory.resolve("password"), password);
@@ -50,13 +50,18 @@ final class Postgres {
   }
 
   /** Opens a connection that is closed with the scope. */
-  Connection connect() throws Exception {
+  public Connection connect() throws Exception {
     return scope.open(this::newConnection);
   }
 
+  /** The JDBC URL, with the credentials. */
+  public String url() {
+    return "jdbc:postgresql://127.0.0.1:%s/postgres?sslmode=disable&user=old&password=%s"
+        .formatted(port, password);
+  }
+
   private Connection newConnection() throws SQLException {
-    String url = "jdbc:postgresql://127.0.0.1:" + port + "/postgres?sslmode=disable";
-    return DriverManager.getConnection(url, "old", password);
+    return DriverManager.getConnection(url());
   }
 
   private boolean isReady() {
