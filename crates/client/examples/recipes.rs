@@ -1,6 +1,6 @@
-//! Runs the stages of FIFO and SHIP and the consumer of PARTS from the recipes, until Ctrl-C.
-use ordo_client::{Answer, Assignment, Cluster, Delivery, Outcome, SubscribeTo, Uuid, proto};
-use prost::Message;
+//! Runs the stages of FIFO, SHIP and PARTS from the recipes, until Ctrl-C.
+use ordo_client::{Assignment, Cluster, Message, Outcome, Producer, Uuid, proto};
+use prost::Message as _;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -34,42 +34,48 @@ async fn book(work: Assignment) -> Outcome {
     }
 }
 
-async fn track(work: Assignment) -> Outcome {
-    if work.defer_state().is_empty() {
-        let number = work.header("tracking").unwrap_or_default().to_owned();
-        return Outcome::defer(Duration::from_millis(200), number);
-    }
-    let number = String::from_utf8_lossy(work.defer_state());
-    Outcome::complete_with(format!("shipped as {number}"))
+/// A simulated parcel leaves after the first poll, unless it is on back order.
+fn has_shipped(work: &Assignment) -> bool {
+    !work.defer_state().is_empty() && &work.payload()[..] != b"backorder"
 }
 
-async fn cook(delivery: &Delivery) -> Answer {
-    // A skip marker has an empty payload, and so no items.
-    let Ok(order) = proto::Order::decode(delivery.payload().clone()) else {
-        return Answer::reject("not an order");
+async fn track(work: Assignment, producer: Producer) -> Outcome {
+    let number = work.header("tracking").unwrap_or_default().to_owned();
+    if !has_shipped(&work) {
+        return Outcome::defer(Duration::from_millis(200), number);
+    }
+    let notice = Message::new(format!("shipped as {number}")).with_id(work.idempotency_key());
+    match producer.send("MAIL", notice).await {
+        Ok(_) => Outcome::complete(),
+        Err(error) => Outcome::retry(error.to_string()),
+    }
+}
+
+async fn cook(work: Assignment) -> Outcome {
+    let Ok(order) = proto::Order::decode(work.payload().clone()) else {
+        return Outcome::reject("not an order");
     };
     for item in order.items {
         let text = String::from_utf8_lossy(&item.payload);
         println!("{}: {}", item.key, text.trim());
     }
-    Answer::Ack
+    Outcome::complete()
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let cluster = Cluster::connect(["127.0.0.1:7400"])?;
+    let producer = cluster.producer().start()?;
     let fifo = cluster.worker().interface_prefix("FIFO");
     let fifo = fifo.stage("check", check).stage("enrich", enrich).start()?;
+    let track = move |work| track(work, producer.clone());
     let ship = cluster.worker().interface_prefix("SHIP");
     let ship = ship.stage("book", book).stage("track", track).start()?;
-    let consumer = cluster.consumer().start()?;
-    let kitchen = SubscribeTo::interface("PARTS").destination("kitchen");
-    tokio::select! {
-        ended = consumer.run([kitchen], cook) => ended?,
-        _ = tokio::signal::ctrl_c() => {}
-    }
-    consumer.close().await;
+    let parts = cluster.worker().interface_prefix("PARTS");
+    let parts = parts.stage("cook", cook).start()?;
+    tokio::signal::ctrl_c().await?;
     fifo.drain().await?;
     ship.drain().await?;
+    parts.drain().await?;
     Ok(())
 }

@@ -1,11 +1,11 @@
-"""Runs the stages of FIFO and the consumer of PARTS from the recipes, until SIGINT or SIGTERM."""
+"""Runs the stages of FIFO and PARTS from the recipes, until SIGINT or SIGTERM."""
 
 import asyncio
 
 import ordo
 
 client = ordo.Client()
-worker, consumer = client.worker(prefix="FIFO"), client.consumer()
+worker, kitchen = client.worker(prefix="FIFO"), client.worker(prefix="PARTS")
 
 
 @worker.stage("check")
@@ -19,10 +19,11 @@ async def enrich(work: ordo.Assignment) -> str:
     return f"{work.text}, enriched"
 
 
-@consumer.on("PARTS", destination="kitchen")
-def cook(delivery: ordo.Delivery) -> None:
-    for key, payload in delivery.items().items():
+@kitchen.stage("cook")
+def cook(work: ordo.Assignment) -> ordo.Outcome:
+    for key, payload in work.items().items():
         print(f"{key}: {payload.decode().strip()}", flush=True)
+    return ordo.Outcome.complete()
 
 
-ordo.run(worker, consumer)
+ordo.run(worker, kitchen)

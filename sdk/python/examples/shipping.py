@@ -1,4 +1,4 @@
-"""Ships five orders through a carrier whose API is down at first. Each is booked once, and they arrive in order."""
+"""Ships five orders through a carrier whose API is down at first. The one on back order delays no other email."""
 
 import asyncio
 from uuid import UUID, uuid4
@@ -7,7 +7,8 @@ import ordo
 
 client = ordo.Client()
 interface = f"shipping/{uuid4().hex[:8]}"
-worker, consumer = client.worker(prefix=interface), client.consumer()
+mail = f"{interface}/mail"
+producer, worker, consumer = client.producer(), client.worker(prefix=interface), client.consumer()
 outages = [ConnectionError(), ConnectionError()]
 bookings: dict[UUID, str] = {}
 shipped: asyncio.Queue[str] = asyncio.Queue()
@@ -29,29 +30,29 @@ async def book(work: ordo.Assignment) -> ordo.Outcome:
 
 @worker.stage("track")
 async def track(work: ordo.Assignment) -> ordo.Outcome:
-    if not work.defer_state:  # Not picked up yet: look again later, and remember the number.
-        return ordo.Outcome.defer(0.2, state=work.headers["tracking"])
-    return ordo.Outcome.complete(f"{', '.join(work.items())} shipped as {work.defer_state.decode()}")
+    number = work.headers["tracking"]
+    if not work.defer_state or work.text == "backorder":  # The simulated parcel has not left yet.
+        return ordo.Outcome.defer(0.2, state=number)
+    await producer.send(mail, f"{work.text} shipped as {number}", message_id=work.idempotency_key)
+    return ordo.Outcome.complete()
 
 
-@consumer.on(interface)
+@consumer.on(mail)
 async def notify(delivery: ordo.Delivery) -> None:
-    await shipped.put(f"order {delivery.sequence}: {delivery.text}")
+    await shipped.put(delivery.text)
 
 
 async def main() -> None:
     async with client:
         await client.admin.create_interface(interface, stages=[ordo.StageConfig("book", max_attempts=1), "track"])
-        for _ in range(5):
-            order_id = uuid4()
-            await client.orders.begin(interface, order_id)
-            await client.orders.add(interface, order_id, {"gloves": "2 boxes", "masks": "1 box"})
-            await client.orders.finish(interface, order_id, count=2)
+        await client.admin.create_interface(mail)
+        for item in ["backorder", "gloves", "gowns", "masks", "swabs"]:
+            await producer.send(interface, item)
         async with worker, consumer:
-            for _ in range(5):
+            for _ in range(4):
                 print(await shipped.get())
-        await client.admin.delete_interface(interface, discard=True)
-    print(f"{len(bookings)} bookings")
+        for name in interface, mail:
+            await client.admin.delete_interface(name, discard=True)
 
 
 asyncio.run(main())

@@ -43,11 +43,11 @@ def finish(process, stop=None):
     return output.splitlines()
 
 
-def test_shipping_books_each_order_once_and_keeps_the_order(start):
-    *orders, total = finish(start("shipping"))
-    assert [line.split(" shipped as ")[0] for line in orders] == [f"order {n}: gloves, masks" for n in range(1, 6)]
-    assert len({line.split()[-1] for line in orders}) == 5
-    assert total == "5 bookings"
+def test_a_parcel_on_back_order_delays_no_other_email(start):
+    items, numbers = zip(*(line.split(" shipped as ") for line in finish(start("shipping"))), strict=True)
+    assert sorted(items) == ["gloves", "gowns", "masks", "swabs"]
+    # No order was booked twice.
+    assert len(set(numbers) & {f"TRACK-{n}" for n in range(1, 6)}) == 4
     assert len((ROOT / "examples/shipping.py").read_text().splitlines()) < 60
 
 
@@ -76,7 +76,7 @@ def test_an_order_in_parts_is_accepted(start, ordo_client):
 
 async def test_the_recipes_keep_the_order_and_read_items(start, client):
     await client.admin.create_interface("FIFO", stages=["check", "enrich"])
-    await client.admin.create_interface("PARTS", destinations=["kitchen"])
+    await client.admin.create_interface("PARTS", stages=["cook"])
     await send(client, "FIFO", ["12", "13", "14"])
     order_id = uuid4()
     await client.orders.begin("PARTS", order_id)
@@ -85,7 +85,7 @@ async def test_the_recipes_keep_the_order_and_read_items(start, client):
     process = start("recipes")
     first, skipped, last = await receive(client, "FIFO", 3)
     assert (first.text, skipped.dead_letter, last.text) == ("12, enriched", True, "14, enriched")
-    await checkpoint_reaches(client, "PARTS", 1)
+    await receive(client, "PARTS", 1)
     assert finish(process, signal.SIGTERM) == ["first: soup", "second: bread"]
 
 

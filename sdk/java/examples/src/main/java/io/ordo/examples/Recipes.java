@@ -3,18 +3,17 @@ package io.ordo.examples;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import io.ordo.Assignment;
-import io.ordo.Consumer;
-import io.ordo.Delivery;
+import io.ordo.Message;
 import io.ordo.OrderItem;
 import io.ordo.OrdoClient;
 import io.ordo.Outcome;
-import io.ordo.SubscribeTo;
+import io.ordo.Producer;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicBoolean;
 
-/** Runs the stages of FIFO and SHIP and the consumer of PARTS from the recipes, until Ctrl-C. */
+/** Runs the stages of FIFO, SHIP and PARTS from the recipes, until Ctrl-C. */
 public final class Recipes {
   private static final AtomicBoolean carrierIsUp = new AtomicBoolean();
 
@@ -43,22 +42,30 @@ public final class Recipes {
     }
   }
 
-  static Outcome track(Assignment work) {
-    if (work.deferState().length == 0) {
-      byte[] number = work.header("tracking").orElseThrow().getBytes(UTF_8);
-      return Outcome.defer(Duration.ofMillis(200), number);
-    }
-    return Outcome.complete("shipped as " + new String(work.deferState(), UTF_8));
+  static boolean hasShipped(Assignment work) {
+    // A simulated parcel leaves after the first poll, unless it is on back order.
+    return work.deferState().length > 0 && !work.decode(UTF_8).equals("backorder");
   }
 
-  static void cook(Delivery delivery) {
-    for (OrderItem item : delivery.orderItems()) {
+  static Outcome track(Assignment work, Producer producer) {
+    String number = work.header("tracking").orElseThrow();
+    if (!hasShipped(work)) {
+      return Outcome.defer(Duration.ofMillis(200), number.getBytes(UTF_8));
+    }
+    producer.send("MAIL", Message.of("shipped as " + number).withId(work.idempotencyKey()));
+    return Outcome.complete();
+  }
+
+  static Outcome cook(Assignment work) {
+    for (OrderItem item : work.orderItems()) {
       System.out.println(item.key() + ": " + item.decode(UTF_8).strip());
     }
+    return Outcome.complete();
   }
 
   public static void main(String[] args) throws InterruptedException {
     try (OrdoClient client = OrdoClient.fromEnvironment()) {
+      Producer producer = client.producer().start();
       client
           .worker()
           .interfacePrefix("FIFO")
@@ -69,11 +76,9 @@ public final class Recipes {
           .worker()
           .interfacePrefix("SHIP")
           .stage("book", Recipes::book)
-          .stage("track", Recipes::track)
+          .stage("track", work -> track(work, producer))
           .start();
-      Consumer consumer = client.consumer().start();
-      consumer.subscribe(SubscribeTo.of("PARTS").destination("kitchen"), Recipes::cook);
-      consumer.run();
+      client.worker().interfacePrefix("PARTS").stage("cook", Recipes::cook).start().run();
     }
   }
 }

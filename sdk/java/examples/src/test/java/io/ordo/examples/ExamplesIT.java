@@ -136,9 +136,11 @@ class ExamplesIT {
       environment.put("ORDO_CLUSTER", ordo.address());
       ordo.run("interface", "create", "FIFO", "--stage", "check", "--stage", "enrich");
       ordo.run("interface", "create", "SHIP", "--stage", "book,max_attempts=1", "--stage", "track");
-      ordo.run("interface", "create", "PARTS", "--destination", "kitchen");
+      ordo.run("interface", "create", "MAIL");
+      ordo.run("interface", "create", "PARTS", "--stage", "cook");
       ordo.run("produce", "FIFO", "--file", Files.writeString(file(), "12\n13\n14\n").toString());
-      ordo.run("produce", "SHIP", "--file", Files.writeString(file(), "a parcel\n").toString());
+      ordo.run(
+          "produce", "SHIP", "--file", Files.writeString(file(), "backorder\nbook\n").toString());
       Order order = client.orders().timeout(Duration.ofMinutes(2)).begin("PARTS", new UUID(1, 1));
       order.add("first", "soup");
       order.add("second", "bread");
@@ -149,7 +151,10 @@ class ExamplesIT {
       eventually(() -> recipes.output().contains("bread"));
       assertThat(ordo.run("consume", "FIFO", "--count", "3").lines())
           .containsExactly("12, enriched", "14, enriched");
-      assertThat(ordo.run("consume", "SHIP", "--count", "1")).startsWith("shipped as TRACK-");
+      assertThat(ordo.run("consume", "MAIL", "--count", "1")).startsWith("shipped as TRACK-");
+      // The parcel on back order is still at the head.
+      assertThat(client.admin().timeout(Duration.ofMinutes(2)).getInterface("SHIP").watermark())
+          .isZero();
       assertThat(recipes.terminate().lines().distinct())
           .containsExactly("first: soup", "second: bread");
     }
