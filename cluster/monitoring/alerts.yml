@@ -275,7 +275,7 @@ groups:
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-receiver-is-unreachable
 
       - alert: OrdoStageSuspended
-        expr: max by (job, kind) (ordo_problem_interfaces{kind="stage_suspended"}) > 0
+        expr: max by (job, kind) (ordo_problem_interfaces{kind=~"stage_suspended|message_suspends_stage"}) > 0
         for: 5m
         labels: { severity: critical }
         annotations:

@@ -49,7 +49,7 @@ table! {
     RepairMessages => NoActor("the checks know no withdrawn copies; the property test of repairs searches it"),
     DismissUnmatched | DismissOverdue => NoActor("the checks of the gateway need the problems that they would end"),
     HashState => NoActor("the checker compares the replicas itself"),
-    ForgetFinished => NoActor("records are kept for a day at least, and a run lasts minutes"),
+    ForgetFinished | ForgetIds => NoActor("records are kept for a day at least, and a run lasts minutes"),
     QuarantineInterface | RepairInterface => NoActor("they follow a broken invariant, which fails a run"),
     SkipDelivery | ResumeDelivery => NoActor("the operator makes the same decisions with Resolve"),
     DiscardDeadLetters => NoActor("the operator discards one at a time, through the same function of apply"),

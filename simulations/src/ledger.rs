@@ -1,8 +1,9 @@
 //! A client that keeps its own record of which messages were acknowledged, and which it has received.
 
 use crate::canary::NAME;
-use crate::network;
+use crate::run::Notes;
 use crate::workload::Clients;
+use crate::{network, replayer};
 use ordo_client::proto::{InterfaceConfig, ReleaseInterfacesRequest};
 use ordo_client::{Answer, Cluster, Delivery, Message};
 use std::cell::{Cell, RefCell};
@@ -26,6 +27,9 @@ pub struct Ledger {
     pub is_paused: Cell<bool>,
     /// Takes effect when the client starts.
     pub receives: Cell<bool>,
+    /// Likewise. With it, the client also runs the producers of [`replayer`].
+    pub replays: Cell<bool>,
+    pub replayed_passes: Cell<u64>,
 }
 
 impl Clients for Rc<Ledger> {
@@ -41,7 +45,13 @@ pub fn label(number: u64) -> String {
 
 impl Ledger {
     /// Starts the client, which sends a message at each `pace`.
-    pub fn begin(sim: &mut Sim<'_>, nodes: Vec<String>, pace: Duration, seed: u64) -> Rc<Self> {
+    pub fn begin(
+        sim: &mut Sim<'_>,
+        nodes: Vec<String>,
+        pace: Duration,
+        seed: u64,
+        notes: Notes,
+    ) -> Rc<Self> {
         let ledger = Rc::new(Self {
             hosts: vec![NAME.to_owned()],
             ..Self::default()
@@ -50,10 +60,19 @@ impl Ledger {
         sim.host(NAME, move || {
             let ledger = Rc::clone(&shared);
             let nodes = nodes.clone();
+            let notes = notes.clone();
             async move {
                 // The seed also gives the message ids, which must differ between starts.
                 let cluster = network::cluster(&nodes, seed ^ ledger.sent.get(), None);
-                prepare(&cluster).await;
+                prepare(&cluster, NAME).await;
+                if ledger.replays.get() {
+                    let cluster = cluster.clone();
+                    let ledger = Rc::clone(&ledger);
+                    tokio::task::spawn_local(async move {
+                        prepare(&cluster, replayer::INTERFACE).await;
+                        replayer::run(&cluster, &ledger.replayed_passes, &notes).await;
+                    });
+                }
                 tokio::join!(ledger.send(&cluster, pace), ledger.receive(&cluster));
                 pending().await
             }
@@ -106,10 +125,10 @@ impl Ledger {
 }
 
 /// Creates the interface, or ends its restore holds.
-async fn prepare(cluster: &Cluster) {
+async fn prepare(cluster: &Cluster, name: &str) {
     let admin = cluster.admin();
     let release = ReleaseInterfacesRequest {
-        name: NAME.to_owned(),
+        name: name.to_owned(),
         ingest: true,
         delivery: true,
         ..Default::default()
@@ -117,7 +136,7 @@ async fn prepare(cluster: &Cluster) {
     while admin.release_interfaces(release.clone()).await.is_err() {
         // The next release shows whether it exists.
         let _ = admin
-            .create_interface(NAME, InterfaceConfig::default())
+            .create_interface(name, InterfaceConfig::default())
             .await;
         sleep(AGAIN).await;
     }

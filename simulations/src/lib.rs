@@ -25,6 +25,7 @@ mod network;
 mod node;
 mod operator;
 mod points;
+mod replayer;
 mod rules;
 mod run;
 mod shape;

@@ -337,6 +337,7 @@ fn with_messages(count: u64) -> State {
             numbered: None,
             session: None,
             key: None,
+            lookup: ordo_core::Lookup::Skipped,
         })
     };
     let commands = [Command::CreateInterface(Box::new(create))]

@@ -54,7 +54,7 @@ const CASES = {
   OrdoBackupOld: [["ordo_backup_age_seconds", "86000x30", "140000x30"]],
   OrdoQuarantine: [kind("quarantined")],
   OrdoReceiverUnreachable: [kind("destination_unreachable")],
-  OrdoStageSuspended: [kind("stage_suspended")],
+  OrdoStageSuspended: [kind("stage_suspended"), kind("message_suspends_stage")],
   OrdoClientMissing: ["no_workers", "no_consumer"].map(kind),
   OrdoBridgeDown: [kind("bridge_down")],
   OrdoHeld: ["head_held", "destination_held"].map(kind),

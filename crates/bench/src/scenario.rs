@@ -42,6 +42,9 @@ pub struct Scenario {
     /// Payload size, 8 bytes to 1M. Payloads are random and incompressible.
     #[arg(long, value_name = "BYTES", default_value = "256", value_parser = payload_bytes)]
     pub payload: usize,
+    /// Send as a producer that derives its ids from its data, so that the cluster stores them and looks them up.
+    #[arg(long)]
+    pub own_ids: bool,
     /// Messages per thousand that fail every attempt of the second stage.
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=1_000))]
     pub fail_permille: u32,

@@ -73,6 +73,7 @@ impl Clients {
                 .producer
                 .producer()
                 .dedup_messages(DEDUP_MESSAGES)
+                .random_ids(!scenario.own_ids)
                 .start()
         };
         let producers = (0..scenario.clients).map(producer);

@@ -82,8 +82,8 @@ impl Workload {
 
     /// Id of a message.
     pub fn message_id(&self, number: u64) -> Uuid {
-        // The run is never 0, so no id is nil.
-        Uuid::from_u64_pair(self.run.into(), number)
+        // The run is never 0, so no id is nil. The odd factor scatters the ids as a hash would, and keeps them distinct.
+        Uuid::from_u64_pair(self.run.into(), number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
     }
 
     /// Reads which message a payload belongs to; `None` if it is none of this size.

@@ -145,6 +145,7 @@ pub struct ProducerBuilder {
     queue_bytes_max: usize,
     stall_max: Duration,
     dedup_messages: Option<u32>,
+    random_ids: bool,
 }
 
 impl Cluster {
@@ -159,6 +160,7 @@ impl Cluster {
             queue_bytes_max: 64 << 20,
             stall_max: Duration::from_secs(10),
             dedup_messages: None,
+            random_ids: false,
         }
     }
 }
@@ -207,6 +209,14 @@ impl ProducerBuilder {
     #[must_use]
     pub fn dedup_messages(mut self, known: u32) -> Self {
         self.dedup_messages = Some(known);
+        self
+    }
+
+    /// Says that the program draws the ids of its messages at random, and never sends one again. Like the ids that the
+    /// library draws, they then cost the cluster no row and no lookup. Default: false.
+    #[must_use]
+    pub fn random_ids(mut self, are_random: bool) -> Self {
+        self.random_ids = are_random;
         self
     }
 
@@ -431,6 +441,7 @@ impl Producer {
                 .map(|digest| Bytes::copy_from_slice(&digest))
                 .unwrap_or_default(),
             key: message.key,
+            random_id: message.message_id.is_none() || self.handle.settings.random_ids,
         };
         Ok(Checked {
             message,

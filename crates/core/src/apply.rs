@@ -72,6 +72,7 @@ impl CommandContext<'_> {
             Command::DiscardDeadLetter(command) => self.discard_dead_letter(command),
             Command::RedriveDeadLetter(command) => self.redrive_dead_letter(command.clone()),
             Command::ForgetFinished(command) => self.forget_finished(command),
+            Command::ForgetIds(command) => self.forget_ids(command),
             Command::QuarantineInterface(command) => self.quarantine_interface(command.clone()),
             Command::RepairInterface(command) => self.repair_interface(command),
             Command::SkipDelivery(command) => self.skip_delivery(command),

@@ -34,7 +34,7 @@ pub use migration::{
     EndDeliveryHold, HoldDelivery, InterfaceStart, SetFirstSequence, SetForwarding,
 };
 pub use order::{AbandonOrder, AddItems, BeginOrder, ExpireOrder, FinishOrder, NewItem};
-pub use producer::{Ingest, RefuseIngest, SetProducerSequence};
+pub use producer::{ForgetIds, Ingest, RefuseIngest, SetProducerSequence};
 pub use repair::{RepairBasis, RepairChange, RepairCopy, RepairMessages, RepairPart};
 pub use restore::{MarkReceived, ReleaseInterfaces, Restore};
 pub use stage::{ChainedOutcome, ExpireDeadline, Loss, Outcome, ProbeStage, Report};
@@ -107,6 +107,7 @@ pub enum Command {
     DiscardDeadLetter(DiscardDeadLetter),
     RedriveDeadLetter(RedriveDeadLetter),
     ForgetFinished(ForgetFinished),
+    ForgetIds(ForgetIds),
     QuarantineInterface(QuarantineInterface),
     RepairInterface(RepairInterface),
     SkipDelivery(SkipDelivery),
@@ -150,7 +151,7 @@ pub enum Command {
 }
 
 const _: () = assert!(
-    size_of::<Command>() <= 168,
+    size_of::<Command>() <= 184,
     "every message takes several commands: box a variant that is larger than `Ingest`"
 );
 
@@ -171,6 +172,7 @@ impl Command {
             Self::DiscardDeadLetter(command) => command.interface,
             Self::RedriveDeadLetter(command) => command.interface,
             Self::ForgetFinished(command) => command.interface,
+            Self::ForgetIds(command) => command.interface,
             Self::QuarantineInterface(command) => command.interface,
             Self::RepairInterface(command) => command.interface,
             Self::SkipDelivery(command) => command.interface,

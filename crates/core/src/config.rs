@@ -57,6 +57,9 @@ pub struct InterfaceConfig {
     /// Hours for which the records of finished messages are kept.
     #[serde(skip, default = "record_hours")]
     pub keep_record_hours: u32,
+    /// Hours for which the stored ids of finished messages are kept. Since feature level 7.
+    #[serde(skip, default = "id_hours")]
+    pub keep_id_hours: u32,
     /// Headers by whose values messages can be found.
     #[serde(skip)]
     pub indexed_headers: Vec<String>,
@@ -168,6 +171,10 @@ const fn record_hours() -> u32 {
     RECORD_HOURS_DEFAULT
 }
 
+const fn id_hours() -> u32 {
+    DEDUP_HOURS as u32
+}
+
 const fn deadline_ms() -> u64 {
     DEADLINE_MS_DEFAULT
 }
@@ -194,6 +201,7 @@ impl Default for InterfaceConfig {
             hold_key: false,
             keep_payload_hours: 0,
             keep_record_hours: RECORD_HOURS_DEFAULT,
+            keep_id_hours: id_hours(),
             indexed_headers: Vec::new(),
             index_message_ids: false,
             silence_ms: 0,
@@ -401,7 +409,7 @@ impl InterfaceConfig {
         }
         compare!(changes, "", old, new: window backlog dedup_messages payload_bytes_max dead_letters_max
             dead_letter_bytes_max on_failure halt_after_failures hold_key keep_payload_hours keep_record_hours
-            index_message_ids silence_ms keep_original managed_by);
+            index_message_ids silence_ms keep_original managed_by keep_id_hours);
         for new in &new.stages {
             let of = format!("{}: ", new.name);
             if let Some(old) = old.stages.iter().find(|old| old.name == new.name) {
@@ -469,6 +477,17 @@ impl InterfaceConfig {
         check_range!("", self.keep_payload_hours, 0, KEEP_HOURS_MAX)?;
         let hours_min = self.keep_payload_hours.max(DEDUP_HOURS as u32);
         check_range!("", self.keep_record_hours, hours_min, KEEP_HOURS_MAX)?;
+        check_range!("", self.keep_id_hours, id_hours(), self.keep_record_hours)?;
+        if self.keep_id_hours > id_hours() && self.dedup_messages < DEDUP_MESSAGES_DEFAULT {
+            let allowed = format!(
+                "at least {DEDUP_MESSAGES_DEFAULT} while ids are kept for more than {DEDUP_HOURS} hours"
+            );
+            return Err(ConfigError::new(
+                "dedup_messages",
+                self.dedup_messages,
+                allowed,
+            ));
+        }
         if self.silence_ms > 0 {
             check_range!("", self.silence_ms, SILENCE_MS_MIN, SILENCE_MS_MAX)?;
         }
@@ -496,6 +515,7 @@ impl InterfaceConfig {
             (4, "a chained stage", self.stages.iter().any(|it| it.chained)),
             (5, "managed_by", !self.managed_by.is_empty()),
             (5, "keep_original", self.keep_original),
+            (7, "keep_id_hours", self.keep_id_hours != id_hours()),
         ];
         FeatureLevel::needed_by(settings)
     }

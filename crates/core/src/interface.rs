@@ -59,7 +59,7 @@ pub use settlement::{
 };
 pub use slot::{FailCause, Slot, Status};
 pub use slot_history::Setbacks;
-pub use stage::{Outage, StageState, Stopwatch};
+pub use stage::{Outage, StageState, Stopwatch, SuspectMessage};
 pub use stage_lists::{StageLists, StageUse};
 pub use undelivered::Undelivered;
 pub use wait::Wait;
@@ -76,8 +76,8 @@ use crate::effect::Effect;
 use crate::hours::Hours;
 use crate::id_index::IdIndex;
 use crate::ids::{
-    ClusterTime, DestinationNumber, Incarnation, InterfaceId, MessageId, Sequence, StageNumber,
-    WallTime,
+    ClusterTime, DestinationNumber, Digest, Incarnation, InterfaceId, MessageId, Sequence,
+    StageNumber, WallTime,
 };
 use crate::level::FeatureLevel;
 use crate::remembered::Remembered;
@@ -195,6 +195,9 @@ pub struct Producer {
     pub message_id: MessageId,
     /// Sequence of that message; `None` if it was refused for good.
     pub sequence: Option<Sequence>,
+    /// Hash of that message's contents. Since feature level 7, and stored as the row's extension.
+    #[serde(skip)]
+    pub digest: Option<Digest>,
 }
 
 impl Interface {
@@ -425,6 +428,14 @@ impl Interface {
     #[must_use]
     pub fn probe(&self, stage: StageNumber) -> Option<Sequence> {
         self.outage(stage)?.probe.map(|(sequence, _)| sequence)
+    }
+
+    /// The message that may be the cause of a stage's outages, as long as it waits in that stage.
+    #[must_use]
+    pub fn suspect_message(&self, stage: StageNumber) -> Option<&SuspectMessage> {
+        let suspect = self.stages.get(&stage)?.suspect.as_ref()?;
+        let slot = self.slot(suspect.sequence)?;
+        (slot.status == Status::Pending && slot.stage == stage).then_some(suspect)
     }
 
     /// The number of a stage's outages that have ended or go on.

@@ -35,6 +35,7 @@ mod session;
 mod shared_history;
 mod sorted_blocks;
 mod state;
+mod stored_ids;
 mod terms;
 mod timings;
 mod variants;
@@ -46,13 +47,13 @@ pub use command::{
     AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, Cancel, ChainedOutcome,
     ChangeAccess, Command, Continue, CountUnmatched, CreateInterface, Decision, DeleteInterface,
     DiscardDeadLetter, DiscardDeadLetters, DismissOverdue, DismissRejections, DismissUnmatched,
-    Edit, EndDeliveryHold, Entry, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished, Grant,
-    GrantEnd, HashState, Header, HoldDelivery, Ingest, InterfaceStart, Loss, MarkReceived, NewItem,
-    NoteDelivery, Operate, Outcome, ProbeStage, QuarantineInterface, RaiseLevel, ReceiverReply,
-    RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces,
-    RepairBasis, RepairChange, RepairCopy, RepairInterface, RepairMessages, RepairPart,
-    ReplyChanges, Report, Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Restore,
-    ResumeDelivery, RunPosition, SetFirstSequence, SetForwarding, SetProducerSequence,
+    Edit, EndDeliveryHold, Entry, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished,
+    ForgetIds, Grant, GrantEnd, HashState, Header, HoldDelivery, Ingest, InterfaceStart, Loss,
+    MarkReceived, NewItem, NoteDelivery, Operate, Outcome, ProbeStage, QuarantineInterface,
+    RaiseLevel, ReceiverReply, RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest,
+    ReleaseInterfaces, RepairBasis, RepairChange, RepairCopy, RepairInterface, RepairMessages,
+    RepairPart, ReplyChanges, Report, Reprocess, Resend, ResendMessage, Resolve, ResolveKey,
+    Restore, ResumeDelivery, RunPosition, SetFirstSequence, SetForwarding, SetProducerSequence,
     SkipDelivery, TrackReplies, UpdateInterface,
 };
 pub use config::{
@@ -76,8 +77,8 @@ pub use interface::{
     KeptBody, OperatorHold, Order, OrderItem, OrderRow, Outage, Producer, Quarantine,
     REPAIR_HOLD_REASON, Receiver, ReceiverAhead, Refused, Renumbered, RepairProgress, Repairs,
     ReplyKey, ReplyKind, Restored, Setbacks, Settlement, Slot, StageLists, StageState, StageUse,
-    Status, Stopwatch, TimeOrder, Try, TryKind, Undelivered, UnfinishedRepair, Unlisted,
-    UnmatchedRejections, Wait, WaitingCopy, WaitingPlace,
+    Status, Stopwatch, SuspectMessage, TimeOrder, Try, TryKind, Undelivered, UnfinishedRepair,
+    Unlisted, UnmatchedRejections, Wait, WaitingCopy, WaitingPlace,
 };
 pub use interface::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace, normalize_reason,
@@ -93,6 +94,7 @@ pub use rules::{Production, Rules};
 pub use session::UnreceivedAnswer;
 pub use shared_history::{SharedHistory, SharedInterface};
 pub use state::{HeldInterfaces, State};
+pub use stored_ids::{Lookup, StoredId};
 pub use terms::{BlockAbsence, INDEX_BLOCK, IndexKey};
 pub use timings::{BUCKET_BOUNDS_MS, Durations, Timings};
 pub use variants::Variant;

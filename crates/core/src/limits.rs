@@ -157,6 +157,8 @@ pub const UNRECEIVED_TOTAL_MAX: u64 = 2_000_000;
 pub const FORGOTTEN_A_MESSAGE: usize = 64;
 /// Most finished messages that one command forgets.
 pub const FORGOTTEN_AT_ONCE: usize = 10_000;
+/// Most stored ids that one proposal removes.
+pub const IDS_FORGOTTEN_AT_ONCE: usize = 2_000;
 /// Discarded messages, in all interfaces together, whose ids stay known; beyond it an interface keeps an equal share.
 pub const DISCARDED_TOTAL_MAX: u64 = 1_000_000;
 /// Steps of long work that the commands of one log entry share. A step releases, passes over, reports, screens or finishes

@@ -226,6 +226,7 @@ impl Loader {
             | (Key::Fingerprint(..), Row::Fingerprint(_))
             | (Key::Reply(..), Row::Reply(_))
             | (Key::Term(..), Row::Term)
+            | (Key::StoredId(..), Row::StoredId(_))
             | (Key::KeptHeaders(..), Row::KeptHeaders(_))
             | (Key::OutcomesIndexedAfter, Row::OutcomesIndexedAfter(_))
             | (Key::Watch(..), Row::Watch(_))

@@ -21,6 +21,7 @@ use crate::interface::{
 use crate::level::FeatureLevel;
 use crate::limits::DESTINATIONS_MAX;
 use crate::session::UnreceivedAnswer;
+use crate::stored_ids::StoredId;
 use crate::terms::{BlockAbsence, IndexKey};
 use crate::variants::Variant;
 use crate::watch::WatchRow;
@@ -86,6 +87,7 @@ pub enum Key {
     Term(InterfaceId, u32, IndexKey, Sequence),
     /// Ordered like events.
     KeptHeaders(InterfaceId, Sequence, u64, u32),
+    StoredId(InterfaceId, StoredId),
     /// Ordered by log index, then by the number of the row's first event in that entry.
     Watch(u64, u32),
     /// Ordered by the rows' numbers.
@@ -138,6 +140,7 @@ impl Key {
             | Self::Record(id, _)
             | Self::Event(id, _, _, _)
             | Self::KeptHeaders(id, _, _, _)
+            | Self::StoredId(id, _)
             | Self::Term(id, _, _, _) => Some(*id),
         }
     }
@@ -221,6 +224,8 @@ pub enum Row {
     Term,
     /// Headers that are kept with a message's record. Since feature level 4.
     KeptHeaders(KeptHeadersRow),
+    /// The sequence of the message that came with an id and a digest. Since feature level 7.
+    StoredId(Sequence),
     /// What became of messages by one log entry.
     Watch(WatchRow),
     /// An operator's action.

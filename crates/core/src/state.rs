@@ -258,6 +258,9 @@ impl State {
         if interface.awaits_resends(now).is_some() {
             // Known messages keep their records, however old they are.
             through = through.min(Sequence(interface.known_from().0.saturating_sub(1)));
+            if interface.config.stores_ids(self.level) {
+                through = through.min(interface.forgotten_through);
+            }
         }
         let share = self.totals.share(self.interfaces.len());
         let forgets = through > interface.forgotten_through

@@ -345,6 +345,13 @@ fn dead_letters(measured: &mut Measured) {
                 ..Default::default()
             },
         })),
+        Command::ForgetIds(ordo_core::ForgetIds {
+            interface,
+            ids: vec![
+                ordo_core::StoredId::first_of(MessageId(interface.0));
+                ordo_core::limits::IDS_FORGOTTEN_AT_ONCE
+            ],
+        }),
         Command::DismissOverdue(ordo_core::DismissOverdue {
             interface,
             destination: DestinationNumber(0),
@@ -419,6 +426,7 @@ fn order(measured: &mut Measured) {
             headers: Vec::new(),
             by_hand: true,
             fingerprint: "x".into(),
+            lookup: ordo_core::Lookup::Skipped,
         }),
         record_action(),
         Command::HashState(ordo_core::HashState {
@@ -487,7 +495,7 @@ macro_rules! kinds {
 }
 
 kinds!(
-    HashState CountUnmatched DismissUnmatched TrackReplies DismissOverdue
+    HashState CountUnmatched DismissUnmatched TrackReplies DismissOverdue ForgetIds
     Ingest RefuseIngest Report Loss Grant GrantEnd Answer CreateInterface UpdateInterface DiscardDeadLetter RedriveDeadLetter
     ForgetFinished QuarantineInterface RepairInterface SkipDelivery ResumeDelivery NoteDelivery SetProducerSequence ProbeStage
     ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder

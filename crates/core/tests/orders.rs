@@ -84,6 +84,7 @@ impl Bench {
             headers: Vec::new(),
             by_hand,
             fingerprint: Default::default(),
+            lookup: ordo_core::Lookup::Skipped,
         }))
     }
 
@@ -245,6 +246,7 @@ fn after_a_discard_an_order_is_begun_again_to_correct_it() {
             headers: Vec::new(),
             by_hand: false,
             fingerprint: vec![digest].into(),
+            lookup: ordo_core::Lookup::Skipped,
         }))
     };
     let open = Reply::Order { items: 0, bytes: 0 };

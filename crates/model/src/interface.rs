@@ -77,6 +77,8 @@ pub struct Interface {
     pub keep_original: bool,
     /// How long the records of finished messages are kept.
     pub keep_record_hours: u32,
+    /// Hours for which the ids of finished messages are known.
+    pub keep_id_hours: u32,
     /// Headers whose values are kept with the records, as columns of a list of messages.
     pub kept_headers: Vec<String>,
     /// Headers by whose values messages can be found.
@@ -208,6 +210,9 @@ impl From<proto::Interface> for Interface {
             keep_payload_hours: config.keep_payload_hours,
             keep_original: config.keep_original.unwrap_or(false),
             keep_record_hours: config.keep_record_hours,
+            keep_id_hours: config
+                .keep_id_hours
+                .unwrap_or(ordo_core::limits::DEDUP_HOURS as u32),
             kept_headers: config.kept_headers.unwrap_or_default().names,
             indexed_headers: config.indexed_headers,
             index_message_ids: config.index_message_ids,
@@ -592,7 +597,10 @@ impl Interface {
     /// Describes how long what is finished is kept.
     fn kept(&self) -> String {
         let span = |hours: u32| span_text(u64::from(hours) * 3_600_000);
-        let records = format!("records {}", span(self.keep_record_hours));
+        let mut records = format!("records {}", span(self.keep_record_hours));
+        if u64::from(self.keep_id_hours) > ordo_core::limits::DEDUP_HOURS {
+            records = format!("{records}, ids {}", span(self.keep_id_hours));
+        }
         match self.keep_payload_hours {
             0 => records,
             hours => format!("{records}, payloads {}", span(hours)),

@@ -58,6 +58,7 @@ settings! {
     keep_original, keep_original: it.keep_original(), set_keep_original(it, value::boolean(text)?);
     keep_records, keep_record_hours: hours_text(it.keep_record_hours),
         it.keep_record_hours = value::hours(text, unit(HOUR_MS), 1)?;
+    keep_ids, keep_id_hours: hours_text(id_hours(it)), set_id_hours(it, value::hours(text, unit(HOUR_MS), 1)?);
     keep_headers, kept_headers: value::names_text(kept_headers(it)), set_kept_headers(it, &value::names(text)?);
     index_headers, indexed_headers: value::names_text(&it.indexed_headers), it.indexed_headers = value::names(text)?;
     index_ids, index_message_ids: it.index_message_ids, it.index_message_ids = value::boolean(text)?;
@@ -179,6 +180,10 @@ impl Key {
                 value::size_text(limits::PAYLOAD_BYTES_MAX.into())
             ),
             "keep_payload_hours" => format!("0 to {longest}"),
+            "keep_id_hours" => format!(
+                "{} to keep_records",
+                span_text(limits::DEDUP_HOURS * HOUR_MS)
+            ),
             "keep_record_hours" => format!(
                 "{} to {longest}, and at least keep_payload ({})",
                 span_text(limits::DEDUP_HOURS * HOUR_MS),
@@ -262,6 +267,30 @@ pub fn set_kept_headers(config: &mut InterfaceConfig, names: &[String]) {
 pub fn set_keep_original(config: &mut InterfaceConfig, keep: bool) {
     if config.keep_original() != keep {
         config.keep_original = Some(keep);
+    }
+}
+
+/// The hours for which the ids of finished messages are known.
+pub fn id_hours(config: &InterfaceConfig) -> u32 {
+    match config.keep_id_hours() {
+        0 => limits::DEDUP_HOURS as u32,
+        hours => hours,
+    }
+}
+
+/// Returns true if the interface is sure to know more ids than those of its last `dedup_messages`.
+pub async fn stores_ids(admin: &ordo_client::Admin, config: &InterfaceConfig) -> bool {
+    config.dedup_messages >= limits::DEDUP_MESSAGES_DEFAULT
+        && admin
+            .has_level(ordo_core::FeatureLevel::V7.0)
+            .await
+            .unwrap_or(false)
+}
+
+/// Sets the hours for ids. As with [`set_kept_headers`], an unchanged configuration stays equal to the one that a node sent.
+pub fn set_id_hours(config: &mut InterfaceConfig, hours: u32) {
+    if id_hours(config) != hours {
+        config.keep_id_hours = Some(hours);
     }
 }
 

@@ -52,6 +52,8 @@ pub struct Context {
     pub store: StateStore,
     /// Limits the reads of the store at once: see [`Self::read_store`].
     pub(crate) readers: Arc<Semaphore>,
+    /// The same for the lookups of ingest, which must not wait behind clients' questions.
+    pub(crate) id_readers: Arc<Semaphore>,
     /// The way into the log.
     pub proposer: Proposer,
     /// Admission control for ingest.

@@ -367,6 +367,7 @@ fn encoded_bytes(command: &Command) -> usize {
                 report.chain.len() * FIXED + report.outcomes().map(outcome_bytes).sum::<usize>()
             }
             Command::Loss(loss) => loss.reason.len(),
+            Command::ForgetIds(forget) => size_of_val(forget.ids.as_slice()),
             Command::Resolve(Resolve {
                 decision: Decision::Edit(edit),
                 ..

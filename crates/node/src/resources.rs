@@ -3,5 +3,6 @@
 pub mod admission;
 pub(crate) mod cluster;
 pub(crate) mod disk_space;
+pub(crate) mod id_claims;
 pub(crate) mod memory;
 pub(crate) mod monitor;

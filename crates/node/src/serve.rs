@@ -276,6 +276,7 @@ impl Basis {
             machine: intake.machine,
             store,
             readers: Arc::new(Semaphore::new(READERS_MAX)),
+            id_readers: Arc::new(Semaphore::new(READERS_MAX)),
             proposer: intake.proposer,
             gate: intake.gate,
             admission: intake.admission,

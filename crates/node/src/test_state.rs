@@ -84,6 +84,7 @@ impl TestState {
             numbered: None,
             session: None,
             key: MessageKey::new(key.as_bytes()),
+            lookup: ordo_core::Lookup::Skipped,
         }));
     }
 

@@ -24,6 +24,7 @@ mod scans;
 pub(crate) mod snapshots;
 mod sorted_map;
 pub(crate) mod space;
+mod stored_ids;
 #[cfg(test)]
 mod test_engine;
 pub(crate) mod warm;

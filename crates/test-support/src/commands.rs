@@ -49,6 +49,7 @@ pub fn message(interface: InterfaceId, message_id: MessageId, payload: impl Into
         numbered: None,
         session: None,
         key: None,
+        lookup: ordo_core::Lookup::Skipped,
     }
 }
 

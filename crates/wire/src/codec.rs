@@ -202,6 +202,7 @@ fn ingested(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::IngestMessage> {
         producer_sequence: of.number(tag::PRODUCER_SEQUENCE),
         digest: of.slice(tag::DIGEST, frame),
         key: of.slice(tag::KEY, frame),
+        random_id: of.number(tag::RANDOM_ID) != 0,
     })
 }
 
@@ -276,6 +277,7 @@ mod tests {
             producer_sequence: 1,
             digest: id.clone(),
             key: "patient".into(),
+            random_id: false,
         };
         let batch = v1::IngestBatch {
             interface: "lab".to_owned(),

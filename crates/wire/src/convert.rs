@@ -180,6 +180,10 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
         silence_ms: config.silence_ms.unwrap_or(0),
         kept_headers: config.kept_headers.unwrap_or_default().names,
         keep_original: config.keep_original.unwrap_or(false),
+        keep_id_hours: or(
+            config.keep_id_hours.unwrap_or(0),
+            limits::DEDUP_HOURS as u32,
+        ),
         managed_by: config.managed_by.unwrap_or_default(),
         numbered_stages: Vec::new(),
     }
@@ -288,6 +292,8 @@ pub fn interface_config_to_proto(config: &InterfaceConfig) -> v1::InterfaceConfi
             names: config.kept_headers.clone(),
         }),
         keep_original: config.keep_original.then_some(true),
+        keep_id_hours: Some(config.keep_id_hours)
+            .filter(|hours| u64::from(*hours) != limits::DEDUP_HOURS),
         managed_by: Some(config.managed_by.clone()).filter(|it| !it.is_empty()),
     }
 }

@@ -6,7 +6,7 @@ use crate::limits::{
 use crate::request::{check_bytes, name_of, uuid_of};
 use crate::status::Failure;
 use crate::v1::{self, Reason};
-use ordo_core::{InterfaceStart, MessageId, OperatorHold, Sequence, Turn};
+use ordo_core::{Digest, InterfaceStart, MessageId, OperatorHold, Sequence, Turn};
 
 /// A checked question about one interface.
 #[derive(Clone, Debug)]
@@ -15,6 +15,8 @@ pub struct OwnershipQuery {
     pub interface: String,
     /// The messages that it may have accepted.
     pub message_ids: Vec<MessageId>,
+    /// The digest of each, or none.
+    pub digests: Vec<Digest>,
 }
 
 /// Checks how a new interface is to start.
@@ -81,6 +83,30 @@ pub fn operator_hold_to_proto(hold: &OperatorHold) -> v1::OperatorHold {
     }
 }
 
+fn digests_of(query: &v1::OwnershipQuery) -> Result<Vec<Digest>, Failure> {
+    const FIELD: &str = "interfaces.digests";
+    let count = query.digests.len();
+    let ids = query.message_ids.len();
+    if count != 0 && count != ids {
+        let text = format!(
+            "{FIELD} has {count} values; it must have none, or one for each of the {ids} ids"
+        );
+        return Err(Failure::field(FIELD, text));
+    }
+    let digests = query.digests.iter().map(|bytes| {
+        bytes[..].try_into().map(Digest).map_err(|_| {
+            Failure::field(
+                FIELD,
+                format!(
+                    "a value of {FIELD} has {} bytes; it must have 16",
+                    bytes.len()
+                ),
+            )
+        })
+    });
+    digests.collect()
+}
+
 /// Checks the questions of a `GetOwnership` call.
 ///
 /// # Errors
@@ -103,6 +129,7 @@ pub fn ownership_queries_of(
         let ids = query.message_ids.iter();
         let ids = ids.map(|id| uuid_of("interfaces.message_ids", id).map(MessageId));
         Ok(OwnershipQuery {
+            digests: digests_of(&query)?,
             message_ids: ids.collect::<Result<_, Failure>>()?,
             interface: name_of("interfaces.interface", query.interface)?,
         })

@@ -200,6 +200,7 @@ pub fn ingest_of(
         numbered: (!producer.is_empty()).then(|| (producer.to_owned(), message.producer_sequence)),
         session: NonZeroU64::new(session)
             .map(|session| (ProducerSession(session), Sequence(received))),
+        lookup: ordo_core::Lookup::Skipped,
     };
     Ok(CheckedIngest {
         ingest,

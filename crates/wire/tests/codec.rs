@@ -156,6 +156,7 @@ fn ingested() -> impl Strategy<Value = v1::IngestRequest> {
             producer_sequence,
             digest,
             key,
+            random_id: producer_sequence % 2 == 1,
         },
     );
     let messages = prop::collection::vec(message, 0..4);

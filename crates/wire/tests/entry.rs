@@ -118,6 +118,7 @@ fn config() -> impl Strategy<Value = InterfaceConfig> {
     let index = (prop::collection::vec(".{0,8}", 0..3), any::<bool>());
     (stages, destinations, numbers, failures, hours, index).prop_map(
         |(stages, destinations, n, (on_failure, failures), hours, index)| InterfaceConfig {
+            keep_id_hours: 24,
             stages,
             destinations,
             window: n.0,
@@ -161,6 +162,7 @@ fn ingests() -> impl Strategy<Value = Command> {
                 numbered,
                 session,
                 key,
+                lookup: ordo_core::Lookup::Found(Sequence(300)),
             })
         },
     );
@@ -368,6 +370,16 @@ fn changes() -> impl Strategy<Value = Command> {
         ),
         (interface(), sequence()).prop_map(|(interface, through)| {
             Command::ForgetFinished(ForgetFinished { interface, through })
+        }),
+        (interface(), any::<Vec<(u128, u64)>>()).prop_map(|(interface, ids)| {
+            let ids = ids.into_iter().map(|(id, contents)| ordo_core::StoredId {
+                message_id: MessageId(Uuid::from_u128(id)),
+                contents,
+            });
+            Command::ForgetIds(ordo_core::ForgetIds {
+                interface,
+                ids: ids.collect(),
+            })
         }),
         (interface(), "[a-z_]{0,20}").prop_map(|(interface, invariant)| {
             Command::QuarantineInterface(QuarantineInterface {
@@ -603,6 +615,7 @@ fn orders() -> impl Strategy<Value = Command> {
                 headers,
                 by_hand,
                 fingerprint: Default::default(),
+                lookup: ordo_core::Lookup::Absent,
             })
         },
     );

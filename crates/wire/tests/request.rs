@@ -223,6 +223,7 @@ fn the_requests_of_a_migration_are_checked_at_their_limits() {
 
     let refusal = |interfaces: usize, ids: usize, id_bytes: usize| {
         let query = v1::OwnershipQuery {
+            digests: Vec::new(),
             interface: "lab".to_owned(),
             message_ids: vec![vec![0; id_bytes].into(); ids],
         };

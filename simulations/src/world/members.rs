@@ -106,7 +106,8 @@ impl Members<'_> {
             .map(|name| format!("{name}:{PUBLIC}"))
             .collect();
         let pace = Duration::from_millis(rng.random_range(20..120));
-        let ledger = Ledger::begin(&mut sim, nodes, pace, rng.random());
+        let ledger = Ledger::begin(&mut sim, nodes, pace, rng.random(), notes.clone());
+        ledger.replays.set(matches!(seed % 8, 1 | 4 | 6));
         Self {
             seed,
             mix: Mix::draw_for_disaster(&mut rng),
@@ -138,6 +139,7 @@ impl Members<'_> {
                 self.replace(any)?;
             }
         }
+        self.end_replays()?;
         self.deliver_all()?;
         self.revert()?;
         Some(self.healed_ms)
@@ -299,6 +301,19 @@ impl Members<'_> {
                 world.workload.acknowledged.borrow().len() > before
             })?;
         self.world.step()
+    }
+
+    /// Waits for a pass that begins after the faults. A revert may lose the interface, so the producers stop before that.
+    fn end_replays(&mut self) -> Option<()> {
+        if self.world.workload.replays.replace(false) {
+            let wanted = self.world.workload.replayed_passes.get() + 3;
+            self.world
+                .run_until("everything_heals", WITHIN_MS, |world| {
+                    world.workload.replayed_passes.get() >= wanted
+                })?;
+            self.restart_client(true);
+        }
+        Some(())
     }
 
     fn deliver_all(&mut self) -> Option<()> {

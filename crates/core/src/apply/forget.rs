@@ -1,15 +1,23 @@
-//! `ForgetFinished`: drops old finished messages from deduplication, with their records and payloads.
+//! `ForgetFinished` and `ForgetIds`: drop old finished messages from deduplication, with their records and payloads.
 //!
-//! The leader proposes it, also for idle interfaces, so that all replicas forget the same messages at the same log
+//! The leader proposes them, also for idle interfaces, so that all replicas forget the same messages at the same log
 //! index. Records are removed by ranges, which are split around dead letters because those keep their history.
 
 use super::CommandContext;
-use crate::command::ForgetFinished;
+use crate::command::{ForgetFinished, ForgetIds};
 use crate::ids::Sequence;
-use crate::mutation::Mutation;
+use crate::mutation::{Key, Mutation};
 use crate::reply::{Refusal, Reply};
 
 impl CommandContext<'_> {
+    pub(super) fn forget_ids(&mut self, command: &ForgetIds) -> Result<Reply, Refusal> {
+        let mut context = self.interface(command.interface)?;
+        for id in &command.ids {
+            context.delete(Key::StoredId(command.interface, *id));
+        }
+        Ok(Reply::Done)
+    }
+
     /// Keeps everything that deduplication still needs, and the history of every dead letter. Large amounts are
     /// forgotten by several commands: see [`State::forgettable`](crate::State::forgettable).
     pub(super) fn forget_finished(&mut self, command: &ForgetFinished) -> Result<Reply, Refusal> {

@@ -8,13 +8,14 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Ingest, RefuseIngest};
 use crate::digest::{digest, digest_without_trace};
-use crate::ids::{BodyId, DestinationSet, MessageId, Sequence, Turn};
+use crate::ids::{BodyId, DestinationSet, Digest, MessageId, Sequence, Turn};
 use crate::interface::{Details, Producer, Saved, Sent, Slot, SlotHistory, Status, header_bytes};
 use crate::invariants::KNOWN;
 use crate::level::FeatureLevel;
 use crate::limits::PRODUCERS_MAX;
 use crate::mutation::{Key, PayloadRow, Row};
 use crate::reply::{Refusal, Reply};
+use crate::stored_ids::{Lookup, StoredId};
 use crate::terms::IndexKey;
 use std::mem;
 
@@ -38,6 +39,14 @@ impl CommandContext<'_> {
         if sent != Sent::New && context.level >= FeatureLevel::V5 {
             sent = context.sent_below_level_5(command).unwrap_or(sent);
         }
+        if let Lookup::Found(sequence) = command.lookup {
+            // A correction has an id of its own, by which a numbered producer's last message is known.
+            let variant = context.interface.variants.get(sequence);
+            command.message_id = variant.map_or(sent_as, |variant| variant.message_id);
+            if context.rules.known(Some(sequence)).is_some() {
+                return context.known(command, sequence, Some(command.digest));
+            }
+        }
         match sent {
             Sent::Known {
                 sequence,
@@ -45,7 +54,8 @@ impl CommandContext<'_> {
             } => {
                 if let Some(sequence) = context.rules.known(Some(sequence)) {
                     command.message_id = message_id;
-                    return context.known(command, sequence);
+                    let original = context.interface.digest_of(sequence);
+                    return context.known(command, sequence, original);
                 }
             }
             Sent::Correction(old) => {
@@ -59,6 +69,7 @@ impl CommandContext<'_> {
             && let Numbered::Again(reply) =
                 context.numbered(producer, *number, command.message_id)?
         {
+            context.check_last_digest(producer, command.digest)?;
             return Ok(reply);
         }
         context.interface.check_takes_messages()?;
@@ -68,6 +79,7 @@ impl CommandContext<'_> {
             }
             return Err(Refusal::IsOrder(sent_as));
         }
+        context.store_id(sent_as, command);
         Ok(match corrects {
             Some(old) => context.accept_correction(command, sent_as, old),
             None => context.accept(command, sent == Sent::New),
@@ -107,10 +119,13 @@ impl InterfaceContext<'_> {
 
     /// Gives a known id its first answer. A number that came with it is used up all the same, and must not have been
     /// used for another message.
-    fn known(&mut self, command: &Ingest, sequence: Sequence) -> Result<Reply, Refusal> {
-        let same = self
-            .rules
-            .same_payload(self.interface.digest_of(sequence), command.digest);
+    fn known(
+        &mut self,
+        command: &Ingest,
+        sequence: Sequence,
+        original: Option<Digest>,
+    ) -> Result<Reply, Refusal> {
+        let same = self.rules.same_payload(original, command.digest);
         if let Some((producer, number)) = &command.numbered {
             let known = self.interface.producers.get(producer);
             let expected = known.map_or(1, |known| known.last + 1);
@@ -130,7 +145,7 @@ impl InterfaceContext<'_> {
                     producer.clone(),
                     given,
                     command.message_id,
-                    same.then_some(sequence),
+                    same.then_some((sequence, command.digest)),
                 );
             }
         }
@@ -177,6 +192,26 @@ impl InterfaceContext<'_> {
         }
     }
 
+    /// Refuses other contents under a producer's last number, even when the message itself is forgotten.
+    fn check_last_digest(&self, producer: &str, given: Digest) -> Result<(), Refusal> {
+        let last = self.interface.producers.get(producer);
+        match last.and_then(|last| last.sequence.zip(last.digest)) {
+            Some((sequence, digest)) if digest != given => {
+                Err(Refusal::ConflictingPayload(sequence))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes the row by which the leader will find the message that is accepted next.
+    pub(super) fn store_id(&mut self, sent_as: MessageId, command: &Ingest) {
+        if command.lookup == Lookup::Absent {
+            let id = StoredId::new(sent_as, command.digest);
+            let row = Row::StoredId(self.interface.last_sequence.next());
+            self.put(Key::StoredId(self.interface.id, id), row);
+        }
+    }
+
     pub(super) fn check_producers(&self, producer: &str) -> Result<(), Refusal> {
         let producers = &self.interface.producers;
         match producers.len() < PRODUCERS_MAX || producers.contains_key(producer) {
@@ -190,14 +225,20 @@ impl InterfaceContext<'_> {
         name: String,
         number: u64,
         message_id: MessageId,
-        sequence: Option<Sequence>,
+        accepted: Option<(Sequence, Digest)>,
     ) {
+        let (sequence, digest) = accepted.unzip();
         self.set_producer(
             name,
             Producer {
                 last: number,
                 message_id,
                 sequence,
+                digest: if self.level >= FeatureLevel::V7 {
+                    digest
+                } else {
+                    None
+                },
             },
         );
     }
@@ -244,7 +285,12 @@ impl InterfaceContext<'_> {
             self.put_headers(sequence, BodyId::of(sequence), 0, headers);
         }
         if let Some((producer, number)) = command.numbered.take() {
-            self.consume(producer, number, command.message_id, Some(sequence));
+            self.consume(
+                producer,
+                number,
+                command.message_id,
+                Some((sequence, command.digest)),
+            );
         }
         if let Some((session, received)) = command.session {
             self.note_session(session, received, sequence);

@@ -13,6 +13,7 @@ use crate::level::FeatureLevel;
 use crate::limits::{ORDER_ITEMS_MAX, ORDERS_MAX};
 use crate::mutation::{Key, Row};
 use crate::reply::{Refusal, Reply};
+use crate::stored_ids::Lookup;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -114,6 +115,10 @@ impl CommandContext<'_> {
             return Err(Refusal::OrderItems { given, there });
         }
         let key = order.row.key.clone();
+        if let Lookup::Found(sequence) = command.lookup {
+            context.remove_order(id);
+            return Ok(Reply::Ordered { sequence });
+        }
         let (message_id, corrects) = match context.interface.sent(id, command.digest) {
             Sent::New => (id, None),
             Sent::Correction(old) => (context.derived_id(id)?, Some(old)),
@@ -135,7 +140,9 @@ impl CommandContext<'_> {
             numbered: None,
             session: None,
             key,
+            lookup: command.lookup,
         };
+        context.store_id(id, message);
         let reply = match corrects {
             Some(old) => context.accept_correction(message, id, old),
             None => context.accept(message, true),

@@ -44,6 +44,7 @@ impl CommandContext<'_> {
                 last: to,
                 message_id: MessageId(Uuid::nil()),
                 sequence: None,
+                digest: None,
             },
         );
         Ok(Reply::Done)

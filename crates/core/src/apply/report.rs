@@ -100,6 +100,7 @@ impl InterfaceContext<'_> {
         }
         // Whatever else a probe came to: what its stage waited for is there.
         self.probe_succeeded(assigned);
+        self.clear_suspect(assigned);
         Ok(())
     }
 

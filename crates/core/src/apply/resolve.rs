@@ -43,6 +43,9 @@ impl InterfaceContext<'_> {
         {
             return Ok(current);
         }
+        if matches!(decision, Decision::Skip) && self.skip_suspect(sequence) {
+            return Ok(current.next());
+        }
         if !matches!(status, Status::Failed(_)) {
             return Err(Refusal::NotFailed(sequence));
         }

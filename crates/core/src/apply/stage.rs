@@ -9,7 +9,8 @@ use super::{CommandContext, InterfaceContext};
 use crate::command::{ExpireDeadline, ProbeStage};
 use crate::effect::Effect;
 use crate::ids::{Sequence, StageNumber, Turn};
-use crate::interface::{FailCause, Outage};
+use crate::interface::{FailCause, GivenUp, Outage, SuspectMessage};
+use crate::level::FeatureLevel;
 use crate::limits::PAUSE_MS_DEFAULT;
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
@@ -130,13 +131,7 @@ impl InterfaceContext<'_> {
         {
             slot.set_back(|by| by.not_before = now);
         }
-        if self.interface.outage(stage).is_some() {
-            let state = self.interface.rare.stages.get_mut(&stage);
-            if let Some(outage) = state.and_then(|state| state.outage.as_mut()) {
-                outage.until = outage.until.min(now);
-            }
-            self.stage_changed(stage);
-        }
+        self.end_pause(stage);
         let reason = "an operator ended its delay".to_owned();
         self.event(sequence, EventKind::Retried, self.stage_name(stage), reason);
         self.interface.touch_slot(sequence);
@@ -167,7 +162,11 @@ impl InterfaceContext<'_> {
         reason: String,
     ) -> Result<(), Refusal> {
         let slot = self.current_mut(assigned)?;
+        let is_first_try = slot.turn == slot.past.turn_entered().next();
         slot.turn = slot.turn.next();
+        if self.level >= FeatureLevel::V7 {
+            self.note_suspect(assigned, is_first_try, &reason);
+        }
         let (stage, rules) = (assigned.stage, self.rules);
         let state = self.interface.stages.get(&stage);
         let current = state.map_or(0, |state| state.generation);
@@ -187,6 +186,94 @@ impl InterfaceContext<'_> {
         self.interface.touch_slot(assigned.sequence);
         self.work(assigned.sequence);
         Ok(())
+    }
+
+    /// Looks for a message that fails while others pass, with each report of `unavailable`.
+    ///
+    /// Say that 7 suspends the stage, the probe 8 passes, and 7 fails again: then 7 is named. If the new message 9 next
+    /// fails as a probe, the outage is real, and 7 is not named until another message has passed.
+    fn note_suspect(&mut self, assigned: Assigned, is_first_try: bool, reason: &str) {
+        let Assigned {
+            sequence, stage, ..
+        } = assigned;
+        let outages = self.interface.outages_over(stage);
+        let suspect = match self.interface.suspect_message(stage) {
+            Some(suspect) if suspect.sequence == sequence => SuspectMessage {
+                reason: (outages > suspect.outages).then(|| reason.to_owned()),
+                ..*suspect
+            },
+            Some(suspect) if suspect.sequence < sequence => {
+                if !is_first_try || self.interface.probe(stage) != Some(sequence) {
+                    return;
+                }
+                SuspectMessage {
+                    outages,
+                    reason: None,
+                    ..*suspect
+                }
+            }
+            _ => SuspectMessage {
+                sequence,
+                since: self.clock.wall_time,
+                outages,
+                reason: None,
+            },
+        };
+        self.interface.rare.stages.entry(stage).or_default().suspect = Some(suspect);
+        self.stage_changed(stage);
+    }
+
+    /// Ends the suspicion of a message that has had another outcome than `unavailable`.
+    pub(super) fn clear_suspect(&mut self, assigned: Assigned) {
+        let state = self.interface.stages.get(&assigned.stage);
+        let suspect = state.and_then(|state| state.suspect.as_ref());
+        if suspect.is_some_and(|suspect| suspect.sequence == assigned.sequence) {
+            self.interface
+                .rare
+                .stages
+                .entry(assigned.stage)
+                .or_default()
+                .suspect = None;
+            self.stage_changed(assigned.stage);
+        }
+    }
+
+    /// Makes a dead letter of a suspect message that an operator skips, and has its stage probed at once. Returns false
+    /// for any other message.
+    pub(super) fn skip_suspect(&mut self, sequence: Sequence) -> bool {
+        let Some(slot) = self.interface.slot(sequence) else {
+            return false;
+        };
+        let assigned = Assigned {
+            sequence,
+            stage: slot.stage,
+            turn: slot.turn,
+        };
+        let suspect = self.interface.suspect_message(assigned.stage);
+        if suspect.is_none_or(|suspect| suspect.sequence != sequence) {
+            return false;
+        }
+        self.clear_suspect(assigned);
+        self.end_probe(assigned);
+        self.end_pause(assigned.stage);
+        self.mark_given_up(sequence, GivenUp::ByOperator);
+        let failure = Failure {
+            cause: FailCause::Rejected,
+            reason: "an operator skipped it after it was reported unavailable".to_owned(),
+        };
+        self.fail(sequence, failure);
+        true
+    }
+
+    /// Has a stage probed now, if it is suspended.
+    fn end_pause(&mut self, stage: StageNumber) {
+        if self.interface.outage(stage).is_some() {
+            let state = self.interface.rare.stages.get_mut(&stage);
+            if let Some(outage) = state.and_then(|state| state.outage.as_mut()) {
+                outage.until = outage.until.min(self.clock.cluster_time);
+            }
+            self.stage_changed(stage);
+        }
     }
 
     fn suspend(&mut self, stage: StageNumber, after_ms: u64, reason: String) {

@@ -4,6 +4,7 @@
 
 use super::Header;
 use crate::ids::{Digest, InterfaceId, MessageId, MessageKey};
+use crate::stored_ids::Lookup;
 use bytes::Bytes;
 use std::fmt;
 
@@ -67,6 +68,8 @@ pub struct FinishOrder {
     pub by_hand: bool,
     /// What the leader compares later calls about this order with. Apply stores it without reading it.
     pub fingerprint: Bytes,
+    /// What the store knows of an order with this id and these contents.
+    pub lookup: Lookup,
 }
 
 impl fmt::Debug for FinishOrder {

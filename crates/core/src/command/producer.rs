@@ -5,6 +5,7 @@
 
 use super::Header;
 use crate::ids::{Digest, InterfaceId, MessageId, MessageKey, ProducerSession, Sequence};
+use crate::stored_ids::{Lookup, StoredId};
 use bytes::Bytes;
 use std::fmt;
 
@@ -28,6 +29,16 @@ pub struct Ingest {
     pub session: Option<(ProducerSession, Sequence)>,
     /// What it shares with other messages of one patient or order.
     pub key: Option<MessageKey>,
+    /// What the store knows of it.
+    pub lookup: Lookup,
+}
+
+impl Ingest {
+    /// The key of its row among the stored ids.
+    #[must_use]
+    pub fn stored_id(&self) -> StoredId {
+        StoredId::new(self.message_id, self.digest)
+    }
 }
 
 impl fmt::Debug for Ingest {
@@ -65,4 +76,13 @@ pub struct SetProducerSequence {
     /// Its last number from now on, [`PRODUCER_SEQUENCE_MAX`](crate::limits::PRODUCER_SEQUENCE_MAX) at most; 0 forgets the
     /// producer.
     pub to: u64,
+}
+
+/// Removes the rows of ids that the leader has found expired. Since feature level 7.
+#[derive(Clone, Debug)]
+pub struct ForgetIds {
+    /// Their interface.
+    pub interface: InterfaceId,
+    /// At most [`IDS_FORGOTTEN_AT_ONCE`](crate::limits::IDS_FORGOTTEN_AT_ONCE).
+    pub ids: Vec<StoredId>,
 }

@@ -194,6 +194,7 @@ mod tests {
                 numbered: None,
                 session: Some((ProducerSession(NonZeroU64::MIN), Sequence::ZERO)),
                 key: MessageKey::new(b"patient"),
+                lookup: crate::Lookup::Skipped,
             }),
             Command::Report(Report {
                 interface,

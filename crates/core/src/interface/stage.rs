@@ -18,6 +18,23 @@ pub struct StageState {
     pub outages: u32,
     /// Runs while the interface's clock does and the stage is not suspended.
     pub clock: Stopwatch,
+    /// Read it with [`Interface::suspect_message`](super::Interface::suspect_message), since the message may have left.
+    /// Since feature level 7, and stored as the row's extension.
+    #[serde(skip)]
+    pub suspect: Option<SuspectMessage>,
+}
+
+/// The first message of a stage that was reported `unavailable` and has had no other outcome since.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SuspectMessage {
+    /// The message.
+    pub sequence: Sequence,
+    /// The time of its first such report.
+    pub since: WallTime,
+    /// The stage's outages that were over then. Each later one was ended by another message.
+    pub outages: u32,
+    /// Set once it has failed again after another message had passed, to the worker's reason.
+    pub reason: Option<String>,
 }
 
 /// Something that a stage's workers need is unavailable: the stage is suspended.

@@ -143,7 +143,7 @@ const fn troubleshooting(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Quarantined => "quarantine",
         ProblemKind::DestinationUnreachable => "a-receiver-is-unreachable",
-        ProblemKind::StageSuspended => "a-stage-is-suspended",
+        ProblemKind::StageSuspended | ProblemKind::MessageSuspendsStage => "a-stage-is-suspended",
         ProblemKind::NoWorkers | ProblemKind::NoConsumer => "no-worker-or-consumer-is-connected",
         ProblemKind::HeadHeld
         | ProblemKind::DestinationHeld

@@ -51,6 +51,9 @@ pub(super) const fn advice(kind: ProblemKind) -> &'static str {
         ProblemKind::StageSuspended => {
             "Repair what the workers depend on. The stage is retried automatically."
         }
+        ProblemKind::MessageSuspendsStage => {
+            "Each failure suspends the stage, and uses no attempt. Later messages are not delivered meanwhile."
+        }
         ProblemKind::NoWorkers => "Start a worker for this stage.",
         ProblemKind::HeadHeld => "Later messages wait until it is retried or skipped.",
         ProblemKind::KeysHeld => "Only later messages with the same key wait.",
@@ -198,6 +201,7 @@ impl Commands<'_> {
             ProblemKind::ShadowUnread => {
                 vec![self.for_first("See how many copies wait", "interface show", "")]
             }
+            ProblemKind::MessageSuspendsStage => vec![why(), self.skip_suspect()],
             ProblemKind::NoWorkers => vec![workers()],
             ProblemKind::HeadStuck => vec![why(), workers()],
             ProblemKind::RejectionUnmatched => {
@@ -283,6 +287,21 @@ impl Commands<'_> {
                 &options,
             )
         })
+    }
+
+    /// It names no turn, which each probe raises.
+    fn skip_suspect(&self) -> Remedy {
+        let first = &self.first;
+        let arguments = format!(" {} skip", first.sequence);
+        Remedy::new(
+            "If the message itself is at fault, make it a dead letter",
+            about(
+                "resolve",
+                &first.interface,
+                &arguments,
+                &instance::option(&first.instance),
+            ),
+        )
     }
 
     fn dismiss_overdue(&self) -> Remedy {

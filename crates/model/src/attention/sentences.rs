@@ -92,6 +92,15 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
             "{who} {wait} for destination {destination}, whose receiver has messages that a restore lost"
         ),
         ProblemKind::StageSuspended => in_stage("suspended"),
+        ProblemKind::MessageSuspendsStage => {
+            let message = match &problem.examples[..] {
+                [only] => format!("message #{}", only.sequence),
+                _ => "a message".to_owned(),
+            };
+            format!(
+                "{who} {wait} for {message}, which has kept failing{place}{lasting} while others passed"
+            )
+        }
         ProblemKind::NoWorkers => in_stage("without a worker"),
         ProblemKind::HeadHeld => in_stage("behind a failed message"),
         ProblemKind::HeadStuck => in_stage("where the oldest message has been"),

@@ -3,7 +3,7 @@
 use ordo_client::proto::{Interface, InterfaceConfig};
 
 use super::{Options, messages, undelivered};
-use crate::settings::{hours_text, kept_headers};
+use crate::settings::{hours_text, id_hours, kept_headers};
 
 /// Something that a changed setting takes away.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +51,13 @@ pub fn losses(interface: &Interface, new: &InterfaceConfig, options: &Options) -
             "keep_records {from} → {to} deletes the history and outcome of messages finished more than {to} ago"
         );
         add("keep_record_hours", true, text);
+    }
+    if id_hours(new) < id_hours(old) {
+        let [from, to] = [old, new].map(|config| hours_text(id_hours(config)));
+        let text = format!(
+            "keep_ids {from} → {to} deletes the ids of messages finished more than {to} ago, so their repeats are accepted as new"
+        );
+        add("keep_id_hours", true, text);
     }
     let (from, to) = (old.dedup_messages, new.dedup_messages);
     if u64::from(to) < messages(interface).min(from.into()) {

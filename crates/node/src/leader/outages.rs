@@ -1,8 +1,9 @@
 //! Proposes the probes of suspended stages, and the failure of deferred messages whose deadlines have passed.
 //!
 //! A suspended stage keeps its messages where they are, and only its interface is taken off the stage's lists, so an
-//! outage costs the same however many messages wait. After the pause the first ready message is proposed as the probe,
-//! and only that one is assigned. The log names the probe, so a new leader assigns the same one.
+//! outage costs the same however many messages wait. After the pause one ready message is proposed as the probe, and
+//! only that one is assigned. The messages take turns, so that one which always fails cannot keep the others waiting.
+//! The log names the probe, so a new leader assigns the same one.
 
 use super::dispatcher::Dispatcher;
 use super::now::Now;
@@ -10,8 +11,8 @@ use super::ready_queues::{Assignable, Check, assignable};
 use super::stage_timers::{PROPOSALS_AT_ONCE, RETRY_MS, StageKey, deadline_ms};
 use crate::ids::MessageRef;
 use ordo_core::{
-    ClusterTime, Command, ExpireDeadline, Interface, InterfaceId, ProbeStage, Slot, StageNumber,
-    State, Status,
+    ClusterTime, Command, ExpireDeadline, Interface, InterfaceId, ProbeStage, Sequence, Slot,
+    StageNumber, State, Status,
 };
 
 impl Dispatcher {
@@ -37,6 +38,7 @@ impl Dispatcher {
             }
         }
         if let Some(sequence) = interface.probe(stage) {
+            self.stage_timers.probed.insert((id, stage), sequence);
             let message = MessageRef {
                 interface: id,
                 sequence,
@@ -138,10 +140,17 @@ impl Dispatcher {
             held: &self.held,
         };
         let queue = self.stages.get(name)?;
-        let head = self.queues[*queue].head(&check, interface);
-        self.steps += head.steps;
-        self.delayed.extend(head.delayed);
-        let message = head.messages.first()?;
+        let last = self
+            .stage_timers
+            .probed
+            .get(&(interface.id, stage))
+            .copied();
+        let message = last.into_iter().chain([Sequence::ZERO]).find_map(|after| {
+            let head = self.queues[*queue].head(&check, interface, after);
+            self.steps += head.steps;
+            self.delayed.extend(head.delayed);
+            head.messages.first().copied()
+        })?;
         self.stage_timers
             .commands
             .push(Command::ProbeStage(ProbeStage {

@@ -91,6 +91,8 @@ pub(crate) enum Assignable {
     All,
     /// Only the one with which the stage, which is suspended, is tried.
     Probe(Sequence),
+    /// Those above a sequence, among which the next probe is sought.
+    After(Sequence),
     /// None: the interface is paused or quarantined, or the stage is suspended.
     Nothing,
 }
@@ -322,22 +324,26 @@ impl ReadyQueues {
         }
     }
 
-    /// The first message that is ready, isolated or not, with which a suspended stage can be tried. It stays here.
-    pub(crate) fn head(&mut self, check: &Check<'_>, interface: &Interface) -> Taken {
+    /// The first ready message above `after`, isolated or not, with which a suspended stage can be tried. It stays here.
+    pub(crate) fn head(
+        &mut self,
+        check: &Check<'_>,
+        interface: &Interface,
+        mut after: Sequence,
+    ) -> Taken {
         let (id, mut taken) = (interface.id, Taken::default());
         let Some(queue) = self.queues.get_mut(&id) else {
             return taken;
         };
         let before = queue.ready.len();
-        let all = Assignable::All;
-        let ready = queue.next_ready(&self.name, check, interface, all, &mut taken);
+        let later = Assignable::After(after);
+        let ready = queue.next_ready(&self.name, check, interface, later, &mut taken);
         self.count -= before - queue.ready.len();
         if queue.ready.is_empty() && queue.isolated.is_empty() {
             self.drop_queue(id);
         }
         let mut head = ready.map(|(sequence, _)| sequence);
-        let mut after = Sequence::ZERO;
-        while let Some((sequence, _)) = self.isolated_of(id, after, all)
+        while let Some((sequence, _)) = self.isolated_of(id, after, later)
             && head.is_none_or(|head| sequence < head)
         {
             taken.steps += 1;
@@ -422,7 +428,7 @@ impl ReadyQueues {
         let queue = self.queues.get(&id)?;
         let isolated = &queue.isolated;
         let (sequence, lost_by) = match share {
-            Assignable::All => isolated
+            Assignable::All | Assignable::After(_) => isolated
                 .range((Bound::Excluded(after), Bound::Unbounded))
                 .next(),
             Assignable::Probe(probe) => isolated
@@ -467,6 +473,7 @@ impl FairQueue {
     fn first_ready(&self, share: Assignable) -> Option<Sequence> {
         match share {
             Assignable::All => self.ready.first(),
+            Assignable::After(after) => self.ready.first_after(after),
             Assignable::Probe(probe) => self.ready.contains(probe).then_some(probe),
             Assignable::Nothing => None,
         }
@@ -505,6 +512,7 @@ impl Assignable {
     fn includes(self, sequence: Sequence) -> bool {
         match self {
             Self::All => true,
+            Self::After(after) => sequence > after,
             Self::Probe(probe) => probe == sequence,
             Self::Nothing => false,
         }

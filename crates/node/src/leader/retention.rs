@@ -4,11 +4,14 @@
 //! What is due is forgotten in small proposals, one after the other, so that work with a deadline gets its turn in
 //! between.
 
+mod stored_ids;
+
 use super::events::Event;
 use crate::proposer::{ProposeError, Proposer};
 use ordo_core::{ClusterTime, Command, ForgetFinished, State};
-use ordo_storage::MachineHandle;
+use ordo_storage::{MachineHandle, StateStore};
 use std::time::Duration;
+use stored_ids::IdSweeper;
 use tokio_util::sync::CancellationToken;
 
 /// Interval between two looks.
@@ -24,8 +27,10 @@ const AT_ONCE: usize = 8;
 pub async fn forget_old_records(
     proposer: Proposer,
     machine: MachineHandle<Event>,
+    store: StateStore,
     stop: CancellationToken,
 ) {
+    let mut ids = IdSweeper::new(store);
     let mut wait = FIRST;
     loop {
         tokio::select! {
@@ -40,7 +45,7 @@ pub async fn forget_old_records(
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            swept = sweep(&proposer, &machine) => match swept {
+            swept = async { ids.sweep(&proposer, &machine).await?; sweep(&proposer, &machine).await } => match swept {
                 Ok(()) => wait = EVERY,
                 // Another node leads, or none: the next leader looks.
                 Err(error) => tracing::debug!(%error, "expired records were not deleted; this will be retried"),

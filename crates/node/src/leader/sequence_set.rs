@@ -78,6 +78,23 @@ impl SequenceSet {
         word.is_some_and(|word| word & bit != 0)
     }
 
+    /// The lowest sequence above `after`.
+    pub(crate) fn first_after(&self, after: Sequence) -> Option<Sequence> {
+        let (from, bit) = place_of(after.next());
+        let lowest = (self.number >= from).then_some((&self.number, &self.lowest));
+        lowest
+            .into_iter()
+            .chain(self.others.range(from..))
+            .find_map(|(&number, &word)| {
+                let word = if number == from {
+                    word & !(bit - 1)
+                } else {
+                    word
+                };
+                (word != 0).then(|| Sequence(number * 64 + u64::from(word.trailing_zeros())))
+            })
+    }
+
     /// The lowest sequence.
     pub(crate) fn first(&self) -> Option<Sequence> {
         let first = self.number * 64 + u64::from(self.lowest.trailing_zeros());

@@ -24,6 +24,8 @@ pub(super) struct StageTimers {
     pub(super) due: Deadlines<ClusterTime, StageKey>,
     /// Deadlines of the messages that no worker holds, in milliseconds by the stage's clock.
     pub(super) deadlines: BTreeMap<StageKey, BTreeSet<(u64, Sequence)>>,
+    /// The last probe of each stage that this leader has seen.
+    pub(super) probed: BTreeMap<StageKey, Sequence>,
     pub(super) commands: Vec<Command>,
     /// True while the last commands are on their way.
     pub(super) proposing: bool,
@@ -82,6 +84,7 @@ impl StageTimers {
     /// Forgets a stage whose interface is not worked on any more.
     pub(super) fn forget(&mut self, key: StageKey) {
         self.due.clear(key);
+        self.probed.remove(&key);
         self.deadlines.remove(&key);
     }
 

@@ -139,6 +139,7 @@ fn message(interface: InterfaceId, id: u128, bytes: usize) -> Ingest {
         numbered: None,
         session: None,
         key: None,
+        lookup: ordo_core::Lookup::Skipped,
     }
 }
 

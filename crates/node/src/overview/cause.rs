@@ -106,6 +106,7 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         | ProblemKind::ReceiverAhead
         | ProblemKind::NoConsumer
         | ProblemKind::StageSuspended
+        | ProblemKind::MessageSuspendsStage
         | ProblemKind::NoWorkers
         | ProblemKind::HeadHeld
         | ProblemKind::DeadLetterCap

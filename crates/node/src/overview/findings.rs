@@ -90,6 +90,7 @@ impl Examination<'_> {
         found.extend(self.restore_hold());
         found.extend(self.vacant_lock());
         found.extend(self.head());
+        found.extend(self.suspect_messages());
         found.extend(self.suspended_stages());
         let destinations = (0..=u8::MAX).map(DestinationNumber);
         let destinations = destinations.zip(&interface.destinations);
@@ -217,6 +218,21 @@ impl Examination<'_> {
             reason: group.map_or(Reason::None, |group| Reason::DeadLetter(key, group)),
             ..Finding::new(ProblemKind::HeadHeld, since_ms, interface.window())
         }
+    }
+
+    fn suspect_messages(&self) -> impl Iterator<Item = Finding> {
+        let interface = self.interface;
+        interface.stages.keys().filter_map(move |stage| {
+            let suspect = interface.suspect_message(*stage)?;
+            let since_ms = self.view.time_ms(suspect.since);
+            let waiting = interface.last_sequence.0 - suspect.sequence.0 + 1;
+            let finding = Finding::new(ProblemKind::MessageSuspendsStage, since_ms, waiting);
+            self.has_lasted(&finding).then_some(Finding {
+                place: Some(DeadLetterPlace::Stage(*stage)),
+                head: (suspect.sequence, interface.slot(suspect.sequence)?.turn.0),
+                ..finding.because(suspect.reason.as_ref()?)
+            })
+        })
     }
 
     fn suspended_stages(&self) -> impl Iterator<Item = Finding> {

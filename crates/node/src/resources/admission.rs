@@ -9,6 +9,7 @@ mod refusals;
 
 use crate::fixed_map::FixedMap;
 use crate::resources::disk_space::Allowance;
+use crate::resources::id_claims::{IdClaim, IdClaims};
 use dead_letter_cap::DeadLetterCap;
 use ordo_core::{Interface, InterfaceConfig, InterfaceId, State};
 use ordo_wire::status::Failure;
@@ -40,6 +41,7 @@ pub struct Admission {
     /// Bytes of ingest that the disk can take until it is measured again.
     disk: Allowance,
     pub(crate) dead_letter_cap: DeadLetterCap,
+    pub(crate) id_claims: Arc<IdClaims>,
     subscriptions: AtomicUsize,
 }
 
@@ -92,6 +94,8 @@ pub struct AdmissionPermit {
     view: Arc<InterfaceView>,
     messages: u64,
     bytes: u64,
+    /// The proposer keeps a permit until its proposal is applied or lost, even if nobody waits for that any more.
+    pub(crate) claim: Option<IdClaim>,
 }
 
 impl Admission {
@@ -107,6 +111,7 @@ impl Admission {
             behind: Mutex::new(None),
             disk: Allowance::default(),
             dead_letter_cap: DeadLetterCap::default(),
+            id_claims: Arc::default(),
             subscriptions: AtomicUsize::new(0),
         })
     }
@@ -256,6 +261,7 @@ impl Admission {
             view: Arc::clone(view),
             messages: 0,
             bytes: 0,
+            claim: None,
         };
         let wanted = bytes.len() as u64;
         let refusal = self.refusal(view, config);
@@ -293,6 +299,7 @@ impl Admission {
                     view: Arc::clone(view),
                     messages: 0,
                     bytes: 0,
+                    claim: None,
                 },
             ));
         }

@@ -62,6 +62,7 @@ fn history(peers: &[PeerConfig]) -> Vec<Entry> {
             numbered: Some(("his".to_owned(), number)),
             session: None,
             key: None,
+            lookup: ordo_core::Lookup::Skipped,
         }))
     };
     let create = Command::CreateInterface(Box::new(CreateInterface {

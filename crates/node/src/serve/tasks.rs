@@ -42,7 +42,15 @@ pub(super) fn spawn(
     );
     tasks.spawn(timers.run(machine.clone(), closing.clone()).map(Ok));
     let proposer = context.proposer.clone();
-    tasks.spawn(forget_old_records(proposer, machine.clone(), closing.clone()).map(Ok));
+    tasks.spawn(
+        forget_old_records(
+            proposer,
+            machine.clone(),
+            context.store.clone(),
+            closing.clone(),
+        )
+        .map(Ok),
+    );
     // A simulation does not depend on this machine's disk.
     if context.store.driver() == Driver::Threads {
         tasks.spawn(write_backpressure::watch(Arc::clone(context), closing.clone()).map(Ok));

@@ -194,6 +194,13 @@ mod tests {
                 Key::Record(id, at),
                 Key::Event(id, at, u64::MAX, u32::MAX),
                 Key::KeptHeaders(id, at, u64::MAX, u32::MAX),
+                Key::StoredId(
+                    id,
+                    ordo_core::StoredId {
+                        message_id: MessageId(Uuid::max()),
+                        contents: at.0,
+                    },
+                ),
             ]);
             keys.extend(bodies(id, at));
         }

@@ -47,12 +47,13 @@
 //! | `79` | fingerprint | interface 16, sequence 8 |
 //! | `7a` | term | interface 16, hour 4, term 16, sequence 8 |
 //! | `7b` | kept headers | interface 16, sequence 8, log index 8, number 4 |
+//! | `7c` | stored id | interface 16, message id 16, contents 8 |
 //! | `80` | watch | log index 8, event 4 |
 //! | `88` | audit | number 8 |
 
 use ordo_core::{
     BodyId, DeadLetterKey, DestinationNumber, IndexKey, InterfaceId, Key, MessageId, MessageKey,
-    Sequence, StageNumber,
+    Sequence, StageNumber, StoredId,
 };
 use uuid::Uuid;
 
@@ -107,6 +108,7 @@ pub(crate) const EVENT: u8 = 0x78;
 pub(crate) const FINGERPRINT: u8 = 0x79;
 pub(crate) const TERM: u8 = 0x7a;
 pub(crate) const KEPT_HEADERS: u8 = 0x7b;
+pub(crate) const STORED_ID: u8 = 0x7c;
 pub(crate) const WATCH: u8 = 0x80;
 pub(crate) const AUDIT: u8 = 0x88;
 
@@ -141,6 +143,7 @@ pub(crate) const OF_INTERFACES: &[u8] = &[
     FINGERPRINT,
     TERM,
     KEPT_HEADERS,
+    STORED_ID,
 ];
 
 /// The kinds of an interface's rows whose keys have a name or an id of the user's in them; the others have short ones.
@@ -262,6 +265,11 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
             out.extend_from_slice(&hour.to_be_bytes());
             out.extend_from_slice(&term.0);
             out.extend_from_slice(&at.0.to_be_bytes());
+        }
+        Key::StoredId(id, stored) => {
+            interface(out, STORED_ID, *id);
+            out.extend_from_slice(stored.message_id.0.as_bytes());
+            out.extend_from_slice(&stored.contents.to_be_bytes());
         }
         Key::Watch(index, event) => {
             out.push(WATCH);
@@ -407,6 +415,13 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
             Key::Event(id, at, rest.long()?, rest.number()?)
         }
         KEPT_HEADERS => Key::KeptHeaders(id, rest.sequence()?, rest.long()?, rest.number()?),
+        STORED_ID => Key::StoredId(
+            id,
+            StoredId {
+                message_id: rest.message()?,
+                contents: rest.long()?,
+            },
+        ),
         TERM => Key::Term(
             id,
             rest.number()?,

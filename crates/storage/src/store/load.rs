@@ -60,6 +60,7 @@ impl<'a> StateRows<'a> {
             | keys::FINGERPRINT
             | keys::TERM
             | keys::KEPT_HEADERS
+            | keys::STORED_ID
             | keys::WATCH
             | keys::AUDIT => Some(keys::STATE_TO.to_vec()),
             _ => None,

@@ -16,8 +16,8 @@ mod level_6;
 use ordo_core::{
     BlockAbsence, ConfigRow, CountersRow, DeadLetter, Destination, DestinationDetails,
     DestinationExtension, DestinationReplies, DestinationSet, Details, EventRow, Key, PayloadRow,
-    Receiver, Record, Restored, Row, Sequence, Settlement, Slot, TimeOrder, Unlisted, Variant,
-    WallTime,
+    Producer, Receiver, Record, Restored, Row, Sequence, Settlement, Slot, StageState, TimeOrder,
+    Unlisted, Variant, WallTime,
 };
 use ordo_wire::convert::{interface_config_from_entry, interface_config_to_proto};
 use ordo_wire::v1;
@@ -103,9 +103,10 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
         Row::Quarantine(row) => encode_fields(row, out),
         Row::Counters(row) => encode_counters(row, out),
         Row::Hours(row) => encode_fields(row, out),
-        Row::Stage(row) => encode_fields(row, out),
+        Row::Stage(row) => encode_extended(row, &[], &row.suspect, out),
         Row::Destination(row) => encode_destination(row, out),
-        Row::Producer(row) => encode_fields(row, out),
+        Row::Producer(row) => encode_extended(row, &[], &row.digest, out),
+        Row::StoredId(row) => encode_fields(row, out),
         Row::HeldKey(row) => encode_fields(row, out),
         Row::Order(row) => encode_fields(row, out),
         Row::OrderItem(key, item) => encode_fields(&(key, item), out),
@@ -177,9 +178,18 @@ fn decode_plain(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         Key::Quarantine(..) => Row::Quarantine(decode_fields(bytes)?),
         Key::Counters(..) => Row::Counters(Box::new(decode_counters(bytes)?)),
         Key::Hours(..) | Key::TermHours(..) | Key::WatchHours => Row::Hours(decode_fields(bytes)?),
-        Key::Stage(..) => Row::Stage(decode_fields(bytes)?),
+        Key::Stage(..) => Row::Stage(Box::new(decode_extended(
+            bytes,
+            &[],
+            |row: &mut StageState, suspect| row.suspect = suspect,
+        )?)),
         Key::Destination(..) => Row::Destination(Box::new(decode_destination(bytes)?)),
-        Key::Producer(..) => Row::Producer(decode_fields(bytes)?),
+        Key::Producer(..) => Row::Producer(decode_extended(
+            bytes,
+            &[],
+            |row: &mut Producer, digest| row.digest = digest,
+        )?),
+        Key::StoredId(..) => Row::StoredId(decode_fields(bytes)?),
         Key::HeldKey(..) | Key::DestinationHold(..) => Row::HeldKey(decode_fields(bytes)?),
         Key::Order(..) => Row::Order(decode_fields(bytes)?),
         Key::OrderItem(..) => {

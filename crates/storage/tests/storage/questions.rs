@@ -76,6 +76,7 @@ fn commands(index: u64, messages: u64) -> Vec<Command> {
             numbered: None,
             session: None,
             key: Some(key(n, messages)),
+            lookup: ordo_core::Lookup::Skipped,
         })
     };
     let mut commands: Vec<_> = (before + 1..=before + AT_ONCE).map(ingest).collect();

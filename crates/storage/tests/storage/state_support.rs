@@ -200,6 +200,7 @@ impl Script {
             }),
             payload,
             key: message_key(number % 5),
+            lookup: ordo_core::Lookup::Skipped,
         })
     }
 

@@ -6,8 +6,8 @@ use super::ops::{Op, Place, Shape, Step};
 use super::scenario::id_of;
 use ordo_core::{
     ClusterTime, Command, ConsumerId, CreateInterface, DestinationConfig, DestinationNumber, Entry,
-    FeatureLevel, Grant, InterfaceConfig, InterfaceId, OnFailure, RaiseLevel, RunPosition,
-    StageConfig, WallTime,
+    FeatureLevel, ForgetIds, Grant, InterfaceConfig, InterfaceId, OnFailure, RaiseLevel,
+    RunPosition, StageConfig, StoredId, WallTime,
 };
 
 pub fn config(shape: Shape) -> InterfaceConfig {
@@ -145,6 +145,45 @@ impl Driver {
         self.bench.apply(&entry, replica)
     }
 
+    /// Does what a leader does with the stored ids from level 7 on, for most messages. The ids come from a small set, so
+    /// they return long after the window of four has passed them.
+    fn with_stored_ids(&self, mut command: Command) -> Command {
+        let interface = command.interface();
+        let mut modelled = self.bench.model.interfaces.iter();
+        let Some(modelled) = modelled
+            .find(|modelled| modelled.id == interface && modelled.level >= FeatureLevel::V7)
+        else {
+            return command;
+        };
+        let look_up = |id: StoredId| {
+            let found = self.bench.store.stored_sequence(interface, id);
+            assert_eq!(
+                found.as_ref(),
+                modelled.stored_ids.get(&id),
+                "the row of {id:?}"
+            );
+            found.into()
+        };
+        match &mut command {
+            Command::Ingest(ingest) if !ingest.message_id.0.as_u128().is_multiple_of(5) => {
+                ingest.lookup = look_up(ingest.stored_id());
+            }
+            Command::FinishOrder(finish) => {
+                finish.lookup = look_up(StoredId::new(finish.order, finish.digest));
+            }
+            Command::ForgetFinished(forget) if self.entries.is_multiple_of(3) => {
+                let expired = modelled
+                    .stored_ids
+                    .iter()
+                    .filter(|(_, sequence)| **sequence <= forget.through);
+                let ids = expired.map(|(id, _)| *id).collect();
+                return Command::ForgetIds(ForgetIds { interface, ids });
+            }
+            _ => {}
+        }
+        command
+    }
+
     pub fn step(&mut self, step: &Step) {
         let (last, next) = (self.bench.state.position(), self.bench.next_position());
         let position = match step.place {
@@ -185,7 +224,10 @@ impl Driver {
         };
         let mut commands = Vec::new();
         for (index, op) in &step.ops {
-            commands.extend(self.command(*index, op));
+            commands.extend(
+                self.command(*index, op)
+                    .map(|command| self.with_stored_ids(command)),
+            );
             if let Op::Delete { .. } = op {
                 commands.extend(self.created_again(*index));
             }

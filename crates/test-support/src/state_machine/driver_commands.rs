@@ -60,6 +60,7 @@ impl Driver {
                         )
                     }),
                     key: key.and_then(key_of),
+                    lookup: ordo_core::Lookup::Skipped,
                 })
             }
             Op::Refuse { id, producer, off } => Command::RefuseIngest(RefuseIngest {
@@ -512,6 +513,7 @@ fn order(
             headers: Vec::new(),
             by_hand,
             fingerprint: Default::default(),
+            lookup: ordo_core::Lookup::Skipped,
         }),
         Part::Abandon => Command::AbandonOrder(AbandonOrder {
             interface,

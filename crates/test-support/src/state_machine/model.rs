@@ -62,6 +62,8 @@ pub struct InterfaceModel {
     /// Every dead letter that is not resolved.
     pub dead_letters: Vec<DeadLetter>,
     pub producers: Vec<Producer>,
+    /// The messages that were accepted with a lookup, until the leader has them forgotten.
+    pub stored_ids: std::collections::BTreeMap<ordo_core::StoredId, ordo_core::Sequence>,
     pub orders: Vec<OrderModel>,
     /// Last sequence whose record may be gone.
     pub forgotten: u64,
@@ -102,6 +104,8 @@ pub struct Stage {
     /// Outages that are over.
     pub outages: u32,
     pub outage: Option<Outage>,
+    /// The first message that was reported unavailable, and has had no other outcome since.
+    pub suspect: Option<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -146,6 +150,7 @@ pub struct Producer {
     pub last: u64,
     pub message_id: MessageId,
     pub sequence: Option<u64>,
+    pub compares_contents: bool,
 }
 
 /// Contents of a message.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ordo_core::limits::CLOCK_TOLERANCE_MS;
 use ordo_core::{
     Command, CreateInterface, DeleteInterface, Entry, Epoch, EventKind, FeatureLevel, Grant,
-    GrantEnd, Ingest, InterfaceConfig, MessageId, Refusal, RefuseIngest, Reply, Sequence,
+    GrantEnd, Ingest, InterfaceConfig, Lookup, MessageId, Refusal, RefuseIngest, Reply, Sequence,
     SetProducerSequence, StageConfig, UpdateInterface, merge_headers,
 };
 use std::collections::BTreeSet;
@@ -106,6 +106,10 @@ impl Model {
             }
             Command::ForgetFinished(c) => {
                 modelled.forget(c.through.0, now);
+                Reply::Done
+            }
+            Command::ForgetIds(c) => {
+                modelled.stored_ids.retain(|id, _| !c.ids.contains(id));
                 Reply::Done
             }
             Command::SkipDelivery(c) => modelled.skip_delivery(c, now)?,
@@ -257,6 +261,7 @@ impl Model {
             destinations: vec![Destination::default(); c.config.destinations.len()],
             dead_letters: Vec::new(),
             producers: Vec::new(),
+            stored_ids: Default::default(),
             orders: Vec::new(),
             forgotten: 0,
             let_go: 0,
@@ -293,6 +298,7 @@ impl Stage {
             generation: 0,
             outages: 0,
             outage: None,
+            suspect: None,
         }
     }
 }
@@ -312,8 +318,17 @@ impl InterfaceModel {
     }
 
     pub fn ingest(&mut self, c: &Ingest) -> Result<Reply, Refusal> {
-        let (known, corrects) = self.sent(c.message_id, c.digest);
+        let (known, corrects) = match c.lookup {
+            Lookup::Found(sequence) => (Some(sequence.0), None),
+            _ => self.sent(c.message_id, c.digest),
+        };
         let own_id = match (known, corrects) {
+            (Some(known), _)
+                if c.lookup == Lookup::Found(Sequence(known))
+                    && !self.message_mut(known).variant =>
+            {
+                c.message_id
+            }
             (Some(known), _) => self.message(known).expect("it is known").id,
             (None, Some(_)) => self.derived_id(c.message_id),
             (None, None) => c.message_id,
@@ -344,6 +359,12 @@ impl InterfaceModel {
                     // A known id gets its first answer, as for everyone.
                     (Some(again), _, _) => again,
                     (None, true, true) => match last.sequence {
+                        Some(sequence)
+                            if last.compares_contents
+                                && self.message_mut(sequence).digest != c.digest =>
+                        {
+                            Err(Refusal::ConflictingPayload(Sequence(sequence)))
+                        }
                         Some(sequence) => Ok(Reply::Ingested {
                             sequence: Sequence(sequence),
                             duplicate: true,
@@ -381,6 +402,9 @@ impl InterfaceModel {
         }
         let sequence = self.last() + 1;
         self.stored.insert((sequence, 0, None));
+        if c.lookup == Lookup::Absent {
+            self.stored_ids.insert(c.stored_id(), Sequence(sequence));
+        }
         if !c.headers.is_empty() {
             self.stored.insert((sequence, 0, Some(0)));
         }
@@ -451,6 +475,7 @@ impl InterfaceModel {
             last: number,
             message_id: id,
             sequence,
+            compares_contents: self.level >= FeatureLevel::V7,
         });
     }
 

@@ -130,6 +130,7 @@ impl InterfaceModel {
             numbered: None,
             session: None,
             key: order.key,
+            lookup: c.lookup,
         };
         match self.ingest(&message)? {
             Reply::Ingested { sequence, .. } => Ok(Reply::Ordered { sequence }),

@@ -357,6 +357,12 @@ impl InterfaceModel {
                 released: 0,
             });
         }
+        if matches!(c.decision, Decision::Skip) && self.skip_suspect(sequence, now) {
+            return Ok(Reply::Resolved {
+                turn: current.next(),
+                released: 0,
+            });
+        }
         let message = self.message(sequence).expect("in range");
         if !matches!(message.status, Status::Failed(_)) {
             return Err(Refusal::NotFailed(c.sequence));

@@ -142,6 +142,10 @@ impl InterfaceModel {
                 generation,
                 reason,
             } => {
+                if self.level >= FeatureLevel::V7 {
+                    self.stages[stage].suspect =
+                        Some(self.suspect(stage).unwrap_or(sequence).min(sequence));
+                }
                 let there = &self.stages[stage];
                 if is_probe {
                     self.probe_failed(stage, *after_ms, Some(reason), now);
@@ -154,6 +158,9 @@ impl InterfaceModel {
                 return Ok(Reply::Done);
             }
         }
+        self.stages[stage]
+            .suspect
+            .take_if(|suspect| *suspect == sequence);
         if is_probe {
             let there = &mut self.stages[stage];
             there.outage = None;
@@ -275,6 +282,35 @@ impl InterfaceModel {
             .events
             .extend(was_delayed.then_some(EventKind::Retried));
         was_delayed
+    }
+
+    fn suspect(&self, stage: usize) -> Option<u64> {
+        let sequence = self.stages.get(stage)?.suspect?;
+        let message = self.message(sequence)?;
+        (message.status == Status::Pending && message.stage == stage).then_some(sequence)
+    }
+
+    /// Makes a dead letter of its stage's suspect. Returns false for any other message.
+    pub fn skip_suspect(&mut self, sequence: u64, now: u64) -> bool {
+        let stage = self.message_mut(sequence).stage;
+        if self.suspect(stage) != Some(sequence) {
+            return false;
+        }
+        self.stages[stage].suspect = None;
+        if let Some(outage) = &mut self.stages[stage].outage {
+            outage.until = outage.until.min(now);
+        }
+        let message = self.message_mut(sequence);
+        message.turn += 1;
+        message.given_up = Some(ordo_core::GivenUp::ByOperator);
+        message.events.push(EventKind::GivenUp);
+        // The text is core's own.
+        self.fail(
+            sequence,
+            FailCause::Rejected,
+            "an operator skipped it after it was reported unavailable",
+        );
+        true
     }
 
     fn fail(&mut self, sequence: u64, cause: FailCause, reason: &str) {

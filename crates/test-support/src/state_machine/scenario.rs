@@ -371,6 +371,7 @@ impl Scenario {
                     numbered: words.numbered(),
                     session: words.session(),
                     key: words.key(),
+                    lookup: ordo_core::Lookup::Skipped,
                 })
             }
             "refuse" => Command::RefuseIngest(RefuseIngest {

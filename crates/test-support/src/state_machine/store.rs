@@ -18,6 +18,17 @@ pub struct Store {
 }
 
 impl Store {
+    pub fn stored_sequence(
+        &self,
+        interface: InterfaceId,
+        id: ordo_core::StoredId,
+    ) -> Option<Sequence> {
+        match self.rows.get(&Key::StoredId(interface, id))? {
+            Row::StoredId(sequence) => Some(*sequence),
+            _ => panic!("another row under a stored id's key"),
+        }
+    }
+
     /// Writes the changes of `state` since the last call.
     pub fn take(&mut self, state: &mut State) {
         self.write(state.take_mutations());

@@ -53,7 +53,7 @@ struct AcceptedMessage {
 ///
 /// The body is the payload, byte for byte; a compressed body or an upload form is refused. Needs the role `producer`. A message
 /// is ordered after those whose responses had arrived before it was sent. After 429, 503, 504 or a broken connection,
-/// repeat the request with the same `Idempotency-Key`: it is accepted once, as long as the interface's `dedup_messages`
+/// repeat the request with the same `Idempotency-Key`: it is accepted once, as long as the interface's `keep_id_hours`
 /// still covers it.
 #[utoipa::path(post, path = "/api/v1/messages", tag = "ingest",
     params(

@@ -40,6 +40,8 @@ pub(super) struct InterfaceSettings {
     keep_original: Option<bool>,
     /// How long their records are kept. If it is omitted, a longer `keep_payload_hours` raises it.
     keep_record_hours: Option<u32>,
+    /// Hours for which the ids of finished messages are known, from 24 to `keep_record_hours`.
+    keep_id_hours: Option<u32>,
     /// Headers whose values are kept with the records, as columns of a list of messages. They are contents, and live as
     /// long as the records. Needs feature level 4.
     kept_headers: Option<Vec<String>>,
@@ -104,6 +106,9 @@ impl InterfaceSettings {
         }
         if let Some(names) = &self.kept_headers {
             ordo_model::settings::set_kept_headers(config, names);
+        }
+        if let Some(hours) = self.keep_id_hours {
+            ordo_model::settings::set_id_hours(config, hours);
         }
         if let Some(keep) = self.keep_original {
             ordo_model::settings::set_keep_original(config, keep);

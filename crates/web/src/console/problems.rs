@@ -64,6 +64,7 @@ pub(super) fn label(problem: &Problem) -> String {
         "rejected_late" => "rejected after delivery",
         "dead_letter_cap" => "dead letter limit",
         "rejection_unmatched" => "unmatched rejection",
+        "message_suspends_stage" => "message suspends stage",
         "reply_overdue" => "reply overdue",
         "shadow_unread" => "shadow not read",
         "restore_hold" => "held since a restore",

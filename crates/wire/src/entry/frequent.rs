@@ -77,6 +77,7 @@ fn read_ingest(mut fields: Fields<'_>, entry: &Bytes, to: &mut Vec<Command>) -> 
     let session = NonZeroU64::new(fields.fixed(tag::SESSION));
     let received = Sequence(fields.number(tag::HEARD_SEQUENCE));
     let key = message_key(fields.bytes(tag::KEY).unwrap_or_default()).ok()?;
+    let lookup = super::from_proto::lookup(fields.number(tag::LOOKUP));
     fields.end()?;
     push_with(to, || {
         Command::Ingest(Ingest {
@@ -88,6 +89,7 @@ fn read_ingest(mut fields: Fields<'_>, entry: &Bytes, to: &mut Vec<Command>) -> 
             numbered: (producer_sequence != 0).then(|| (producer.to_owned(), producer_sequence)),
             session: session.map(|session| (ProducerSession(session), received)),
             key,
+            lookup,
         })
     });
     Some(())
@@ -112,6 +114,7 @@ fn write_ingest(to: &mut Encoded, c: &Ingest) -> bool {
         if let Some(key) = &c.key {
             to.bytes(tag::KEY, key.bytes());
         }
+        to.number(tag::LOOKUP, super::to_proto::lookup_to_proto(c.lookup));
     });
     true
 }
@@ -294,6 +297,7 @@ mod tests {
             numbered: Some(("till-7".to_owned(), 4)),
             session: Some((ProducerSession(NonZeroU64::MIN), Sequence(5))),
             key: key.clone(),
+            lookup: ordo_core::Lookup::Found(Sequence(1)),
         });
         let outcome = Outcome::Complete {
             payload: Some(payload),

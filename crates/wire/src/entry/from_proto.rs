@@ -11,14 +11,14 @@ use ordo_core::{
     Command, ConsumerId, Continue, CountUnmatched, CreateInterface, DeadLetterKey, Decision,
     DeleteInterface, DestinationNumber, Digest, DiscardDeadLetter, DiscardDeadLetters,
     DismissOverdue, DismissRejections, DismissUnmatched, Edit, EndDeliveryHold, Epoch,
-    ExpireDeadline, ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished, Grant, GrantEnd,
-    HashState, Header, HoldDelivery, Incarnation, Ingest, InterfaceId, InterfaceStart, Loss,
-    MarkReceived, MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome, ProbeStage,
-    ProducerSession, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
+    ExpireDeadline, ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished, ForgetIds, Grant,
+    GrantEnd, HashState, Header, HoldDelivery, Incarnation, Ingest, InterfaceId, InterfaceStart,
+    Lookup, Loss, MarkReceived, MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome,
+    ProbeStage, ProducerSession, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
     RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairInterface, Report, Reprocess,
     Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, Sequence,
     SetFirstSequence, SetForwarding, SetProducerSequence, SharedHistory, SharedInterface,
-    SkipDelivery, StageNumber, TrackReplies, Turn, UpdateInterface, WallTime,
+    SkipDelivery, StageNumber, StoredId, TrackReplies, Turn, UpdateInterface, WallTime,
 };
 use std::num::NonZeroU64;
 use uuid::Uuid;
@@ -98,6 +98,10 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
             From::ForgetFinished(c) => Command::ForgetFinished(ForgetFinished {
                 interface: interface(&c.interface_id)?,
                 through: Sequence(c.through),
+            }),
+            From::ForgetIds(c) => Command::ForgetIds(ForgetIds {
+                interface: interface(&c.interface_id)?,
+                ids: c.ids.chunks(24).map(stored_id).collect::<Result<_, _>>()?,
             }),
             From::QuarantineInterface(c) => Command::QuarantineInterface(QuarantineInterface {
                 interface: interface(&c.interface_id)?,
@@ -285,6 +289,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 headers: headers(c.headers),
                 by_hand: c.by_hand,
                 fingerprint: c.fingerprint,
+                lookup: lookup(c.lookup),
             }),
             From::AbandonOrder(c) => Command::AbandonOrder(AbandonOrder {
                 interface: interface(&c.interface_id)?,
@@ -407,6 +412,22 @@ pub(super) fn digest(bytes: &[u8]) -> Result<Digest, DecodeError> {
     bytes.map(Digest).map_err(|_| DecodeError::Field("digest"))
 }
 
+pub(super) const fn lookup(number: u64) -> Lookup {
+    match number {
+        0 => Lookup::Skipped,
+        1 => Lookup::Absent,
+        _ => Lookup::Found(Sequence(number - 1)),
+    }
+}
+
+fn stored_id(bytes: &[u8]) -> Result<StoredId, DecodeError> {
+    let (id, hash) = bytes.split_last_chunk().ok_or(DecodeError::Field("ids"))?;
+    Ok(StoredId {
+        message_id: MessageId(uuid(id, "ids")?),
+        contents: u64::from_be_bytes(*hash),
+    })
+}
+
 fn ingest_from_proto(c: proto::Ingest) -> Result<Ingest, DecodeError> {
     Ok(Ingest {
         interface: interface(&c.interface_id)?,
@@ -418,6 +439,7 @@ fn ingest_from_proto(c: proto::Ingest) -> Result<Ingest, DecodeError> {
         numbered: (c.producer_sequence != 0).then_some((c.producer, c.producer_sequence)),
         session: NonZeroU64::new(c.session)
             .map(|session| (ProducerSession(session), Sequence(c.heard_sequence))),
+        lookup: lookup(c.lookup),
     })
 }
 

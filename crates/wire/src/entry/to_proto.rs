@@ -5,8 +5,8 @@ use crate::convert::{headers_to_proto, interface_config_to_proto, key_to_proto, 
 use crate::internal::v1 as proto;
 use bytes::Bytes;
 use ordo_core::{
-    Answer, AnswerKind, Command, DeadLetterKey, Decision, DestinationNumber, Edit, Ingest, NewItem,
-    Outcome, Report, ResendMessage, SharedHistory,
+    Answer, AnswerKind, Command, DeadLetterKey, Decision, DestinationNumber, Edit, Ingest, Lookup,
+    NewItem, Outcome, Report, ResendMessage, SharedHistory,
 };
 use uuid::Uuid;
 
@@ -87,6 +87,20 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
         Command::ForgetFinished(c) => To::ForgetFinished(proto::ForgetFinished {
             interface_id: id(c.interface.0),
             through: c.through.0,
+        }),
+        Command::ForgetIds(c) => To::ForgetIds(proto::ForgetIds {
+            interface_id: id(c.interface.0),
+            ids: c
+                .ids
+                .iter()
+                .flat_map(|id| {
+                    id.message_id
+                        .0
+                        .into_bytes()
+                        .into_iter()
+                        .chain(id.contents.to_be_bytes())
+                })
+                .collect(),
         }),
         Command::QuarantineInterface(c) => To::QuarantineInterface(proto::QuarantineInterface {
             interface_id: id(c.interface.0),
@@ -266,6 +280,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             headers: headers_to_proto(&c.headers),
             by_hand: c.by_hand,
             fingerprint: c.fingerprint.clone(),
+            lookup: lookup_to_proto(c.lookup),
         }),
         Command::AbandonOrder(c) => To::AbandonOrder(proto::AbandonOrder {
             interface_id: id(c.interface.0),
@@ -352,6 +367,14 @@ fn item_to_proto(item: &NewItem) -> proto::NewItem {
     }
 }
 
+pub(super) const fn lookup_to_proto(lookup: Lookup) -> u64 {
+    match lookup {
+        Lookup::Skipped => 0,
+        Lookup::Absent => 1,
+        Lookup::Found(sequence) => sequence.0 + 1,
+    }
+}
+
 fn ingest_to_proto(c: &Ingest) -> proto::Ingest {
     let (producer, producer_sequence) = c.numbered.clone().unwrap_or_default();
     let (session, received) = c
@@ -367,6 +390,7 @@ fn ingest_to_proto(c: &Ingest) -> proto::Ingest {
         producer_sequence,
         session,
         heard_sequence: received,
+        lookup: lookup_to_proto(c.lookup),
         key: key_to_proto(c.key.as_ref()),
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use ordo_client::proto::{self, FailureAction};
 use ordo_model::settings::{
-    keep_records_for_payloads, set_keep_original, set_kept_headers, set_managed_by,
+    keep_records_for_payloads, set_id_hours, set_keep_original, set_kept_headers, set_managed_by,
 };
 
 use super::parts::{self, Spec};
@@ -43,7 +43,8 @@ pub struct Settings {
     /// Maximum number of released messages that the slowest destination has not acknowledged. Default: 10,000,000.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     backlog: Option<u64>,
-    /// Number of finished messages remembered for deduplication. Default: 1,000. Producers read this value once, so
+    /// Number of finished messages whose ids stay in memory. Default: 1,000. With fewer, --keep-ids does not apply.
+    /// Producers read this value once, so
     /// restart them after lowering it.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     dedup_messages: Option<u32>,
@@ -82,6 +83,10 @@ pub struct Settings {
     /// A longer --keep-payload raises it.
     #[arg(long, value_name = "TIME", value_parser = record_hours)]
     keep_records: Option<u32>,
+    /// How long a repeat of a finished message is recognized by its id: whole hours or days, from 1d to --keep-records.
+    /// Default: 1d. Needs feature level 7.
+    #[arg(long, value_name = "TIME", value_parser = record_hours)]
+    keep_ids: Option<u32>,
     /// Keep this header's value with each message's record, as a column of `ordo message list`. The values are contents:
     /// only the role reader sees them, and they live as long as the records. Applies to messages accepted from now on.
     /// Repeat for up to 8 headers; on update, the given headers replace the current list. Needs feature level 4.
@@ -127,6 +132,9 @@ impl Settings {
         set(&mut config.keep_record_hours, self.keep_records);
         if self.keep_records.is_none() {
             keep_records_for_payloads(config);
+        }
+        if let Some(hours) = self.keep_ids {
+            set_id_hours(config, hours);
         }
         if let Some(keep) = self.keep_original {
             set_keep_original(config, keep);

@@ -66,6 +66,7 @@ fn pass(interface: u64, from: u64, through: u64) -> Vec<Command> {
             numbered: None,
             session: None,
             key: None,
+            lookup: ordo_core::Lookup::Skipped,
         })
     };
     let mut commands: Vec<Command> = (from..=through).map(ingest).collect();
@@ -215,6 +216,57 @@ async fn run(interfaces: u64, messages: u64) {
         most < limit && after_a_day + freed < kept,
         "{after_a_day} of {kept} bytes"
     );
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn stored_ids_go_when_their_time_is_over_and_no_sooner() {
+    let (_directory, node) = started().await;
+    let context = node.context();
+    let send = async |interface, from, through, is_delivered: bool| {
+        let mut commands = pass(interface, from, through);
+        commands.retain_mut(|command| {
+            let Command::Ingest(ingest) = command else {
+                return is_delivered;
+            };
+            ingest.lookup = ordo_core::Lookup::Absent;
+            true
+        });
+        context.proposer.propose(commands).await.unwrap();
+    };
+    for (interface, hours) in [(0, 24), (1, 48), (2, 24)] {
+        let mut commands = create(interface);
+        if let Command::CreateInterface(create) = &mut commands[0] {
+            create.config.keep_id_hours = hours;
+        }
+        context.proposer.propose(commands.into()).await.unwrap();
+        send(interface, 1, 2_500, interface < 2).await;
+    }
+    let mut sweeper = super::IdSweeper::new(context.store.clone());
+    let mut rows_after = async |hours| {
+        pass_time(context, hours);
+        sweeper
+            .sweep(&context.proposer, &context.machine)
+            .await
+            .unwrap();
+        [0, 1, 2].map(|interface| {
+            let mut rows = 0;
+            let first = ordo_core::StoredId::first_of(MessageId(Uuid::nil()));
+            let count = &mut |_, _| {
+                rows += 1;
+                true
+            };
+            context
+                .store
+                .each_stored_id(id(interface), first, count)
+                .unwrap();
+            rows
+        })
+    };
+    assert_eq!(rows_after(24).await, [2_500; 3]);
+    send(0, 2_501, 2_510, true).await;
+    assert_eq!(rows_after(1).await, [10, 2_500, 2_500]);
+    assert_eq!(rows_after(24).await, [0, 0, 2_500]);
     node.shutdown().await.unwrap();
 }
 

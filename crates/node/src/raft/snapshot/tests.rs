@@ -79,6 +79,7 @@ impl Node {
                 session: None,
                 key: None,
                 payload: vec![n as u8; 1 << 20].into(),
+                lookup: ordo_core::Lookup::Skipped,
             })
         };
         let commands = [create].into_iter().chain((0..MESSAGES).map(ingest));

@@ -1,19 +1,23 @@
 //! Turns a frame into a proposal: refuses messages for good or for now, and proposes the others.
 
 use super::super::leadership::{failed, run_ended, stopped};
+use super::super::store::store_failed;
 use super::super::views::view_named;
 use crate::access::Caller;
 use crate::context::Context;
 use crate::proposer::{Pending, RunId, headers_bytes};
 use crate::resources::admission::{AdmissionPermit, InterfaceView, Transient};
+use crate::resources::id_claims::IdClaim;
 use ordo_core::{
-    Command, Digest, Ingest, InterfaceConfig, InterfaceId, MessageId, Refusal, RefuseIngest, Reply,
+    Command, Digest, Ingest, InterfaceConfig, InterfaceId, Lookup, MessageId, Refusal,
+    RefuseIngest, Reply,
 };
 use ordo_wire::request::{ingest_of, quoted};
 use ordo_wire::status::{Failure, reason_of};
 use ordo_wire::v1::{self, IngestRefused, Reason, ingest_result};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -55,8 +59,21 @@ struct Candidate {
     refused: Option<Box<IngestRefused>>,
     /// True if it exceeds a limit of the state machine itself: then it is not accepted even if its id is known.
     impossible: bool,
+    /// True if its id is looked up in the store, and gets a row there.
+    stores_id: bool,
     /// Index in the plan.
     at: usize,
+}
+
+/// A batch for an interface that exists, whose messages were checked.
+struct CheckedBatch {
+    view: Arc<InterfaceView>,
+    config: Arc<InterfaceConfig>,
+    after_refusal: u64,
+    /// Its messages' indexes in the plan.
+    places: Range<usize>,
+    /// How many of them are candidates.
+    candidates: usize,
 }
 
 impl Frame {
@@ -161,6 +178,8 @@ impl Acceptor {
         accepted.plan.reserve_exact(messages);
         accepted.commands.reserve_exact(messages);
         accepted.permits.reserve_exact(frame.batches.len());
+        accepted.candidates.reserve_exact(messages);
+        let mut batches = Vec::with_capacity(frame.batches.len());
         for batch in &mut frame.batches {
             // As with an unknown interface, the refusal is final and leaves a transient one in force.
             if let Err(denied) = caller.check(&batch.interface) {
@@ -168,7 +187,23 @@ impl Acceptor {
                 continue;
             }
             batch.session = self.own_session(caller, batch.session);
-            self.accept_batch(batch, &mut accepted).await?;
+            batches.extend(self.check_batch(batch, &mut accepted).await?);
+        }
+        let claim = self.look_up(&mut accepted.candidates).await?;
+        let mut candidates = std::mem::take(&mut accepted.candidates).into_iter();
+        for batch in batches {
+            if let Some(refusal) = self.refusal_of(&batch) {
+                for place in batch.places {
+                    accepted.plan[place] = self.refuse(&batch.view, &refusal);
+                }
+                candidates.by_ref().take(batch.candidates).for_each(drop);
+            } else if batch.candidates > 0 {
+                self.admit(&batch, &mut candidates, &mut accepted).await?;
+            }
+        }
+        // Without a permit, nothing is proposed.
+        if let Some(permit) = accepted.permits.first_mut() {
+            permit.claim = claim;
         }
         let Accepted {
             plan,
@@ -203,55 +238,89 @@ impl Acceptor {
         self.session.1
     }
 
-    async fn accept_batch(
-        &mut self,
+    async fn check_batch(
+        &self,
         batch: &mut v1::IngestBatch,
         accepted: &mut Accepted,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<CheckedBatch>, Failure> {
         let Some(view) = view_named(&self.context, &batch.interface).await? else {
             let refused = permanent(
                 Reason::UnknownInterface,
                 format!("interface {} is unknown", quoted(&batch.interface)),
             );
             accepted.refuse_all(batch, &refused);
-            return Ok(());
+            return Ok(None);
         };
-        if let Some(latest) = self.refused.get(&view.name).copied() {
-            let rules = self.context.rules;
-            if !rules.names_refusal(latest, batch.after_refusal) {
-                let refusal = earlier_refused(latest);
-                accepted
-                    .plan
-                    .extend(batch.messages.iter().map(|_| self.refuse(&view, &refusal)));
-                return Ok(());
-            }
-            self.refused.remove(&view.name);
-        }
-        if let Some(refusal) = view.quarantined() {
-            let refused = batch.messages.iter();
-            accepted
-                .plan
-                .extend(refused.map(|_| self.refuse(&view, &refusal)));
-            return Ok(());
-        }
         let config = view.config();
         let level = self.context.peers.levels.cluster.get();
+        let first_place = accepted.plan.len();
+        let earlier_candidates = accepted.candidates.len();
         check_all(level, &view, &config, batch, accepted);
-        if !accepted.candidates.is_empty() {
-            self.admit(&view, &config, accepted).await?;
+        Ok(Some(CheckedBatch {
+            view,
+            config,
+            after_refusal: batch.after_refusal,
+            places: first_place..accepted.plan.len(),
+            candidates: accepted.candidates.len() - earlier_candidates,
+        }))
+    }
+
+    /// Looks a frame's ids up in the store. The stream reads no further frame meanwhile, which keeps its order.
+    async fn look_up(&self, candidates: &mut [Candidate]) -> Result<Option<IdClaim>, Failure> {
+        let stored = candidates
+            .iter_mut()
+            .filter(|candidate| candidate.stores_id);
+        let ingests: Vec<_> = stored.map(|candidate| &mut candidate.ingest).collect();
+        if ingests.is_empty() {
+            return Ok(None);
         }
-        Ok(())
+        let wanted: Vec<_> = ingests
+            .iter()
+            .map(|ingest| (ingest.interface, ingest.stored_id()))
+            .collect();
+        let ids = wanted
+            .iter()
+            .map(|(interface, id)| (*interface, id.message_id));
+        let context = &self.context;
+        let claim = context.admission.id_claims.claim(ids.collect()).await;
+        let found = context
+            .read_store_as(&context.id_readers, move |store| {
+                store.stored_sequences(&wanted)
+            })
+            .await
+            .ok_or_else(|| stopped(context))?
+            .map_err(|error| store_failed(&error))?;
+        for (ingest, sequence) in ingests.into_iter().zip(found) {
+            ingest.lookup = sequence.into();
+        }
+        Ok(Some(claim))
+    }
+
+    /// The reason to refuse a whole batch for now. A batch that names its interface's latest refusal ends that one.
+    fn refusal_of(&mut self, batch: &CheckedBatch) -> Option<Transient> {
+        if let Some(latest) = self.refused.get(&batch.view.name).copied() {
+            if !self
+                .context
+                .rules
+                .names_refusal(latest, batch.after_refusal)
+            {
+                return Some(earlier_refused(latest));
+            }
+            self.refused.remove(&batch.view.name);
+        }
+        batch.view.quarantined()
     }
 
     /// Proposes as many messages as there is capacity for. Of the others, those with a known id get their first answer,
     /// and the rest are refused.
     async fn admit(
         &mut self,
-        view: &Arc<InterfaceView>,
-        config: &InterfaceConfig,
+        batch: &CheckedBatch,
+        remaining: &mut std::vec::IntoIter<Candidate>,
         accepted: &mut Accepted,
     ) -> Result<(), Failure> {
-        let mut candidates = std::mem::take(&mut accepted.candidates);
+        let CheckedBatch { view, config, .. } = batch;
+        let candidates = &remaining.as_slice()[..batch.candidates];
         let fit = candidates
             .iter()
             .filter(|candidate| candidate.refused.is_none());
@@ -263,18 +332,20 @@ impl Acceptor {
         accepted.permits.push(permit);
         let known = match transient.is_none() && sizes.len() == candidates.len() {
             true => Vec::new(),
-            false => self.known(view.id, &candidates).await?,
+            false => self.known(view.id, candidates).await?,
         };
-        for (n, candidate) in candidates.drain(..).enumerate() {
+        for (n, candidate) in remaining.take(batch.candidates).enumerate() {
             let Candidate {
                 ingest,
                 refused,
                 impossible,
                 at,
+                ..
             } = candidate;
             // Behind a transient refusal a producer sequence can't be used up: it would come before its turn.
             let behind = ingest.numbered.is_some() && self.refused.contains_key(&view.name);
-            if known.get(n).copied().unwrap_or(false) && !impossible && !behind {
+            let is_known = matches!(ingest.lookup, Lookup::Found(_)) || known.get(n) == Some(&true);
+            if is_known && !impossible && !behind {
                 accepted.ingest(ingest);
                 continue;
             }
@@ -293,7 +364,6 @@ impl Acceptor {
                 }
             }
         }
-        accepted.candidates = candidates;
         Ok(())
     }
 
@@ -340,7 +410,6 @@ struct Accepted {
     commands: Vec<Command>,
     permits: Vec<AdmissionPermit>,
     bytes: usize,
-    /// Those of the current batch. With many interfaces, most batches have one message.
     candidates: Vec<Candidate>,
 }
 
@@ -387,7 +456,6 @@ fn check_all(
     batch: &mut v1::IngestBatch,
     accepted: &mut Accepted,
 ) {
-    accepted.candidates.reserve(batch.messages.len());
     let wrong = |failure: Failure| Box::new(permanent(failure.reason, failure.text));
     let session = (batch.session, batch.heard_sequence);
     for message in &mut batch.messages {
@@ -406,6 +474,7 @@ fn check_all(
             ingest: checked.ingest,
             refused: checked.too_large.map(|it| wrong(*it)),
             impossible: checked.impossible,
+            stores_id: !message.random_id && config.stores_ids(level),
             at,
         });
     }
@@ -453,6 +522,7 @@ mod tests {
             numbered: None,
             session: None,
             key: None,
+            lookup: ordo_core::Lookup::Skipped,
         };
         let mut accepted = Accepted::default();
         accepted.ingest(ingest);

@@ -11,6 +11,7 @@ pub(super) fn ownership_of(queries: &[(&str, &[u8])]) -> v1::GetOwnershipRequest
     let query = |(name, ids): &(&str, &[u8])| v1::OwnershipQuery {
         interface: (*name).to_owned(),
         message_ids: ids.iter().copied().map(uuid).collect(),
+        digests: Vec::new(),
     };
     v1::GetOwnershipRequest {
         interfaces: queries.iter().map(query).collect(),

@@ -247,6 +247,12 @@ fn stage() -> impl Strategy<Value = (Key, Row)> {
     (any::<(u32, u32)>(), of(outage), stopwatch()).prop_map(
         |((generation, outages), outage, clock)| {
             let row = StageState {
+                suspect: Some(ordo_core::SuspectMessage {
+                    sequence: Sequence(7),
+                    since: WallTime(1),
+                    outages: 2,
+                    reason: Some("500".to_owned()),
+                }),
                 generation,
                 outage,
                 outages,
@@ -391,6 +397,7 @@ fn destination() -> impl Strategy<Value = (Key, Row)> {
 fn producer() -> impl Strategy<Value = (Key, Row)> {
     (any::<u64>(), message(), of(sequence())).prop_map(|(last, message_id, sequence)| {
         let row = Producer {
+            digest: Some(Digest([7; 16])),
             last,
             message_id,
             sequence,
@@ -1079,6 +1086,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
             Key::Producer(ID, "p".to_owned()),
             "01 01 10 02020202020202020202020202020202 01 03",
             Row::Producer(Producer {
+                digest: None,
                 last: 1,
                 message_id: MessageId(uuid(2)),
                 sequence: Some(Sequence(3)),

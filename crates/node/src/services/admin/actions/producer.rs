@@ -4,6 +4,7 @@ use super::fingerprint::{self, Call};
 use crate::context::Context;
 use crate::leader::LeaderView;
 use crate::resources::admission::{AdmissionPermit, InterfaceView};
+use crate::resources::id_claims::IdClaim;
 use crate::services::admin::arguments::{order_of, unknown_interface};
 use crate::services::admin::audit::Actor;
 use crate::services::admin::change::{propose, unexpected};
@@ -15,7 +16,7 @@ use bytes::Bytes;
 use ordo_core::limits::{ORDER_TTL_MS_DEFAULT, ORDER_TTL_MS_MAX};
 use ordo_core::{
     AbandonOrder, AddItems, BeginOrder, Command, FeatureLevel, FinishOrder, Interface,
-    InterfaceConfig, MessageId, NewItem, Refusal, Reply,
+    InterfaceConfig, Lookup, MessageId, NewItem, Refusal, Reply, StoredId,
 };
 use ordo_storage::StateStore;
 use ordo_wire::convert::{digest, header_from_proto};
@@ -24,6 +25,7 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tonic::Request;
 
@@ -88,7 +90,9 @@ impl Producer {
             key: message_key_of(&request.key)?,
         };
         let call = Call::Begin(begin.key.clone());
-        let mut state = self.take_in(&view, Command::BeginOrder(begin), 0).await?;
+        let mut state = self
+            .take_in(&view, Command::BeginOrder(begin), 0, None)
+            .await?;
         state.sequence = self
             .repeated(&request.interface, order, state.sequence, call)
             .await?;
@@ -127,10 +131,23 @@ impl Producer {
                 .map(|item| (item.key.clone(), item.digest))
                 .collect(),
         );
-        let mut state = self.take_in(&view, Command::AddItems(add), bytes).await?;
-        state.sequence = self
-            .repeated(&request.interface, order, state.sequence, call)
-            .await?;
+        let state = match self
+            .take_in(&view, Command::AddItems(add), bytes, None)
+            .await
+        {
+            Ok(state) => v1::OrderState {
+                sequence: self
+                    .repeated(&request.interface, order, state.sequence, call)
+                    .await?,
+                ..state
+            },
+            Err(failure) => v1::OrderState {
+                sequence: self
+                    .repeated_late(&request.interface, order, call, failure)
+                    .await?,
+                ..v1::OrderState::default()
+            },
+        };
         Ok(v1::AddItemsResponse { state: Some(state) })
     }
 
@@ -151,10 +168,10 @@ impl Producer {
                 .collect(),
         };
         let name = request.interface.clone();
-        let (sequence, is_new) = self.give_sequence(order, request).await?;
-        let sequence = match is_new {
-            true => sequence,
-            false => self.repeated(&name, order, sequence, call).await?,
+        let sequence = match self.give_sequence(order, request).await {
+            Ok((sequence, true)) => sequence,
+            Ok((sequence, false)) => self.repeated(&name, order, sequence, call).await?,
+            Err(failure) => self.repeated_late(&name, order, call, failure).await?,
         };
         Ok(v1::FinishOrderResponse { sequence })
     }
@@ -222,6 +239,60 @@ impl Producer {
         })
     }
 
+    /// Answers a call about an order that memory does not know, if it repeats one that the store does. Otherwise
+    /// `failure` stands.
+    async fn repeated_late(
+        &self,
+        name: &str,
+        order: MessageId,
+        call: Call,
+        failure: Failure,
+    ) -> Result<u64, Failure> {
+        if failure.reason != Reason::UnknownOrder {
+            return Err(failure);
+        }
+        let view = self.interface_of(name).await?;
+        match self.look_up(&view, order, vec![call]).await? {
+            Lookup::Found(sequence) => Ok(sequence.0),
+            Lookup::Absent | Lookup::Skipped => Err(failure),
+        }
+    }
+
+    /// Looks among the stored ids for an order that all of these calls repeat. It compares fingerprints, because the
+    /// digest depends on the order in which the items arrived.
+    async fn look_up(
+        &self,
+        view: &InterfaceView,
+        order: MessageId,
+        calls: Vec<Call>,
+    ) -> Result<Lookup, Failure> {
+        if !view
+            .config()
+            .stores_ids(self.reader.context.peers.levels.cluster.get())
+        {
+            return Ok(Lookup::Skipped);
+        }
+        let interface = view.id;
+        let find = move |store: &StateStore| {
+            // An id can be used again only after a whole window of other messages, so these are few.
+            let mut uses = BTreeSet::new();
+            store.each_stored_id(interface, StoredId::first_of(order), &mut |id, sequence| {
+                id.message_id == order && uses.insert(sequence)
+            })?;
+            for sequence in uses.into_iter().rev() {
+                let fingerprint = store.fingerprint(interface, sequence)?.unwrap_or_default();
+                if calls
+                    .iter()
+                    .all(|call| call.difference(&fingerprint).is_none())
+                {
+                    return Ok(Lookup::Found(sequence));
+                }
+            }
+            Ok(Lookup::Absent)
+        };
+        self.reader.read_store(find).await
+    }
+
     /// Puts the items together and proposes the message. Apply compares their number, since more may come meanwhile.
     /// Returns the order's sequence, and whether it was proposed by this call.
     async fn give_sequence(
@@ -272,7 +343,25 @@ impl Producer {
         }
         let bytes = payload.len() as u64;
         let digests = in_order.iter().map(|(key, item)| (*key, item.digest));
+        let calls = vec![
+            Call::Begin(there.row.key.clone()),
+            Call::Add(
+                digests
+                    .clone()
+                    .map(|(key, digest)| (key.to_owned(), digest))
+                    .collect(),
+            ),
+            Call::Finish {
+                items,
+                sha256: request.digest,
+                headers: headers.clone(),
+            },
+        ];
+        let view = self.interface_of(&request.interface).await?;
+        let claims = &self.reader.context.admission.id_claims;
+        let claim = claims.claim(vec![(interface, order)]).await;
         let finish = FinishOrder {
+            lookup: self.look_up(&view, order, calls).await?,
             fingerprint: fingerprint::of(&sha256, &compared, there.row.key.as_ref(), digests),
             interface,
             order,
@@ -282,8 +371,7 @@ impl Producer {
             headers,
             by_hand: request.expired,
         };
-        let view = self.interface_of(&request.interface).await?;
-        let state = self.take_in(&view, Command::FinishOrder(finish), bytes);
+        let state = self.take_in(&view, Command::FinishOrder(finish), bytes, Some(claim));
         Ok((state.await?.sequence, true))
     }
 
@@ -299,12 +387,14 @@ impl Producer {
         view: &Arc<InterfaceView>,
         command: Command,
         bytes: u64,
+        claim: Option<IdClaim>,
     ) -> Result<v1::OrderState, Failure> {
         let mut config = InterfaceConfig::clone(&view.config());
         // What was begun is finished while the interface drains.
         config.draining &= matches!(command, Command::BeginOrder(_));
         let admission = &self.reader.context.admission;
-        let (permit, _, refusal) = admission.acquire(view, &config, &[bytes]);
+        let (mut permit, _, refusal) = admission.acquire(view, &config, &[bytes]);
+        permit.claim = claim;
         if let Some(refusal) = refusal {
             view.note_refusal(&refusal);
             let after = std::time::Duration::from_millis(refusal.retry_after_ms);

@@ -199,6 +199,7 @@ fn is_of_format_1(given: &v1::InterfaceConfig) -> bool {
         && given.kept_headers.is_none()
         && given.keep_original.is_none()
         && given.managed_by.is_none()
+        && given.keep_id_hours.is_none()
         && given.stages.iter().all(|stage| stage.chained.is_none())
         && given.indexed_headers.is_empty()
         && stages

@@ -6,7 +6,8 @@ use crate::leader::LeaderView;
 use crate::services::admin::arguments::check_level;
 use crate::services::ids::bytes_of;
 use crate::services::leadership::stopped;
-use ordo_core::{FeatureLevel, MessageId};
+use ordo_core::{FeatureLevel, InterfaceId, MessageId, StoredId};
+use ordo_storage::StateStore;
 use ordo_wire::migration::{OwnershipQuery, ownership_queries_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -28,18 +29,54 @@ impl Reader {
         let context = &self.context;
         let interfaces = context.in_slices(Vec::new(), move |done, view, slice| {
             for query in queries.by_ref() {
-                done.push(ownership_of(&query, view));
+                let ownership = ownership_of(&query, view);
+                // An interface that accepts messages recognizes the repeats when they are sent.
+                let wanted = if ownership.accepting {
+                    Vec::new()
+                } else {
+                    stored_ids_of(&query, view)
+                };
+                done.push((ownership, wanted));
                 if slice.is_over() {
                     return false;
                 }
             }
             true
         });
+        let answers = interfaces.await.ok_or_else(|| stopped(context))?;
+        let (mut interfaces, wanted): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
+        if wanted.iter().any(|ids| !ids.is_empty()) {
+            let add_stored = move |store: &StateStore| {
+                for (ownership, ids) in interfaces.iter_mut().zip(wanted) {
+                    for (known, found) in ownership
+                        .known
+                        .iter_mut()
+                        .zip(store.stored_sequences(&ids)?)
+                    {
+                        *known |= found.is_some();
+                    }
+                }
+                Ok(interfaces)
+            };
+            interfaces = self.read_store(add_stored).await?;
+        }
         Ok(v1::GetOwnershipResponse {
-            interfaces: interfaces.await.ok_or_else(|| stopped(context))?,
+            interfaces,
             incarnation: incarnation.0,
         })
     }
+}
+
+fn stored_ids_of(query: &OwnershipQuery, view: &LeaderView<'_>) -> Vec<(InterfaceId, StoredId)> {
+    let interface = view.state.interface_named(&query.interface);
+    let Some(interface) =
+        interface.filter(|interface| interface.config.stores_ids(view.state.level()))
+    else {
+        return Vec::new();
+    };
+    let ids = query.message_ids.iter().zip(&query.digests);
+    ids.map(|(&message_id, &digest)| (interface.id, StoredId::new(message_id, digest)))
+        .collect()
 }
 
 fn ownership_of(query: &OwnershipQuery, view: &LeaderView<'_>) -> v1::Ownership {

@@ -1,0 +1,51 @@
+//! Reads the ids that the store knows for deduplication.
+
+use super::engine::Cursor;
+use super::{StateStore, keys};
+use crate::error::StoreError;
+use ordo_core::{InterfaceId, Key, Row, Sequence, StoredId};
+
+impl StateStore {
+    /// The sequence of each of these messages that has a row, by one point read for each.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn stored_sequences(
+        &self,
+        wanted: &[(InterfaceId, StoredId)],
+    ) -> Result<Vec<Option<Sequence>>, StoreError> {
+        let sequences = wanted.iter().map(|(interface, id)| {
+            Ok(match self.get(&Key::StoredId(*interface, *id))? {
+                Some(Row::StoredId(sequence)) => Some(sequence),
+                _ => None,
+            })
+        });
+        sequences.collect()
+    }
+
+    /// Passes an interface's ids to `see` in ascending order, starting at `from`, until that returns false.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn each_stored_id(
+        &self,
+        interface: InterfaceId,
+        from: StoredId,
+        see: &mut dyn FnMut(StoredId, Sequence) -> bool,
+    ) -> Result<(), StoreError> {
+        let (mut first, end) = keys::interface_range(keys::STORED_ID, interface);
+        keys::encode(&Key::StoredId(interface, from), &mut first);
+        self.read(|engine| {
+            let mut cursor = engine.cursor();
+            cursor.seek(&first);
+            while let Some((key, value)) = cursor.item()
+                && key < end.as_slice()
+                && let (Key::StoredId(_, id), Row::StoredId(sequence)) = self.decode(key, value)?
+                && see(id, sequence)
+            {
+                cursor.next();
+            }
+            cursor.status()
+        })
+    }
+}
