@@ -11,6 +11,7 @@ mod input;
 mod live_stages;
 mod migration;
 mod repairs;
+mod repeats;
 mod scripting;
 mod search;
 mod status;

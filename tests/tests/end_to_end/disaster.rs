@@ -38,7 +38,7 @@ impl Shell {
         Self { nodes }
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.nodes.directory().join(name)
     }
 
@@ -75,7 +75,7 @@ impl Shell {
     }
 
     /// Starts a node, and waits until there is a leader.
-    async fn serve(&mut self, place: usize) {
+    pub(crate) async fn serve(&mut self, place: usize) {
         self.nodes.start(place).await;
         self.nodes.leader().await;
     }
@@ -95,7 +95,7 @@ impl Shell {
     }
 
     /// Kills all nodes, and removes their data.
-    fn destroy(&mut self) {
+    pub(crate) fn destroy(&mut self) {
         self.kill_all();
         for node in self.nodes.nodes.iter().filter(|node| node.data.exists()) {
             std::fs::remove_dir_all(&node.data).unwrap();

@@ -1,8 +1,10 @@
 //! `ordo produce`.
 
 mod hl7_file;
+mod id_retention;
 mod item;
 mod lines;
+mod progress;
 mod source;
 
 use std::collections::VecDeque;
@@ -21,6 +23,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use self::item::Item;
+use self::progress::Progress;
 use self::source::Source;
 use super::PATIENCE;
 use super::shutdown::Signals;
@@ -42,7 +45,8 @@ const NUMBERED: Uuid = Uuid::from_u128(0x9d0c_27a1_5a52_4c0e_9f3e_6b1d_0f4a_77c2
     after_help = "Without --file, --whole or --hl7-dir, each line of standard input is sent as a message.\n\n\
                   Line input and HL7 files may start with a byte order mark and use LF, CRLF or CR line endings. \
                   UTF-16 is converted to UTF-8, and blank lines are skipped. HL7 batch files are refused.\n\n\
-                  A refused message does not stop the ones after it. If you send it later, it arrives after them."
+                  Without --stop-on-refusal, a refused message does not stop the ones after it. If you send it later, \
+                  it arrives after them."
 )]
 pub struct Args {
     /// The interface's name.
@@ -55,7 +59,7 @@ pub struct Args {
     whole: Vec<PathBuf>,
     /// Send the HL7 messages in this directory's .hl7 files, sorted by name as text (10 before 2). Segment endings are
     /// converted to CR. Message ids are derived from the MSH segment, so a rerun is deduplicated, but only within the
-    /// interface's --dedup-messages; see --producer.
+    /// interface's --keep-ids; see --producer.
     #[arg(long, value_name = "DIRECTORY")]
     hl7_dir: Option<PathBuf>,
     /// Send the input unmodified: a line is exactly the bytes between two line feeds, an HL7 file is one message, and
@@ -69,14 +73,17 @@ pub struct Args {
     #[arg(long, value_name = "KEY", value_parser = values::key)]
     key: Option<Bytes>,
     /// Number the messages under this producer name, so that a rerun with the same input stores nothing twice. Repeats
-    /// from before the deduplication window are refused, with status 4. Give it from the first run on, and use a new
-    /// name for each input: with other input, only the messages beyond the earlier count are sent.
+    /// that are older than --keep-ids are refused, with status 4. Give it from the first run on, and use a new name for
+    /// each input: a run with other input stops before it stores anything.
     #[arg(long, value_name = "NAME", default_value = "")]
     producer: String,
     /// Fail instead of waiting if the interface cannot accept a message now, for example because it is paused or its
     /// window is full. Sends one message at a time.
     #[arg(long)]
     no_wait: bool,
+    /// Stop at the first refused message, so that nothing overtakes it while you repair it. Sends one message at a time.
+    #[arg(long)]
+    stop_on_refusal: bool,
 }
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
@@ -89,8 +96,10 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     } else {
         OnRefusal::Retry
     };
+    let has_random_ids = args.producer.is_empty() && args.hl7_dir.is_none();
     let producer = cluster
         .producer()
+        .random_ids(has_random_ids)
         .name(&args.producer)
         .give_up_after(global.call_timeout())
         .on_refusal(on_refusal)
@@ -101,24 +110,42 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         admin: cluster.admin().timeout(PATIENCE),
         interface: args.interface.clone(),
         // Nothing may overtake a message that is given up.
-        unanswered_max: if args.no_wait { 0 } else { UNANSWERED_MAX },
+        unanswered_max: if args.no_wait || args.stop_on_refusal {
+            0
+        } else {
+            UNANSWERED_MAX
+        },
         waiting: VecDeque::new(),
-        unanswered: 0,
+        progress: Progress::new(&args),
         is_numbered: !args.producer.is_empty(),
         summary: Summary::default(),
         worst: None,
     };
+    let relies_on_ids = args.hl7_dir.is_some() && !run.is_numbered;
+    let sending = async {
+        if relies_on_ids {
+            id_retention::warn_of_old_files(&run.admin, &args.interface, source.files()).await;
+        }
+        run.progress
+            .ask_cluster(&cluster.admin().timeout(global.call_timeout()), &args)
+            .await?;
+        run.pump(source.read(args.raw), &producer, &args).await
+    };
     tokio::select! {
-        pumped = run.pump(source.read(args.raw), &producer, &args) => pumped?,
+        sent = sending => sent?,
         () = signals.arrived() => {
-            let unanswered = run.unanswered;
+            // Whatever stays unanswered is reported as such.
+            let _ = timeout(PATIENCE, run.settle(0)).await;
             run.bar.finish_and_clear();
-            bail!("interrupted: {unanswered} messages are unacknowledged; some may have been accepted");
+            let unanswered = run.waiting.front().map(|first| (first.label.as_str(), run.waiting.len()));
+            bail!("interrupted: {}", run.progress.where_to_continue(unanswered));
         }
     }
     producer.close().await;
-    if args.hl7_dir.is_some() && !run.is_numbered {
-        run.warn_beyond_window().await;
+    if relies_on_ids {
+        run.bar.finish_and_clear();
+        let sent = run.summary.accepted + run.summary.duplicates;
+        id_retention::warn_beyond_window(&run.admin, &args.interface, sent).await;
     }
     run.finish()
 }
@@ -130,8 +157,7 @@ struct Run {
     interface: String,
     unanswered_max: usize,
     waiting: VecDeque<Waiting>,
-    /// Number of unanswered messages at the last wait.
-    unanswered: usize,
+    progress: Progress,
     /// A repeated run sends nothing twice. Ids alone, as of HL7 messages, are known for a while only.
     is_numbered: bool,
     summary: Summary,
@@ -140,6 +166,7 @@ struct Run {
 }
 
 struct Waiting {
+    number: u64,
     label: String,
     message_id: Uuid,
     receipt: Receipt,
@@ -176,7 +203,9 @@ impl Run {
         args: &Args,
     ) -> Result<()> {
         let (mut number, is_numbered) = (0, !args.producer.is_empty());
-        while let Some(item) = self.next(&mut items).await? {
+        while self.progress.stop.is_none()
+            && let Some(item) = self.next(&mut items).await?
+        {
             let Item { label, message } = match item {
                 Ok(item) => item,
                 Err(error) => {
@@ -192,10 +221,17 @@ impl Run {
                 Err(text) => {
                     self.refused(&label, None, &text)?;
                     self.worst.get_or_insert_with(|| anyhow!("{label}: {text}"));
+                    self.progress.refused(&label);
                     continue;
                 }
             };
             number += 1;
+            if self.progress.is_first_unused(number) {
+                self.settle(0).await?;
+            }
+            if self.progress.stop.is_some() {
+                break;
+            }
             let new_id = || {
                 let name = format!("{}/{}/{number}", self.interface, args.producer);
                 if is_numbered {
@@ -213,7 +249,7 @@ impl Run {
                 digest: None,
                 key: args.key.clone().unwrap_or_default(),
             };
-            self.send(producer, label, message).await?;
+            self.send(producer, label, number, message).await?;
         }
         self.settle(0).await
     }
@@ -238,15 +274,35 @@ impl Run {
         })
     }
 
-    async fn send(&mut self, producer: &Producer, label: String, message: Message) -> Result<()> {
+    async fn send(
+        &mut self,
+        producer: &Producer,
+        label: String,
+        number: u64,
+        mut message: Message,
+    ) -> Result<()> {
         let message_id = message.message_id.expect("given by the caller");
-        match producer.enqueue(&self.interface, message).await {
+        if self
+            .progress
+            .would_waste_number(number, message.payload.len())
+        {
+            // Without its number, the cluster refuses it in its own words, and the repaired message can still have that.
+            message.producer = Some(String::new());
+            message.producer_sequence = None;
+        }
+        let queued = producer.enqueue(&self.interface, message).await;
+        self.progress.last_sent.clone_from(&label);
+        match queued {
             Ok(receipt) => self.waiting.push_back(Waiting {
+                number,
                 label,
                 message_id,
                 receipt,
             }),
-            Err(error) => self.failed(&label, Some(message_id), error)?,
+            Err(error) => {
+                self.progress.refused(&label);
+                self.failed(&label, Some(message_id), error)?;
+            }
         }
         self.settle(self.unanswered_max).await
     }
@@ -254,37 +310,29 @@ impl Run {
     /// Waits until no more than `unanswered` messages are unanswered.
     async fn settle(&mut self, unanswered: usize) -> Result<()> {
         while self.waiting.len() > unanswered {
-            self.unanswered = self.waiting.len();
-            let mut waiting = self.waiting.pop_front().expect("there are more than none");
-            let answer = match timeout(PATIENCE, &mut waiting.receipt).await {
+            // The message stays in the queue until its outcome is known, so that an interruption can name it.
+            let answer = match timeout(PATIENCE, &mut self.waiting[0].receipt).await {
                 Ok(answer) => answer,
                 Err(_) => {
-                    self.explain_wait(&waiting.label).await;
-                    waiting.receipt.await
+                    self.explain_wait(&self.waiting[0].label).await;
+                    (&mut self.waiting[0].receipt).await
                 }
             };
+            let first = &mut self.waiting[0];
+            let Waiting {
+                number, message_id, ..
+            } = *first;
+            let label = first.label.clone();
             match answer {
-                Ok(accepted) => self.accepted(&waiting.label, waiting.message_id, accepted)?,
-                Err(error) => self.failed(&waiting.label, Some(waiting.message_id), error)?,
+                Ok(accepted) => self.accepted(&label, message_id, accepted)?,
+                Err(error) => {
+                    self.progress.answered_with(&label, number, &error);
+                    self.failed(&label, Some(message_id), error)?;
+                }
             }
+            self.waiting.pop_front();
         }
         Ok(())
-    }
-
-    /// Warns if the input has more messages than the interface is sure to recognize again.
-    async fn warn_beyond_window(&self) {
-        let sent = self.summary.accepted + self.summary.duplicates;
-        let interface = self.admin.get_interface(&self.interface).await;
-        let config = interface.ok().and_then(|it| it.config);
-        if let Some(window) = config.map(|it| it.dedup_messages)
-            && sent > u64::from(window)
-        {
-            self.bar.finish_and_clear();
-            output::note(&format!(
-                "warning: the input has {sent} messages, but the interface remembers only {window} delivered ones \
-                 (--dedup-messages), so each rerun can deliver messages again; --producer prevents that from the first run on"
-            ));
-        }
     }
 
     /// Tells the user why nothing seems to happen.
@@ -309,6 +357,7 @@ impl Run {
         let summary = &mut self.summary;
         if duplicate {
             summary.duplicates += 1;
+            self.progress.has_repeats = true;
         } else {
             summary.accepted += 1;
             summary.last_sequence = sequence;
@@ -409,7 +458,10 @@ impl Run {
             }
             printed = output::line(&text);
         }
-        let what = format!("{refused} not accepted; main error");
+        let what = match self.progress.stop {
+            Some(why) => format!("{why}; main error"),
+            None => format!("{refused} not accepted; main error"),
+        };
         match self.worst {
             Some(error) => Err(error.context(what)),
             None => printed,

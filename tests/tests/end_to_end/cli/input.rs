@@ -3,7 +3,8 @@
 use crate::support::shell::Shell;
 
 /// Prints an HL7 message with the control id `$1` and the segment ending `$2`.
-const HL7: &str = r#"hl7() { printf "MSH|^~\\\\&|A|B|C|D|2026||ORM^O01|$1|P|2.5$2PID|1$2"; }"#;
+pub(super) const HL7: &str =
+    r#"hl7() { printf "MSH|^~\\\\&|A|B|C|D|2026||ORM^O01|$1|P|2.5$2PID|1$2"; }"#;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lines_are_cleaned_unless_raw_and_whole_files_never() {
@@ -97,11 +98,27 @@ async fn input_beyond_the_deduplication_window_says_what_a_rerun_does() {
     let shell = Shell::new().await;
     let files = format!(r"{HL7}; mkdir in; for n in $(seq 1001); do hl7 $n '\r'; done >in/a.hl7");
     shell.ok(&files).await;
-    shell.ok("ordo interface create I").await;
+    shell
+        .ok("ordo interface create I --dedup-messages 999")
+        .await;
     let numbered = "seq 1001 | ordo produce I --producer p";
     shell.ok(numbered).await;
     shell.ok("ordo consume I --count 1001").await;
     shell.says(numbered, 4, "stored or refused; check").await;
     let hl7 = "ordo produce I --hl7-dir in";
-    shell.says(hl7, 0, "remembers only 1000").await;
+    shell.says(hl7, 0, "remembers only 999").await;
+    shell.ok("touch -d '30 hours ago' in/a.hl7").await;
+    shell
+        .says(hl7, 0, "1 of 1 files are older than the 24 hours")
+        .await;
+    shell
+        .says("ordo interface update I --keep-ids 2d", 2, "at least 1000")
+        .await;
+    shell
+        .ok("ordo interface update I --keep-ids 2d --dedup-messages 1000")
+        .await;
+    assert_eq!(shell.run(hl7).await.2, "");
+    shell
+        .says("ordo interface update I --keep-ids 8d", 2, "keep")
+        .await;
 }

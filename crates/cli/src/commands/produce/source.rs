@@ -55,6 +55,14 @@ impl Source {
         }
     }
 
+    /// The HL7 files.
+    pub fn files(&self) -> Vec<PathBuf> {
+        match self {
+            Self::Hl7(files) => files.clone().into(),
+            Self::Lines(..) | Self::Files(_) => Vec::new(),
+        }
+    }
+
     /// Reads on a separate thread, a little ahead: standard input may never end.
     pub fn read(self, raw: bool) -> mpsc::Receiver<Result<Item>> {
         let (found, items) = mpsc::channel(64);

@@ -1,0 +1,132 @@
+//! Decides when a run stops before the end of its input, and says where to continue.
+
+use anyhow::Result;
+use ordo_client::{Admin, Reason, SendError};
+
+use super::Args;
+
+pub struct Progress {
+    stops_on_refusal: bool,
+    /// True if the same input gets the same ids again.
+    is_repeatable: bool,
+    /// The last number that earlier runs have used under this producer name.
+    used: u64,
+    /// The interface's limit, if a refusal must leave its number for the repaired message.
+    payload_bytes_max: Option<u32>,
+    /// The label of the last message that was sent; empty before the first.
+    pub last_sent: String,
+    /// True once a message was recognized as a repeat.
+    pub has_repeats: bool,
+    /// Why nothing more is sent.
+    pub stop: Option<String>,
+}
+
+impl Progress {
+    pub fn new(args: &Args) -> Self {
+        Self {
+            stops_on_refusal: args.stop_on_refusal,
+            is_repeatable: !args.producer.is_empty() || args.hl7_dir.is_some(),
+            used: 0,
+            payload_bytes_max: None,
+            last_sent: String::new(),
+            has_repeats: false,
+            stop: None,
+        }
+    }
+
+    /// Reads what a numbered run has to know first.
+    pub async fn ask_cluster(&mut self, admin: &Admin, args: &Args) -> Result<()> {
+        if args.producer.is_empty() {
+            return Ok(());
+        }
+        self.used = admin
+            .producer_sequence(&args.interface, &args.producer)
+            .await?;
+        if self.stops_on_refusal {
+            let config = admin.get_interface(&args.interface).await?.config;
+            self.payload_bytes_max = config.map(|config| config.payload_bytes_max);
+        }
+        Ok(())
+    }
+
+    /// Returns true for the number that has to wait until all used ones are answered.
+    pub const fn is_first_unused(&self, number: u64) -> bool {
+        number == self.used + 1
+    }
+
+    pub fn would_waste_number(&self, number: u64, payload_bytes: usize) -> bool {
+        number > self.used
+            && self
+                .payload_bytes_max
+                .is_some_and(|limit| payload_bytes > limit as usize)
+    }
+
+    /// Takes the cluster's refusal of a message.
+    pub fn answered_with(&mut self, label: &str, number: u64, error: &SendError) {
+        let reason = match error {
+            SendError::Refused(refusal) if number <= self.used => refusal.reason,
+            _ => return self.refused(label),
+        };
+        match reason {
+            // This one may be merely old. The last number's message is never forgotten, so that one decides.
+            Reason::ProducerSequenceUsed if number < self.used => {}
+            Reason::ProducerSequenceUsed | Reason::ConflictingPayload => {
+                self.stop.get_or_insert_with(|| format!(
+                    "stopped without storing anything: {label} is not what an earlier run stored as number {number} under \
+                     this --producer; use a new name for other input"
+                ));
+            }
+            // The earlier run was refused here too, so only the numbers before it show whether the input is the same.
+            Reason::InvalidField | Reason::TooLarge
+                if number > 1 && !self.has_repeats || self.stops_on_refusal =>
+            {
+                self.stop.get_or_insert_with(|| format!(
+                    "stopped at {label}, whose number an earlier run used for a refused message; send the input from \
+                     there on under a new --producer name"
+                ));
+            }
+            _ => self.refused(label),
+        }
+    }
+
+    /// Takes a refusal that says nothing about earlier runs.
+    pub fn refused(&mut self, label: &str) {
+        if self.stops_on_refusal {
+            let next = if self.is_repeatable {
+                "run the same command again"
+            } else {
+                "send the input from there on"
+            };
+            self.stop.get_or_insert_with(|| {
+                format!("stopped at {label}, and sent nothing after it; repair it and {next}")
+            });
+        }
+    }
+
+    /// The advice after an interruption, given the label of the first unanswered message and their number.
+    pub fn where_to_continue(&self, unanswered: Option<(&str, usize)>) -> String {
+        let last = &self.last_sent;
+        let (state, next) = match unanswered {
+            None if last.is_empty() => {
+                return "nothing was sent; run the same command again".to_owned();
+            }
+            None => (
+                format!("everything through {last} is answered"),
+                format!("send the input after {last}"),
+            ),
+            Some((first, count)) => (
+                format!(
+                    "{count} messages are unacknowledged, from {first} to {last}; some may have been accepted"
+                ),
+                format!(
+                    "send the input from {first} on, without those that `ordo message list` shows"
+                ),
+            ),
+        };
+        if self.is_repeatable {
+            format!("{state}; to continue, run the same command again")
+        } else {
+            format!("{state}; to continue, {next}")
+        }
+    }
+}

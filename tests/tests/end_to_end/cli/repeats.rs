@@ -1,0 +1,140 @@
+//! Whatever is sent again, the receiver gets each message once and in order.
+
+use super::input::HL7;
+use crate::support::shell::Shell;
+
+/// Everything that is still to be delivered, separated by spaces.
+async fn rest(shell: &Shell) -> String {
+    let interface = shell.json("ordo interface show I").await;
+    let count = interface["last_sequence"].as_u64().unwrap()
+        - interface["destinations"][0]["checkpoint"].as_u64().unwrap();
+    if count == 0 {
+        return String::new();
+    }
+    shell
+        .ok(&format!(
+            "ordo consume I --count {count} | xargs printf '%s '"
+        ))
+        .await
+        .trim()
+        .to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_and_orders_are_known_beyond_memory_and_after_a_restore() {
+    let mut shell = Shell::new().await;
+    let order = |call: &str, rest: &str| {
+        format!("ordo order {call} I 00000000-0000-4000-8000-000000000001 {rest}")
+    };
+    let finish = order("finish", "--items 2");
+    let whole = |items| {
+        format!(
+            "{} >&2 && {} >&2 && {finish}",
+            order("begin", ""),
+            order("add", items)
+        )
+    };
+    shell.ok(&format!(r"{HL7}; mkdir in new; for n in $(seq 1600); do hl7 $n '\r'; done >in/a.hl7; hl7 1 '|x\r' >new/a.hl7")).await;
+    shell
+        .ok("echo a >a; echo b >b; ordo interface create I")
+        .await;
+    assert_eq!(shell.json(&whole("1=a 2=b")).await["sequence"], 1);
+    let files = "ordo produce I --hl7-dir in";
+    shell
+        .ok(&format!("{files} && ordo consume I --count 1601"))
+        .await;
+    // Other contents under a forgotten id are a new message, and both are known from then on.
+    shell
+        .says("ordo produce I --hl7-dir new", 0, "1 accepted")
+        .await;
+    shell.ok("ordo consume I --count 1").await;
+    shell
+        .ok(&format!(
+            "ordo backup create --to {}",
+            shell.path("backups").display()
+        ))
+        .await;
+    shell.destroy();
+    shell
+        .ok("ordo restore --config node1.toml --from backups")
+        .await;
+    shell.serve(0).await;
+    // Ingest is still held.
+    shell.says(files, 0, "0 accepted, 1600 deduplicated").await;
+    shell
+        .ok("ordo interface release I --ingest --delivery")
+        .await;
+    shell.says(files, 0, "0 accepted, 1600 deduplicated").await;
+    for again in [finish.clone(), order("add", "2=b"), whole("2=b 1=a")] {
+        assert_eq!(shell.json(&again).await["sequence"], 1, "{again}");
+    }
+    assert_eq!(rest(&shell).await, "");
+    assert_eq!(shell.run(&order("add", "2=a")).await.0, 3);
+    assert_eq!(shell.json(&whole("1=a 2=a")).await["sequence"], 1603);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_input_under_a_used_name_is_not_sent_but_an_old_repeat_is_continued() {
+    let shell = Shell::new().await;
+    let daily =
+        |day: &str, count: u8| format!("seq -f {day}%g {count} | ordo produce I --producer daily");
+    shell.ok("ordo interface create I --dedup-messages 2").await;
+    shell.ok(&daily("mon", 3)).await;
+    shell.says(&daily("tue", 5), 4, "use a new name").await;
+    assert_eq!(rest(&shell).await, "mon1 mon2 mon3");
+    // After so many other sessions, the interface knows none of Monday's ids.
+    shell
+        .ok("for n in $(seq 17); do echo $n | ordo produce I; done; ordo consume I --count 17")
+        .await;
+    shell.says(&daily("tue", 5), 4, "line 3 is not what").await;
+    shell
+        .says(&(daily("mon", 5) + " --stop-on-refusal"), 4, "2 accepted")
+        .await;
+    assert_eq!(rest(&shell).await, "mon4 mon5");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_that_stops_says_where_to_continue() {
+    let shell = Shell::new().await;
+    shell.ok("ordo interface create I --payload-max 20").await;
+    for (name, advice, next) in [
+        ("''", "from there on", "2 3"),
+        ("p", "the same command again", "1 2 3"),
+    ] {
+        let produce = format!("ordo produce I --producer {name} --stop-on-refusal --whole");
+        shell
+            .ok("echo create >1; echo 'update, and far too long' >2; echo cancel >3")
+            .await;
+        let (status, _, said) = shell.run(&format!("{produce} 1 2 3")).await;
+        assert!(
+            status != 0 && said.contains("stopped at 2") && said.contains(advice),
+            "{said}"
+        );
+        shell.ok(&format!("echo update >2; {produce} {next}")).await;
+        assert_eq!(rest(&shell).await, "create update cancel");
+    }
+    let interrupted = "mkfifo pipe; ordo produce I <pipe & exec 3>pipe; seq 2 >&3; ordo consume I --count 2; kill $!; wait $!";
+    shell
+        .says(interrupted, 1, "send the input after line 2")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_suspends_its_stage_lets_others_pass_and_can_be_set_aside() {
+    let shell = Shell::new().await;
+    shell
+        .ok("ordo interface create I --stage book,pause_ms_max=1s && echo poison | ordo produce I")
+        .await;
+    let _worker = shell.start(
+        "ordo work --stage book --exec 'read order; test $order != poison -o -e fixed || exit 69'",
+    );
+    shell.until("ordo interface show I | grep suspended").await;
+    shell.ok("seq 3 | ordo produce I").await;
+    shell.until("{ ordo status >status; grep 'message #1, which has kept failing in stage book' status; }").await;
+    shell
+        .ok("grep -o 'ordo resolve I 1 skip.*' status >command && sh command")
+        .await;
+    assert_eq!(rest(&shell).await, "1 2 3");
+    shell.ok("touch fixed && ordo dlq redrive I --all").await;
+    assert_eq!(rest(&shell).await, "poison");
+}
