@@ -16,7 +16,7 @@ use ordo_core::{
 };
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A dead letter that is to be redriven, with what that does to the order.
 #[derive(Clone, Debug)]
@@ -132,6 +132,7 @@ impl Operator {
         if let Some((watermark, first)) = applied {
             settle(&mut found, watermark, first);
         }
+        discount_own_block(&mut found);
         let at_the_tail = found.iter_mut().filter(|found| !found.redrive.in_place);
         let keyed = at_the_tail.filter_map(|found| Some((found.again.take()?, &mut found.redrive)));
         let (again, redrives): (Vec<_>, Vec<_>) = keyed.unzip();
@@ -240,6 +241,33 @@ fn settle(found: &mut [Found], watermark: Sequence, first: Sequence) {
     }
 }
 
+/// A later sequence that is redriven behind a message, for the same destinations, has not overtaken it.
+fn discount_own_block(found: &mut [Found]) {
+    // For the stages and for each destination, in descending order.
+    let mut behind: BTreeMap<_, Vec<Sequence>> = BTreeMap::new();
+    for found in found
+        .iter_mut()
+        .rev()
+        .filter(|found| !found.redrive.in_place)
+    {
+        let DeadLetterKey {
+            sequence,
+            destination,
+        } = found.at;
+        let later_among =
+            |sequences: &Vec<Sequence>| sequences.partition_point(|other| *other > sequence);
+        let mut later = 0;
+        if destination.is_some() {
+            later = behind.get(&None).map_or(0, later_among);
+        }
+        let same_place = behind.entry(destination).or_default();
+        let position = later_among(same_place);
+        same_place.insert(position, sequence);
+        let overtaken_by = &mut found.redrive.overtaken_by;
+        *overtaken_by = overtaken_by.saturating_sub((later + position) as u64);
+    }
+}
+
 impl Found {
     /// Says where the redrive puts the message while this is the watermark.
     fn place(&mut self, watermark: Sequence) {
@@ -292,5 +320,7 @@ mod tests {
         });
         let expected = [(false, 10, 2), (false, 11, 2), (false, 12, 0), (true, 6, 0)];
         assert_eq!(settled, expected);
+        discount_own_block(&mut found);
+        assert_eq!(found.map(|found| found.redrive.overtaken_by), [1, 1, 0, 0]);
     }
 }
