@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 
 use ordo_client::proto::interface_change::Change;
 use ordo_client::proto::{
-    CreateInterfaceRequest, DeleteInterfaceRequest, Interface, InterfaceChange, InterfaceConfig,
-    UpdateInterfaceRequest,
+    CreateInterfaceRequest, DeleteInterfaceRequest, FailureAction, Interface, InterfaceChange,
+    InterfaceConfig, UpdateInterfaceRequest,
 };
 use ordo_client::{Admin, CallError, Reason, Uuid};
 use ordo_core::FeatureLevel;
@@ -27,6 +27,11 @@ use crate::{settings, stages};
 /// Goes with a change that would open an interface which is switched back.
 pub const STAYS_SWITCHED_BACK: &str =
     "it stays switched back, and accepts no messages until `ordo interface switch-over`";
+
+/// Goes with a declaration that does less than the option of the same name.
+const KEYS_HELD_IN_STAGES_ONLY: &str = "hold_key in a file covers only failures in stages, so later messages of a key overtake one \
+     that the receiver rejects; for what --hold-key does, also set on_failure = \"hold key\" for each destination \
+     (destination.NAME.on_failure)";
 
 /// Goes with an interface that pruning would otherwise delete.
 const MANAGED: &str = "a program needs it (managed_by, or a name under jms-bridge/), so it is not pruned; `ordo interface \
@@ -143,6 +148,10 @@ impl Plan {
             .map(|it| (it.name.clone(), it))
             .collect();
         for declared in file.interfaces {
+            if lets_keys_overtake(&declared.config) {
+                let names = plan.ignored.entry(KEYS_HELD_IN_STAGES_ONLY).or_default();
+                names.push(declared.name.clone());
+            }
             match left.remove(&declared.name) {
                 Some(interface) => plan.redeclare(interface, declared, options),
                 None => plan.create(declared),
@@ -518,6 +527,20 @@ fn is_managed(interface: &Interface) -> bool {
         .as_ref()
         .is_some_and(|it| !it.managed_by().is_empty());
     is_marked || interface.name.starts_with("jms-bridge/")
+}
+
+fn lets_keys_overtake(config: &InterfaceConfig) -> bool {
+    let mut policies = config
+        .destinations
+        .iter()
+        .map(|destination| destination.on_failure.unwrap_or_default());
+    config.hold_key
+        && policies.any(|policy| {
+            matches!(
+                policy.action(),
+                FailureAction::Unspecified | FailureAction::Skip
+            )
+        })
 }
 
 /// True if an interface has had messages and still accepts them. It may be empty at the moment, but deleting it would

@@ -278,3 +278,14 @@ fn records_that_followed_the_payloads_are_shortened_with_them() {
     );
     assert!(own.has_omitted_setting());
 }
+
+#[test]
+fn key_holds_that_leave_out_a_destination_are_a_warning() {
+    let file = "name,hold_key,destination.default.on_failure\na,true,\nb,true,hold key\nc,,\n";
+    for current in ["name\nc\n", file] {
+        assert_eq!(
+            report(current, 0, file, &Options::default()).warning_lines(),
+            [format!("warning: a: {KEYS_HELD_IN_STAGES_ONLY}")]
+        );
+    }
+}
