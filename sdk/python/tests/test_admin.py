@@ -81,12 +81,13 @@ async def test_options_that_an_older_leader_would_ignore_are_refused(client, mon
     keeping = ordo.InterfaceConfig(kept_headers=["ward"])
     chain = ["s", ordo.StageConfig("t", chained=True)]
     configs = keeping, ordo.InterfaceConfig(keep_original=True), ordo.InterfaceConfig(managed_by="x")
+    configs += (ordo.InterfaceConfig(keep_id_hours=25),)
     options = {"held": True}, {"first_sequence": 2}, {"first_sequence_pending": True}, {"stages": chain}
     for option in [*options, *({"config": config} for config in configs)]:
         with pytest.raises(ordo.RefusedError) as raised:
             await admin.create_interface("a", **option)
         assert raised.value.reason is ordo.Reason.FEATURE_LEVEL
-    created = await admin.create_interface("a")
+    created = await admin.create_interface("a", ordo.InterfaceConfig(keep_id_hours=24))
     assert created.first_sequence == 1
     with pytest.raises(ordo.RefusedError, match="kept_headers needs feature level"):
         await admin.update_interface("a", keeping, config_version=created.config_version)
@@ -95,12 +96,12 @@ async def test_options_that_an_older_leader_would_ignore_are_refused(client, mon
 
 
 async def test_a_first_sequence_can_be_pending_and_a_hold_is_ended_by_its_reason(client: ordo.Client) -> None:
-    admin, config = client.admin, ordo.InterfaceConfig(keep_original=True, managed_by="x")
+    admin, config = client.admin, ordo.InterfaceConfig(keep_original=True, managed_by="x", keep_id_hours=48)
     assert (await admin.create_interface("a", config, held=True, first_sequence_pending=True)).first_sequence_pending
     numbered = await admin.set_first_sequence("a", 9)
     assert not numbered.first_sequence_pending
     kept = await admin.update_interface("a", ordo.InterfaceConfig(), config_version=numbered.config_version)
-    assert (kept.config.keep_original, kept.config.managed_by) == (True, "x")
+    assert (kept.config.keep_original, kept.config.managed_by, kept.config.keep_id_hours) == (True, "x", 48)
     assert len((await admin.hold_delivery("a", reason="downtime")).destinations[0].operator_holds) == 2
     (left,) = (await admin.end_delivery_hold("a", reason="created held")).destinations[0].operator_holds
     assert left.reason == "downtime"

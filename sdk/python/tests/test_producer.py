@@ -2,6 +2,7 @@ import asyncio
 import socket
 import sys
 import types
+from unittest.mock import Mock
 from uuid import uuid4
 
 import pytest
@@ -58,6 +59,18 @@ async def test_a_permanent_refusal_fails_only_its_message(client, caplog):
     assert (large.reason, unknown.reason) == (ordo.Reason.TOO_LARGE, ordo.Reason.UNKNOWN_INTERFACE)
     assert last.sequence == 2
     assert SECRET not in f"{conflict}{large}{unknown}{caplog.text}"
+
+
+async def test_only_an_id_that_the_producer_drew_is_marked_as_random(
+    client: ordo.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await client.admin.create_interface("a")
+    producer = client.producer()
+    push = Mock(wraps=producer._push)
+    monkeypatch.setattr(producer, "_push", push)
+    first = await producer.send("a", "x")
+    assert (await producer.send("a", "x", message_id=first.message_id)).duplicate
+    assert [call.args[1].message.random_id for call in push.call_args_list] == [True, False]
 
 
 async def test_a_header_with_an_empty_value_is_delivered(client):

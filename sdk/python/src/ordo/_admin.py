@@ -44,6 +44,8 @@ _PENDING_LEVEL = 5
 _HOLD_REASONS_LEVEL = 5
 _LIVE_LEVEL = 6
 _MASK_LEVEL = 6
+_KEPT_IDS_LEVEL = 7
+_KEEP_ID_HOURS_DEFAULT = 24
 
 
 class Admin:
@@ -125,6 +127,8 @@ class Admin:
             await self._require_level("keep_original", _ORIGINALS_LEVEL)
         if config.managed_by:
             await self._require_level("managed_by", _MANAGED_LEVEL)
+        if config.keep_id_hours > _KEEP_ID_HOURS_DEFAULT:
+            await self._require_level("keep_id_hours above 24", _KEPT_IDS_LEVEL)
 
     async def _require_level(self, setting: str, level: int) -> None:
         """Refuses a setting that the cluster lacks, because an older leader would ignore it."""

@@ -92,6 +92,8 @@ class InterfaceConfig:
     """Keeps the payload as it was ingested beside the stages' result. With None, an update keeps the current value."""
     managed_by: str | None = None
     """The program that needs this interface, so that it is not pruned. With None, an update keeps the current value."""
+    keep_id_hours: int | None = None
+    """How long a finished message's id is known; 0 stands for 24. With None, an update keeps the current value."""
 
 
 @dataclass(frozen=True)

@@ -196,9 +196,11 @@ class Producer(Session[pb.IngestResponse]):
     ) -> Entry:
         self._cluster.check_process()
         values.to_name("interface", interface)
+        random_id = message_id is None
         message_id = uuid4() if message_id is None else message_id
         message = pb.IngestMessage(
             message_id=values.to_id("message_id", message_id),
+            random_id=random_id,
             payload=values.to_bytes("payload", payload),
             key=values.to_key(key),
             headers=values.to_headers(headers),

@@ -67,6 +67,7 @@ public final class Admin {
   private static final int PENDING_LEVEL = 5;
   private static final int HOLD_REASONS_LEVEL = 5;
   private static final int LIVE_LEVEL = 6;
+  private static final int KEPT_IDS_LEVEL = 7;
 
   private final Caller caller;
 
@@ -264,7 +265,35 @@ public final class Admin {
                 OwnershipQuery.newBuilder()
                     .setInterface(name)
                     .addAllMessageIds(ids.stream().map(Wire::bytes).toList())));
-    var request = builder.build();
+    return readOwnership(builder.build());
+  }
+
+  /**
+   * Like {@link #ownership}, but also compares contents. An interface that is not accepting then
+   * knows a message for {@link InterfaceConfig#keepIds()}, however many have followed it.
+   *
+   * @throws IllegalArgumentException if a message has no {@linkplain Message#withId id}
+   */
+  public Ownerships ownershipOfMessages(Map<String, List<Message>> messages) {
+    var request = GetOwnershipRequest.newBuilder();
+    messages.forEach((name, own) -> request.addInterfaces(ownershipQuery(name, own)));
+    return readOwnership(request.build());
+  }
+
+  private static OwnershipQuery ownershipQuery(String name, List<Message> messages) {
+    var query = OwnershipQuery.newBuilder().setInterface(name);
+    for (Message message : messages) {
+      if (message.wire.getMessageId().isEmpty()) {
+        throw new IllegalArgumentException("a message has no id; set it with Message.withId");
+      }
+      query
+          .addMessageIds(message.wire.getMessageId())
+          .addDigests(TraceHeaders.digest(message.wire));
+    }
+    return query.build();
+  }
+
+  private Ownerships readOwnership(GetOwnershipRequest request) {
     return AdminMapping.ownerships(
         request, caller.read(AdminServiceGrpc.getGetOwnershipMethod(), request));
   }
@@ -465,9 +494,8 @@ public final class Admin {
         return AdminMapping.interfaceInfo(current);
       }
       // A leader that ignores the mask takes the whole configuration.
-      request
-          .setConfig(ConfigMapping.completed(config, current.getConfig()))
-          .setUpdateMask(ConfigMapping.KNOWN);
+      var whole = ConfigMapping.completed(config, current.getConfig());
+      request.setConfig(whole).setUpdateMask(ConfigMapping.mask(whole, current.getConfig()));
       try {
         return write(request.setConfigVersion(current.getConfigVersion()));
       } catch (RefusedException e) {
@@ -492,6 +520,9 @@ public final class Admin {
     }
     if (!config.managedBy().isEmpty()) {
       requireLevel("managedBy", MANAGED_LEVEL);
+    }
+    if (ConfigMapping.keepsIdsLonger(converted)) {
+      requireLevel("keepIds above 24 hours", KEPT_IDS_LEVEL);
     }
     return converted;
   }

@@ -19,6 +19,8 @@ final class ConfigMapping {
   private static final Duration TIME_MAX = Duration.ofDays(366);
   private static final Duration SHORT_TIME_MAX = Duration.ofMillis(0xffff_ffffL);
 
+  private static final int KEEP_ID_HOURS_DEFAULT = 24;
+
   private static final String KNOWN_PATHS =
       """
       window backlog dedup_messages paused payload_bytes_max dead_letters_max
@@ -31,11 +33,27 @@ final class ConfigMapping {
       destinations.halt_after_failures
       """;
 
-  /** The settings that this client knows. An update with this mask leaves all others alone. */
-  static final FieldMask KNOWN =
+  private static final FieldMask KNOWN =
       FieldMask.newBuilder().addAllPaths(List.of(KNOWN_PATHS.strip().split("\\s+"))).build();
 
   private ConfigMapping() {}
+
+  /** The settings that this client knows. An update with this mask leaves all others alone. */
+  static FieldMask mask(
+      ordo.v1.Admin.InterfaceConfig config, ordo.v1.Admin.InterfaceConfig current) {
+    // A leader of version 0.5 refuses a path that it does not know.
+    return keepIdHours(config) != keepIdHours(current)
+        ? KNOWN.toBuilder().addPaths("keep_id_hours").build()
+        : KNOWN;
+  }
+
+  private static int keepIdHours(ordo.v1.Admin.InterfaceConfig config) {
+    return config.getKeepIdHours() == 0 ? KEEP_ID_HOURS_DEFAULT : config.getKeepIdHours();
+  }
+
+  static boolean keepsIdsLonger(ordo.v1.Admin.InterfaceConfig config) {
+    return config.getKeepIdHours() > KEEP_ID_HOURS_DEFAULT;
+  }
 
   /** Takes each {@link OptionalSetting} that {@code config} lacks from {@code current}. */
   static ordo.v1.Admin.InterfaceConfig completed(
@@ -44,6 +62,7 @@ final class ConfigMapping {
     wire.setKeptHeaders((config.hasKeptHeaders() ? config : current).getKeptHeaders());
     wire.setKeepOriginal((config.hasKeepOriginal() ? config : current).getKeepOriginal());
     wire.setManagedBy((config.hasManagedBy() ? config : current).getManagedBy());
+    wire.setKeepIdHours((config.hasKeepIdHours() ? config : current).getKeepIdHours());
     // The first stage is never chained.
     for (int index = 1; index < wire.getStagesCount(); index++) {
       var stage = wire.getStages(index);
@@ -86,6 +105,9 @@ final class ConfigMapping {
     }
     if (!config.managedBy().isEmpty() || specified.contains(OptionalSetting.MANAGED_BY)) {
       wire.setManagedBy(config.managedBy());
+    }
+    if (!config.keepIds().isZero() || specified.contains(OptionalSetting.KEEP_IDS)) {
+      wire.setKeepIdHours(hours("keepIds", config.keepIds()));
     }
     return wire.build();
   }
@@ -162,6 +184,7 @@ final class ConfigMapping {
         .keptHeaders(config.getKeptHeaders().getNamesList().toArray(String[]::new))
         .keepOriginal(config.getKeepOriginal())
         .managedBy(config.getManagedBy())
+        .keepIds(Duration.ofHours(config.getKeepIdHours()))
         .build();
   }
 

@@ -142,7 +142,7 @@ public final class Producer implements AutoCloseable {
           "a message must be numbered if the producer has a name, and only then");
     }
     if (wire.getMessageId().isEmpty()) {
-      wire = wire.toBuilder().setMessageId(Wire.bytes(UUID.randomUUID())).build();
+      wire = wire.toBuilder().setMessageId(Wire.bytes(UUID.randomUUID())).setRandomId(true).build();
     }
     Observed observed =
         Observed.send(loop.cluster, interfaceName, wire.getMessageId(), wire.getHeadersList());

@@ -55,12 +55,15 @@ final class TraceHeaders {
     return message.toBuilder()
         .clearHeaders()
         .addAllHeaders(traced)
-        .setDigest(message.getDigest().isEmpty() ? digest(message) : message.getDigest())
+        .setDigest(digest(message))
         .build();
   }
 
-  /** Computes what the node computes for a message without a digest. */
-  private static ByteString digest(IngestMessage message) {
+  /** Returns the message's digest, or what the node computes for a message without one. */
+  static ByteString digest(IngestMessage message) {
+    if (!message.getDigest().isEmpty()) {
+      return message.getDigest();
+    }
     HashStream128 hash = Hashing.xxh3_128().hashStream();
     put(hash, message.getPayload());
     for (Common.Header header : message.getHeadersList()) {

@@ -71,6 +71,7 @@ class AdminTest extends SharedServerTest {
             .keptHeaders("MSH-10", "PID-3.1")
             .keepOriginal(true)
             .managedBy("a-test")
+            .keepIds(Duration.ofHours(25))
             .indexMessageIds(true)
             .silenceAlarm(Duration.ofDays(260))
             .build();
@@ -92,7 +93,8 @@ class AdminTest extends SharedServerTest {
     StageConfig chained = StageConfig.named("b").chained(true).build();
     var full = InterfaceConfig.builder().stages("a").stage(chained).keptHeaders("MSH-10");
     InterfaceInfo created =
-        admin.createInterface(name, full.keepOriginal(true).managedBy("x").build());
+        admin.createInterface(
+            name, full.keepOriginal(true).keepIds(Duration.ofDays(2)).managedBy("x").build());
     var plain = InterfaceConfig.builder().stages("a", "b").window(5000);
     InterfaceInfo kept = admin.updateInterface(name, created.configVersion(), plain.build());
     assertThat(kept.config()).isEqualTo(created.config().toBuilder().window(5000).build());
@@ -102,9 +104,11 @@ class AdminTest extends SharedServerTest {
     assertThat(kept.config()).isEqualTo(created.config().toBuilder().window(5000).build());
 
     plain.stage(chained.toBuilder().chained(false).build()).keptHeaders().keepOriginal(false);
+    plain.keepIds(Duration.ZERO);
     assertThat(
             admin.updateInterface(name, kept.configVersion(), plain.managedBy("").build()).config())
         .matches(it -> !it.stages().get(1).chained() && it.keptHeaders().isEmpty())
+        .matches(it -> it.keepIds().toHours() <= 24)
         .matches(it -> !it.keepOriginal() && it.managedBy().isEmpty());
   }
 
@@ -174,6 +178,8 @@ class AdminTest extends SharedServerTest {
     Ownership owner = owners.get(name).orElseThrow();
     assertThat(owner).matches(it -> it.forwarding() && !it.accepting());
     assertThat(owner.known()).containsExactly(id);
+    assertThatThrownBy(() -> admin.ownershipOfMessages(Map.of(name, List.of(Message.of("no id")))))
+        .isInstanceOf(IllegalArgumentException.class);
     assertThat(holdReason(admin.switchOver(name))).isEqualTo("switched over");
   }
 

@@ -28,7 +28,14 @@ class ConfigMappingTest {
   @Test
   void everySettingThatTheProgramHasSetIsSentEvenWithItsDefault() throws Exception {
     StageConfig stage = StageConfig.named("a").chained(false).build().toBuilder().build();
-    var cleared = plain.stage(stage).keptHeaders().keepOriginal(false).managedBy("").build();
+    var cleared =
+        plain
+            .stage(stage)
+            .keptHeaders()
+            .keepOriginal(false)
+            .managedBy("")
+            .keepIds(Duration.ZERO)
+            .build();
     assertThat(newerSettings(cleared.toBuilder().build())).allMatch(Setting::sent);
   }
 
@@ -48,6 +55,15 @@ class ConfigMappingTest {
     var wire = ConfigMapping.toWire(plain.stages(List.of(of02, of03)).build());
     assertThat(wire.getStagesList().stream().map(it -> it.hasChained()))
         .containsExactly(false, true);
+  }
+
+  @Test
+  void theMaskNamesKeepIdsOnlyForAClusterThatHasIt() {
+    var usual = ConfigMapping.toWire(plain.keepIds(Duration.ofHours(24)).build());
+    var longer = ConfigMapping.toWire(plain.keepIds(Duration.ofHours(25)).build());
+    assertThat(ConfigMapping.mask(usual, usual).getPathsList()).doesNotContain("keep_id_hours");
+    assertThat(ConfigMapping.mask(longer, usual).getPathsList()).contains("keep_id_hours");
+    assertThat(ConfigMapping.mask(usual, longer).getPathsList()).contains("keep_id_hours");
   }
 
   private record Setting(String name, boolean sent) {}

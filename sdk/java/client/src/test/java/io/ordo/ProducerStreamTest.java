@@ -15,6 +15,7 @@ import java.net.UnknownHostException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -62,6 +63,23 @@ class ProducerStreamTest {
       assertThat(sent.join()).isEqualTo(new Accepted(5, false));
       assertThat(client.cluster().hint().failure()).isNull();
     }
+  }
+
+  @Test
+  void onlyAnIdThatTheProducerDrewIsMarkedAsRandom() {
+    Producer producer = builder().start();
+    Message message = Message.of("1");
+    var first = producer.sendAsync("a", message);
+    var call = node.nextCall().accept();
+    var drawn = call.next().getBatches(0).getMessages(0);
+    call.send(accepted(1));
+    UUID id = Wire.uuid(drawn.getMessageId());
+    var again = producer.sendAsync("a", message.withId(id));
+    var given = call.next().getBatches(0).getMessages(0);
+    call.send(accepted(1));
+    assertThat(again.join()).isEqualTo(first.join());
+    assertThat(drawn.getRandomId()).isTrue();
+    assertThat(given.getRandomId()).isFalse();
   }
 
   @ParameterizedTest

@@ -37,6 +37,8 @@ import java.util.Set;
  * @param managedBy the program that needs this interface, or empty; {@code ordo apply --prune}
  *     leaves such an interface alone; at most 255 bytes; needs feature level 5
  * @param specified the optional settings that an update sends even if they have their default
+ * @param keepIds how long the id of a finished message is known, in whole hours up to {@code
+ *     keepRecords}; default 24 hours; more needs feature level 7
  */
 public record InterfaceConfig(
     List<StageConfig> stages,
@@ -60,8 +62,9 @@ public record InterfaceConfig(
     List<String> keptHeaders,
     boolean keepOriginal,
     String managedBy,
-    Set<OptionalSetting> specified) {
-  /** Copies the collections. The last two components may be null, which stands for empty. */
+    Set<OptionalSetting> specified,
+    Duration keepIds) {
+  /** Copies the collections. The last three components may be null, which stands for empty. */
   public InterfaceConfig {
     stages = List.copyOf(stages);
     destinations = List.copyOf(destinations);
@@ -69,6 +72,57 @@ public record InterfaceConfig(
     keptHeaders = List.copyOf(keptHeaders);
     managedBy = Objects.requireNonNullElse(managedBy, "");
     specified = specified == null ? Set.of() : Set.copyOf(specified);
+    keepIds = Objects.requireNonNullElse(keepIds, Duration.ZERO);
+  }
+
+  /** Creates a configuration without {@link #keepIds}. */
+  public InterfaceConfig(
+      List<StageConfig> stages,
+      List<DestinationConfig> destinations,
+      int window,
+      long backlog,
+      int dedupMessages,
+      boolean paused,
+      boolean draining,
+      int payloadBytesMax,
+      int deadLettersMax,
+      long deadLetterBytesMax,
+      FailurePolicy onFailure,
+      int haltAfterFailures,
+      boolean holdKey,
+      Duration keepPayload,
+      Duration keepRecords,
+      List<String> indexedHeaders,
+      boolean indexMessageIds,
+      Duration silenceAlarm,
+      List<String> keptHeaders,
+      boolean keepOriginal,
+      String managedBy,
+      Set<OptionalSetting> specified) {
+    this(
+        stages,
+        destinations,
+        window,
+        backlog,
+        dedupMessages,
+        paused,
+        draining,
+        payloadBytesMax,
+        deadLettersMax,
+        deadLetterBytesMax,
+        onFailure,
+        haltAfterFailures,
+        holdKey,
+        keepPayload,
+        keepRecords,
+        indexedHeaders,
+        indexMessageIds,
+        silenceAlarm,
+        keptHeaders,
+        keepOriginal,
+        managedBy,
+        specified,
+        Duration.ZERO);
   }
 
   /** Creates a configuration whose only optional setting is {@link #keptHeaders}. */
@@ -196,6 +250,7 @@ public record InterfaceConfig(
     builder.keptHeaders = keptHeaders;
     builder.keepOriginal = keepOriginal;
     builder.managedBy = managedBy;
+    builder.keepIds = keepIds;
     builder.specified.addAll(specified);
     return builder;
   }
@@ -233,7 +288,8 @@ public record InterfaceConfig(
         silenceAlarm,
         keptHeaders,
         keepOriginal,
-        managedBy);
+        managedBy,
+        keepIds);
   }
 
   /** Builds an {@link InterfaceConfig}, which describes the settings. */
@@ -259,6 +315,7 @@ public record InterfaceConfig(
     private List<String> keptHeaders = List.of();
     private boolean keepOriginal;
     private String managedBy = "";
+    private Duration keepIds = Duration.ZERO;
     private final Set<OptionalSetting> specified = EnumSet.noneOf(OptionalSetting.class);
 
     private Builder() {}
@@ -331,6 +388,13 @@ public record InterfaceConfig(
     public Builder managedBy(String managedBy) {
       this.managedBy = Objects.requireNonNull(managedBy, "managedBy");
       specified.add(OptionalSetting.MANAGED_BY);
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#keepIds()}. Without this call, an update keeps it. */
+    public Builder keepIds(Duration keepIds) {
+      this.keepIds = Objects.requireNonNull(keepIds, "keepIds");
+      specified.add(OptionalSetting.KEEP_IDS);
       return this;
     }
 
@@ -448,7 +512,8 @@ public record InterfaceConfig(
           keptHeaders,
           keepOriginal,
           managedBy,
-          specified);
+          specified,
+          keepIds);
     }
   }
 }

@@ -13,5 +13,7 @@ public enum OptionalSetting {
   /** {@link InterfaceConfig#keepOriginal()}. */
   KEEP_ORIGINAL,
   /** {@link InterfaceConfig#managedBy()}. */
-  MANAGED_BY
+  MANAGED_BY,
+  /** {@link InterfaceConfig#keepIds()}. */
+  KEEP_IDS
 }

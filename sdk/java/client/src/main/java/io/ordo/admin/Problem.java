@@ -104,6 +104,8 @@ public record Problem(
     REJECTION_UNMATCHED,
     /** A receiver has committed messages whose application replies are overdue. */
     REPLY_OVERDUE,
+    /** One message keeps suspending a stage, while others pass. */
+    MESSAGE_SUSPENDS_STAGE,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
   }

@@ -1,6 +1,7 @@
 package io.ordo.bridge;
 
 import io.ordo.Accepted;
+import io.ordo.Message;
 import io.ordo.OrdoClient;
 import io.ordo.OrdoException;
 import io.ordo.Producer;
@@ -18,7 +19,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
-import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
@@ -103,20 +103,21 @@ final class Divider {
 
   /** Waits until Ordo answers, since any interface may have been created meanwhile. */
   private void decide(List<Received> transaction) throws RouteException, InterruptedException {
-    Map<String, List<UUID>> ids = new HashMap<>();
+    Map<String, List<Message>> messages = new HashMap<>();
     for (Received received : transaction) {
       if (received.isOpen() && received.interfaceName != null) {
-        List<UUID> own = ids.computeIfAbsent(received.interfaceName, name -> new ArrayList<>());
+        List<Message> own =
+            messages.computeIfAbsent(received.interfaceName, name -> new ArrayList<>());
         if (received.inbound != null) {
-          own.add(received.inbound.id());
+          own.add(received.inbound.message());
         }
       }
     }
     status.setBackPressure();
     while (true) {
-      pending.beginDecision(ids.keySet());
+      pending.beginDecision(messages.keySet());
       try {
-        owners = Owners.read(client.admin(), ids);
+        owners = Owners.read(client.admin(), messages);
         break;
       } catch (OrdoException e) {
         pause("cannot read which interfaces belong to Ordo: " + e.getMessage());
@@ -124,7 +125,7 @@ final class Divider {
     }
     decidedNanos = System.nanoTime();
     old = transaction.stream().filter(each -> each.isOpen() && !isOpenForOrdo(each)).toList();
-    Set<String> forwarded = new HashSet<>(ids.keySet());
+    Set<String> forwarded = new HashSet<>(messages.keySet());
     forwarded.removeIf(name -> Owners.isOrdos(owners, name));
     pending.narrow(forwarded);
   }

@@ -2,6 +2,7 @@ package io.ordo.bridge;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import io.ordo.Message;
 import io.ordo.OrdoClient;
 import io.ordo.OrdoException;
 import io.ordo.admin.Ownerships;
@@ -15,7 +16,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
-import java.util.UUID;
 import java.util.concurrent.Semaphore;
 
 /** Answers {@code GET /owner}: whether the last forward of some interfaces is committed. */
@@ -101,7 +101,7 @@ final class OwnerReport {
   private Map<String, String> states(Set<String> names, List<PendingForwards> selected)
       throws InterruptedException {
     Map<String, String> states = new HashMap<>();
-    Map<String, List<UUID>> covered = new HashMap<>();
+    Map<String, List<Message>> covered = new HashMap<>();
     for (String name : names) {
       if (selected.stream().anyMatch(each -> covers(each.route(), name))) {
         covered.put(name, List.of());

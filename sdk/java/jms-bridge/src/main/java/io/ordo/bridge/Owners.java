@@ -1,13 +1,13 @@
 package io.ordo.bridge;
 
 import io.ordo.Admin;
+import io.ordo.Message;
 import io.ordo.admin.Ownership;
 import io.ordo.admin.Ownerships;
 import java.util.HashMap;
 import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
-import java.util.UUID;
 
 /** Asks Ordo which interfaces belong to it. */
 final class Owners {
@@ -17,17 +17,17 @@ final class Owners {
   private Owners() {}
 
   /** Makes at least one call, for the incarnation. */
-  static Ownerships read(Admin admin, Map<String, List<UUID>> messageIds) {
+  static Ownerships read(Admin admin, Map<String, List<Message>> messages) {
     Map<String, Ownership> found = new HashMap<>();
-    Iterator<String> names = messageIds.keySet().iterator();
+    Iterator<String> names = messages.keySet().iterator();
     Ownerships answer;
     do {
-      Map<String, List<UUID>> part = new HashMap<>();
+      Map<String, List<Message>> part = new HashMap<>();
       while (names.hasNext() && part.size() < INTERFACES_MAX) {
         String name = names.next();
-        part.put(name, messageIds.get(name));
+        part.put(name, messages.get(name));
       }
-      answer = admin.ownership(part);
+      answer = admin.ownershipOfMessages(part);
       found.putAll(answer.interfaces());
     } while (names.hasNext());
     return new Ownerships(answer.incarnation(), found);

@@ -1,5 +1,6 @@
 package io.ordo.bridge;
 
+import io.ordo.Message;
 import io.ordo.OrdoClient;
 import io.ordo.OrdoException;
 import io.ordo.Producer;
@@ -121,7 +122,7 @@ final class Shadows implements AutoCloseable {
     List<Copy> copies = takeBuffer();
     int done = 0;
     try {
-      Map<String, List<UUID>> names = new HashMap<>();
+      Map<String, List<Message>> names = new HashMap<>();
       copies.forEach(copy -> names.put(copy.shadow(), List.of()));
       Map<String, Ownership> shadows = Owners.read(client.admin(), names).interfaces();
       for (Copy copy : copies) {

@@ -13,6 +13,7 @@ import io.ordo.bridge.tests.support.Spy.Point;
 import io.ordo.bridge.tests.support.Tripwire;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Random;
 import javax.jms.BytesMessage;
@@ -231,12 +232,17 @@ class ForwardIT {
   @EachProvider
   void aKnownIdIsForwardedOnlyWithAnotherPayload(Provider provider) throws Exception {
     Rig rig = SHARED.rig(provider);
+    send(rig, "reused", "a8 a9");
+    rig.cluster.consume("reused/a", 2);
+    // These push the first two ids out of the nodes' memory.
+    rig.cluster.produce("reused/a", Collections.nCopies(1100, "other"));
+    rig.cluster.consume("reused/a", 1100);
     send(rig, "reused", "a1 a2");
     rig.cluster.consume("reused/a", 2);
     rig.cluster.run("interface", "drain", "reused/a");
     rig.cluster.run("interface", "switch-back", "reused/a");
-    send(rig, "reused", "a1 a2-changed a3");
-    assertThat(forwarded(rig, "reused", 2)).containsExactly("a2-changed", "a3");
+    send(rig, "reused", "a8 a9-changed a1 a2-changed a3");
+    assertThat(forwarded(rig, "reused", 3)).containsExactly("a9-changed", "a2-changed", "a3");
   }
 
   @EachProvider
