@@ -201,7 +201,9 @@ impl Commands<'_> {
             ProblemKind::ShadowUnread => {
                 vec![self.for_first("See how many copies wait", "interface show", "")]
             }
-            ProblemKind::MessageSuspendsStage => vec![why(), self.skip_suspect()],
+            ProblemKind::MessageSuspendsStage => {
+                [why()].into_iter().chain(self.skip_suspect()).collect()
+            }
             ProblemKind::NoWorkers => vec![workers()],
             ProblemKind::HeadStuck => vec![why(), workers()],
             ProblemKind::RejectionUnmatched => {
@@ -290,18 +292,15 @@ impl Commands<'_> {
     }
 
     /// It names no turn, which each probe raises.
-    fn skip_suspect(&self) -> Remedy {
+    fn skip_suspect(&self) -> Option<Remedy> {
         let first = &self.first;
-        let arguments = format!(" {} skip", first.sequence);
-        Remedy::new(
-            "If the message itself is at fault, make it a dead letter",
-            about(
-                "resolve",
-                &first.interface,
-                &arguments,
-                &instance::option(&first.instance),
-            ),
-        )
+        let rest = format!(
+            " {} skip{}",
+            first.sequence,
+            instance::option(&first.instance)
+        );
+        let purpose = "If the message itself is at fault, make it a dead letter";
+        (!first.interface.starts_with('-')).then(|| self.for_first(purpose, "resolve", &rest))
     }
 
     fn dismiss_overdue(&self) -> Remedy {

@@ -173,7 +173,7 @@ fn a_stage_is_tried_as_soon_as_there_is_a_message_to_try_it_with() {
 }
 
 #[test]
-fn a_probe_that_its_worker_loses_counts_as_failed_and_goes_to_an_idle_worker_next() {
+fn a_probe_that_its_worker_loses_counts_as_failed_and_the_next_message_has_its_turn() {
     let (mut world, mut worker) = World::suspended(stages(&["parse"]));
     world.ingest(1, 10);
     world.pass(1_000);
@@ -186,9 +186,9 @@ fn a_probe_that_its_worker_loses_counts_as_failed_and_goes_to_an_idle_worker_nex
     assert_eq!(other.given(), []);
     world.pass(1);
     let probe = other.given().remove(0);
-    assert_eq!(probe.message.sequence, Sequence(1));
+    assert_eq!(probe.message.sequence, Sequence(2));
     world.complete(&other, &probe);
-    assert_eq!(other.sequences(), [2]);
+    assert_eq!(other.sequences(), [1]);
 }
 
 #[test]
