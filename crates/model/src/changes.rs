@@ -538,7 +538,7 @@ fn lets_keys_overtake(config: &InterfaceConfig) -> bool {
         && policies.any(|policy| {
             matches!(
                 policy.action(),
-                FailureAction::Unspecified | FailureAction::Skip
+                FailureAction::Unspecified | FailureAction::Skip | FailureAction::Hold
             )
         })
 }

@@ -17,6 +17,8 @@ pub struct OwnershipQuery {
     pub message_ids: Vec<MessageId>,
     /// The digest of each, or none.
     pub digests: Vec<Digest>,
+    /// True if stored ids count with any contents.
+    pub any_contents: bool,
 }
 
 /// Checks how a new interface is to start.
@@ -128,8 +130,15 @@ pub fn ownership_queries_of(
     let check = |query: v1::OwnershipQuery| {
         let ids = query.message_ids.iter();
         let ids = ids.map(|id| uuid_of("interfaces.message_ids", id).map(MessageId));
+        let any_contents =
+            !query.digests.is_empty() && query.digests.iter().all(bytes::Bytes::is_empty);
         Ok(OwnershipQuery {
-            digests: digests_of(&query)?,
+            any_contents,
+            digests: if any_contents {
+                Vec::new()
+            } else {
+                digests_of(&query)?
+            },
             message_ids: ids.collect::<Result<_, Failure>>()?,
             interface: name_of("interfaces.interface", query.interface)?,
         })

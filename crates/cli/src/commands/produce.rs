@@ -116,7 +116,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             UNANSWERED_MAX
         },
         waiting: VecDeque::new(),
-        progress: Progress::new(&args),
+        progress: Progress::new(cluster.admin().timeout(global.call_timeout()), &args),
         is_numbered: !args.producer.is_empty(),
         summary: Summary::default(),
         worst: None,
@@ -126,9 +126,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         if relies_on_ids {
             id_retention::warn_of_old_files(&run.admin, &args.interface, source.files()).await;
         }
-        run.progress
-            .ask_cluster(&cluster.admin().timeout(global.call_timeout()), &args)
-            .await?;
+        run.progress.ask_cluster(&args).await?;
         run.pump(source.read(args.raw), &producer, &args).await
     };
     tokio::select! {
@@ -226,9 +224,13 @@ impl Run {
                 }
             };
             number += 1;
-            if self.progress.is_first_unused(number) {
+            let is_first_unused = self.progress.is_first_unused(number);
+            if is_first_unused {
                 self.settle(0).await?;
             }
+            self.progress
+                .check_doubtful(&self.interface, is_first_unused)
+                .await?;
             if self.progress.stop.is_some() {
                 break;
             }
@@ -326,7 +328,8 @@ impl Run {
             match answer {
                 Ok(accepted) => self.accepted(&label, message_id, accepted)?,
                 Err(error) => {
-                    self.progress.answered_with(&label, number, &error);
+                    self.progress
+                        .answered_with(&label, number, message_id, &error);
                     self.failed(&label, Some(message_id), error)?;
                 }
             }

@@ -9,7 +9,7 @@ use super::{CommandContext, InterfaceContext};
 use crate::command::{ExpireDeadline, ProbeStage};
 use crate::effect::Effect;
 use crate::ids::{Sequence, StageNumber, Turn};
-use crate::interface::{FailCause, GivenUp, Outage, SuspectMessage};
+use crate::interface::{FailCause, GivenUp, Outage, Slot, SuspectMessage};
 use crate::level::FeatureLevel;
 use crate::limits::PAUSE_MS_DEFAULT;
 use crate::mutation::EventKind;
@@ -190,29 +190,36 @@ impl InterfaceContext<'_> {
 
     /// Looks for a message that fails while others pass, with each report of `unavailable`.
     ///
-    /// Say that 7 suspends the stage, the probe 8 passes, and 7 fails again: then 7 is named. If the new message 9 next
-    /// fails as a probe, the outage is real, and 7 is not named until another message has passed.
+    /// Say that 7 suspends the stage, 8 passes beside it or as a probe, and 7 fails again: then 7 is named. If the new
+    /// message 9 next fails as a probe, the outage is real, and 7 is not named until another message has passed.
     fn note_suspect(&mut self, assigned: Assigned, is_first_try: bool, reason: &str) {
         let Assigned {
             sequence, stage, ..
         } = assigned;
         let outages = self.interface.outages_over(stage);
         let suspect = match self.interface.suspect_message(stage) {
-            Some(suspect) if suspect.sequence == sequence => SuspectMessage {
-                reason: (outages > suspect.outages).then(|| reason.to_owned()),
-                ..*suspect
-            },
-            Some(suspect) if suspect.sequence < sequence => {
-                if !is_first_try || self.interface.probe(stage) != Some(sequence) {
-                    return;
-                }
+            Some(suspect) if suspect.sequence == sequence => {
+                let others_pass = outages > suspect.outages
+                    || suspect.fails_alone && self.is_overtaken_in_stage(sequence);
                 SuspectMessage {
-                    outages,
-                    reason: None,
+                    reason: others_pass.then(|| reason.to_owned()),
                     ..*suspect
                 }
             }
+            Some(suspect) if suspect.sequence < sequence => {
+                let mut suspect = suspect.clone();
+                if self.interface.probe(stage) != Some(sequence) {
+                    return;
+                }
+                suspect.fails_alone = false;
+                if is_first_try {
+                    suspect.outages = outages;
+                    suspect.reason = None;
+                }
+                suspect
+            }
             _ => SuspectMessage {
+                fails_alone: true,
                 sequence,
                 since: self.clock.wall_time,
                 outages,
@@ -221,6 +228,12 @@ impl InterfaceContext<'_> {
         };
         self.interface.rare.stages.entry(stage).or_default().suspect = Some(suspect);
         self.stage_changed(stage);
+    }
+
+    /// Returns true if the next message has passed the stage in which this one waits.
+    fn is_overtaken_in_stage(&self, sequence: Sequence) -> bool {
+        let passed = |sequence| self.interface.slot(sequence).map(Slot::stages_passed);
+        passed(sequence.next()) > passed(sequence)
     }
 
     /// Ends the suspicion of a message that has had another outcome than `unavailable`.
@@ -253,10 +266,18 @@ impl InterfaceContext<'_> {
         if suspect.is_none_or(|suspect| suspect.sequence != sequence) {
             return false;
         }
+        let holds_key = self.interface.config.hold_key && slot.key().is_some();
         self.clear_suspect(assigned);
         self.end_probe(assigned);
         self.end_pause(assigned.stage);
-        self.mark_given_up(sequence, GivenUp::ByOperator);
+        // To give it up would let the later messages of its key pass, which is a decision of its own.
+        if holds_key {
+            if let Some(slot) = self.interface.slot_mut(sequence) {
+                slot.turn = slot.turn.next();
+            }
+        } else {
+            self.mark_given_up(sequence, GivenUp::ByOperator);
+        }
         let failure = Failure {
             cause: FailCause::Rejected,
             reason: "an operator skipped it after it was reported unavailable".to_owned(),

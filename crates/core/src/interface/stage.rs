@@ -33,6 +33,8 @@ pub struct SuspectMessage {
     pub since: WallTime,
     /// The stage's outages that were over then. Each later one was ended by another message.
     pub outages: u32,
+    /// True until the probe of another message fails.
+    pub fails_alone: bool,
     /// Set once it has failed again after another message had passed, to the worker's reason.
     pub reason: Option<String>,
 }

@@ -281,11 +281,11 @@ fn records_that_followed_the_payloads_are_shortened_with_them() {
 
 #[test]
 fn key_holds_that_leave_out_a_destination_are_a_warning() {
-    let file = "name,hold_key,destination.default.on_failure\na,true,\nb,true,hold key\nc,,\n";
+    let file = "name,hold_key,destination.default.on_failure\na,true,\nb,true,hold key\nc,,\nd,true,hold 1s\n";
     for current in ["name\nc\n", file] {
         assert_eq!(
             report(current, 0, file, &Options::default()).warning_lines(),
-            [format!("warning: a: {KEYS_HELD_IN_STAGES_ONLY}")]
+            [format!("warning: a, d: {KEYS_HELD_IN_STAGES_ONLY}")]
         );
     }
 }

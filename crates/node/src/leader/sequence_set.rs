@@ -129,6 +129,10 @@ mod tests {
             }
             assert_eq!(set.contains(sequence), ordinary.contains(&sequence));
             assert_eq!(set.first(), ordinary.first().copied());
+            assert_eq!(
+                set.first_after(sequence),
+                ordinary.range(sequence.next()..).next().copied()
+            );
             assert_eq!(set.len(), ordinary.len());
             assert_eq!(set.is_empty(), ordinary.is_empty());
         }

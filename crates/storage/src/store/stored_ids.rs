@@ -3,7 +3,8 @@
 use super::engine::Cursor;
 use super::{StateStore, keys};
 use crate::error::StoreError;
-use ordo_core::{InterfaceId, Key, Row, Sequence, StoredId};
+use ordo_core::{InterfaceId, Key, MessageId, Row, Sequence, StoredId};
+use std::collections::BTreeSet;
 
 impl StateStore {
     /// The sequence of each of these messages that has a row, by one point read for each.
@@ -21,6 +22,25 @@ impl StateStore {
             })
         });
         sequences.collect()
+    }
+
+    /// The messages that came under an id, with any contents. They are few, since an id can be used again only after a
+    /// whole window of other messages, or a discard.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn uses_of_id(
+        &self,
+        interface: InterfaceId,
+        message_id: MessageId,
+    ) -> Result<BTreeSet<Sequence>, StoreError> {
+        let mut uses = BTreeSet::new();
+        self.each_stored_id(
+            interface,
+            StoredId::first_of(message_id),
+            &mut |id, sequence| id.message_id == message_id && uses.insert(sequence),
+        )?;
+        Ok(uses)
     }
 
     /// Passes an interface's ids to `see` in ascending order, starting at `from`, until that returns false.

@@ -300,10 +300,13 @@ impl InterfaceModel {
         if let Some(outage) = &mut self.stages[stage].outage {
             outage.until = outage.until.min(now);
         }
+        let holds_keys = self.config.hold_key;
         let message = self.message_mut(sequence);
         message.turn += 1;
-        message.given_up = Some(ordo_core::GivenUp::ByOperator);
-        message.events.push(EventKind::GivenUp);
+        if !holds_keys || message.key.is_none() {
+            message.given_up = Some(ordo_core::GivenUp::ByOperator);
+            message.events.push(EventKind::GivenUp);
+        }
         // The text is core's own.
         self.fail(
             sequence,

@@ -69,6 +69,7 @@ async fn messages_and_orders_are_known_beyond_memory_and_after_a_restore() {
         assert_eq!(shell.json(&again).await["sequence"], 1, "{again}");
     }
     assert_eq!(rest(&shell).await, "");
+    assert_ne!(shell.run(&order("abandon", "")).await.0, 0);
     assert_eq!(shell.run(&order("add", "2=a")).await.0, 3);
     assert_eq!(shell.json(&whole("1=a 2=a")).await["sequence"], 1603);
 }
@@ -91,6 +92,18 @@ async fn other_input_under_a_used_name_is_not_sent_but_an_old_repeat_is_continue
         .says(&(daily("mon", 5) + " --stop-on-refusal"), 4, "2 accepted")
         .await;
     assert_eq!(rest(&shell).await, "mon4 mon5");
+    // Only the store knows the line that differs.
+    shell.ok("ordo interface create J && seq 1700 | ordo produce J --producer p && ordo consume J --count 1700").await;
+    shell
+        .says(
+            "seq 1701 | sed 1s/1/x/ | ordo produce J --producer p",
+            4,
+            "line 1 is not what",
+        )
+        .await;
+    shell
+        .says("seq 1701 | ordo produce J --producer p", 0, "1 accepted")
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -137,4 +150,16 @@ async fn a_message_that_suspends_its_stage_lets_others_pass_and_can_be_set_aside
     assert_eq!(rest(&shell).await, "1 2 3");
     shell.ok("touch fixed && ordo dlq redrive I --all").await;
     assert_eq!(rest(&shell).await, "poison");
+    // The others pass at once, and one of them has the key of the message that fails.
+    shell
+        .ok(r"rm fixed; ordo interface update I --hold-key")
+        .await;
+    shell
+        .ok(r"printf 'poison\nship\n' | ordo produce I --key k; echo other | ordo produce I")
+        .await;
+    shell
+        .until("{ ordo status >status; grep 'message #6' status; }")
+        .await;
+    shell.ok("ordo resolve I 6 skip").await;
+    assert_eq!(rest(&shell).await, "other");
 }

@@ -1,11 +1,16 @@
 //! Decides when a run stops before the end of its input, and says where to continue.
 
 use anyhow::Result;
-use ordo_client::{Admin, Reason, SendError};
+use bytes::Bytes;
+use ordo_client::{Admin, Reason, SendError, Uuid, proto};
 
 use super::Args;
 
+/// With the answers that may come at once, this stays within the ids that one call may name.
+const ASKED_AT_ONCE: usize = 1_000;
+
 pub struct Progress {
+    admin: Admin,
     stops_on_refusal: bool,
     /// True if the same input gets the same ids again.
     is_repeatable: bool,
@@ -17,33 +22,38 @@ pub struct Progress {
     pub last_sent: String,
     /// True once a message was recognized as a repeat.
     pub has_repeats: bool,
+    /// The labels and ids of messages that were refused because their numbers are used.
+    doubtful: Vec<(String, Uuid)>,
     /// Why nothing more is sent.
     pub stop: Option<String>,
 }
 
 impl Progress {
-    pub fn new(args: &Args) -> Self {
+    pub fn new(admin: Admin, args: &Args) -> Self {
         Self {
+            admin,
             stops_on_refusal: args.stop_on_refusal,
             is_repeatable: !args.producer.is_empty() || args.hl7_dir.is_some(),
             used: 0,
             payload_bytes_max: None,
             last_sent: String::new(),
             has_repeats: false,
+            doubtful: Vec::new(),
             stop: None,
         }
     }
 
     /// Reads what a numbered run has to know first.
-    pub async fn ask_cluster(&mut self, admin: &Admin, args: &Args) -> Result<()> {
+    pub async fn ask_cluster(&mut self, args: &Args) -> Result<()> {
         if args.producer.is_empty() {
             return Ok(());
         }
-        self.used = admin
+        self.used = self
+            .admin
             .producer_sequence(&args.interface, &args.producer)
             .await?;
         if self.stops_on_refusal {
-            let config = admin.get_interface(&args.interface).await?.config;
+            let config = self.admin.get_interface(&args.interface).await?.config;
             self.payload_bytes_max = config.map(|config| config.payload_bytes_max);
         }
         Ok(())
@@ -62,19 +72,21 @@ impl Progress {
     }
 
     /// Takes the cluster's refusal of a message.
-    pub fn answered_with(&mut self, label: &str, number: u64, error: &SendError) {
+    pub fn answered_with(&mut self, label: &str, number: u64, message_id: Uuid, error: &SendError) {
         let reason = match error {
             SendError::Refused(refusal) if number <= self.used => refusal.reason,
             _ => return self.refused(label),
         };
         match reason {
-            // This one may be merely old. The last number's message is never forgotten, so that one decides.
-            Reason::ProducerSequenceUsed if number < self.used => {}
+            // This one may be merely old, whereas the last number's message is never forgotten.
+            Reason::ProducerSequenceUsed if number < self.used => {
+                if self.stops_on_refusal && self.has_repeats {
+                    self.stop_at_other_input(label);
+                }
+                self.doubtful.push((label.to_owned(), message_id));
+            }
             Reason::ProducerSequenceUsed | Reason::ConflictingPayload => {
-                self.stop.get_or_insert_with(|| format!(
-                    "stopped without storing anything: {label} is not what an earlier run stored as number {number} under \
-                     this --producer; use a new name for other input"
-                ));
+                self.stop_at_other_input(label)
             }
             // The earlier run was refused here too, so only the numbers before it show whether the input is the same.
             Reason::InvalidField | Reason::TooLarge
@@ -87,6 +99,44 @@ impl Progress {
             }
             _ => self.refused(label),
         }
+    }
+
+    /// Asks whether the doubtful messages are old, or differ from what is stored under their ids. Unless `is_due`, it
+    /// waits until there are enough for a call.
+    pub async fn check_doubtful(&mut self, interface: &str, is_due: bool) -> Result<()> {
+        if self.doubtful.is_empty() || !is_due && self.doubtful.len() < ASKED_AT_ONCE {
+            return Ok(());
+        }
+        let doubtful = std::mem::take(&mut self.doubtful);
+        let query = proto::OwnershipQuery {
+            interface: interface.to_owned(),
+            message_ids: doubtful
+                .iter()
+                .map(|(_, id)| Bytes::copy_from_slice(id.as_bytes()))
+                .collect(),
+            digests: vec![Bytes::new(); doubtful.len()],
+        };
+        let answer = match self.admin.get_ownership(vec![query]).await {
+            Ok(answer) => answer,
+            // A cluster below feature level 4 lacks the call, and stores no ids either.
+            Err(error) if error.refusal().reason == Reason::FeatureLevel => return Ok(()),
+            Err(error) => return Err(error.into()),
+        };
+        let known = answer
+            .interfaces
+            .into_iter()
+            .flat_map(|ownership| ownership.known);
+        if let Some(((label, _), _)) = doubtful.iter().zip(known).find(|(_, is_known)| *is_known) {
+            self.stop_at_other_input(label);
+        }
+        Ok(())
+    }
+
+    fn stop_at_other_input(&mut self, label: &str) {
+        self.stop.get_or_insert_with(|| format!(
+            "stopped without storing anything: {label} is not what an earlier run stored under this --producer; use a new \
+             name for other input"
+        ));
     }
 
     /// Takes a refusal that says nothing about earlier runs.

@@ -248,6 +248,7 @@ fn stage() -> impl Strategy<Value = (Key, Row)> {
         |((generation, outages), outage, clock)| {
             let row = StageState {
                 suspect: Some(ordo_core::SuspectMessage {
+                    fails_alone: true,
                     sequence: Sequence(7),
                     since: WallTime(1),
                     outages: 2,

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use ordo_core::limits::{ORDER_TTL_MS_DEFAULT, ORDER_TTL_MS_MAX};
 use ordo_core::{
     AbandonOrder, AddItems, BeginOrder, Command, FeatureLevel, FinishOrder, Interface,
-    InterfaceConfig, Lookup, MessageId, NewItem, Refusal, Reply, StoredId,
+    InterfaceConfig, Lookup, MessageId, NewItem, Refusal, Reply,
 };
 use ordo_storage::StateStore;
 use ordo_wire::convert::{digest, header_from_proto};
@@ -25,7 +25,6 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use tonic::Request;
 
@@ -180,9 +179,11 @@ impl Producer {
         &self,
         request: v1::AbandonOrderRequest,
     ) -> Result<v1::AbandonOrderResponse, Failure> {
+        let view = self.interface_of(&request.interface).await?;
+        let order = order_of(&request.order_id)?;
         let abandon = AbandonOrder {
-            interface: self.interface_of(&request.interface).await?.id,
-            order: order_of(&request.order_id)?,
+            interface: view.id,
+            order,
             by_hand: request.expired,
         };
         match self
@@ -192,7 +193,13 @@ impl Producer {
             Reply::Ordered { sequence } => Ok(v1::AbandonOrderResponse {
                 sequence: sequence.0,
             }),
-            _ => Ok(v1::AbandonOrderResponse::default()),
+            // A producer must not take an order for withdrawn that it has finished before.
+            _ => match self.look_up(&view, order, Vec::new()).await? {
+                Lookup::Found(sequence) if !request.expired => Ok(v1::AbandonOrderResponse {
+                    sequence: sequence.0,
+                }),
+                _ => Ok(v1::AbandonOrderResponse::default()),
+            },
         }
     }
 
@@ -274,12 +281,7 @@ impl Producer {
         }
         let interface = view.id;
         let find = move |store: &StateStore| {
-            // An id can be used again only after a whole window of other messages, so these are few.
-            let mut uses = BTreeSet::new();
-            store.each_stored_id(interface, StoredId::first_of(order), &mut |id, sequence| {
-                id.message_id == order && uses.insert(sequence)
-            })?;
-            for sequence in uses.into_iter().rev() {
+            for sequence in store.uses_of_id(interface, order)?.into_iter().rev() {
                 let fingerprint = store.fingerprint(interface, sequence)?.unwrap_or_default();
                 if calls
                     .iter()

@@ -7,7 +7,7 @@ use crate::services::admin::arguments::check_level;
 use crate::services::ids::bytes_of;
 use crate::services::leadership::stopped;
 use ordo_core::{FeatureLevel, InterfaceId, MessageId, StoredId};
-use ordo_storage::StateStore;
+use ordo_storage::{StateStore, StoreError};
 use ordo_wire::migration::{OwnershipQuery, ownership_queries_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -31,12 +31,12 @@ impl Reader {
             for query in queries.by_ref() {
                 let ownership = ownership_of(&query, view);
                 // An interface that accepts messages recognizes the repeats when they are sent.
-                let wanted = if ownership.accepting {
-                    Vec::new()
-                } else {
-                    stored_ids_of(&query, view)
-                };
-                done.push((ownership, wanted));
+                let asks_store =
+                    query.any_contents || !ownership.accepting && !query.digests.is_empty();
+                let interface = view.state.interface_named(&query.interface);
+                let interface =
+                    interface.filter(|interface| asks_store && interface.config.stores_ids(level));
+                done.push((ownership, interface.map(|interface| (interface.id, query))));
                 if slice.is_over() {
                     return false;
                 }
@@ -45,15 +45,11 @@ impl Reader {
         });
         let answers = interfaces.await.ok_or_else(|| stopped(context))?;
         let (mut interfaces, wanted): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
-        if wanted.iter().any(|ids| !ids.is_empty()) {
+        if wanted.iter().any(Option::is_some) {
             let add_stored = move |store: &StateStore| {
-                for (ownership, ids) in interfaces.iter_mut().zip(wanted) {
-                    for (known, found) in ownership
-                        .known
-                        .iter_mut()
-                        .zip(store.stored_sequences(&ids)?)
-                    {
-                        *known |= found.is_some();
+                for (ownership, wanted) in interfaces.iter_mut().zip(wanted) {
+                    if let Some((interface, query)) = wanted {
+                        mark_stored(store, interface, &query, &mut ownership.known)?;
                     }
                 }
                 Ok(interfaces)
@@ -67,16 +63,21 @@ impl Reader {
     }
 }
 
-fn stored_ids_of(query: &OwnershipQuery, view: &LeaderView<'_>) -> Vec<(InterfaceId, StoredId)> {
-    let interface = view.state.interface_named(&query.interface);
-    let Some(interface) =
-        interface.filter(|interface| interface.config.stores_ids(view.state.level()))
-    else {
-        return Vec::new();
-    };
-    let ids = query.message_ids.iter().zip(&query.digests);
-    ids.map(|(&message_id, &digest)| (interface.id, StoredId::new(message_id, digest)))
-        .collect()
+fn mark_stored(
+    store: &StateStore,
+    interface: InterfaceId,
+    query: &OwnershipQuery,
+    known: &mut [bool],
+) -> Result<(), StoreError> {
+    for (place, id) in query.message_ids.iter().copied().enumerate() {
+        known[place] |= match query.digests.get(place) {
+            Some(digest) => {
+                store.stored_sequences(&[(interface, StoredId::new(id, *digest))])? != [None]
+            }
+            None => !store.uses_of_id(interface, id)?.is_empty(),
+        };
+    }
+    Ok(())
 }
 
 fn ownership_of(query: &OwnershipQuery, view: &LeaderView<'_>) -> v1::Ownership {
