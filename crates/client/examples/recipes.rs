@@ -19,7 +19,7 @@ async fn enrich(work: Assignment) -> Outcome {
 }
 
 /// The simulated API is down for the first call.
-async fn carrier_api(idempotency_key: Uuid) -> io::Result<String> {
+async fn carrier_api(idempotency_key: &str) -> io::Result<String> {
     static IS_UP: AtomicBool = AtomicBool::new(false);
     if !IS_UP.swap(true, Ordering::Relaxed) {
         return Err(io::ErrorKind::ConnectionRefused.into());
@@ -28,7 +28,10 @@ async fn carrier_api(idempotency_key: Uuid) -> io::Result<String> {
 }
 
 async fn book(work: Assignment) -> Outcome {
-    match carrier_api(work.idempotency_key()).await {
+    let Some(order) = work.header("order") else {
+        return Outcome::reject("no order number");
+    };
+    match carrier_api(order).await {
         Ok(number) => Outcome::complete().with_header("tracking", number),
         Err(_) => Outcome::unavailable(Duration::from_millis(200), "carrier.example:443 is down"),
     }
@@ -44,7 +47,8 @@ async fn track(work: Assignment, producer: Producer) -> Outcome {
     if !has_shipped(&work) {
         return Outcome::defer(Duration::from_millis(200), number);
     }
-    let notice = Message::new(format!("shipped as {number}")).with_id(work.idempotency_key());
+    let id = Uuid::new_v5(&Uuid::NAMESPACE_OID, number.as_bytes());
+    let notice = Message::new(format!("shipped as {number}")).with_id(id);
     match producer.send("MAIL", notice).await {
         Ok(_) => Outcome::complete(),
         Err(error) => Outcome::retry(error.to_string()),

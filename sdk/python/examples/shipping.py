@@ -1,7 +1,7 @@
 """Ships five orders through a carrier whose API is down at first. The one on back order delays no other email."""
 
 import asyncio
-from uuid import UUID, uuid4
+from uuid import NAMESPACE_OID, uuid4, uuid5
 
 import ordo
 
@@ -10,11 +10,11 @@ interface = f"shipping/{uuid4().hex[:8]}"
 mail = f"{interface}/mail"
 producer, worker, consumer = client.producer(), client.worker(prefix=interface), client.consumer()
 outages = [ConnectionError(), ConnectionError()]
-bookings: dict[UUID, str] = {}
+bookings: dict[str, str] = {}
 shipped: asyncio.Queue[str] = asyncio.Queue()
 
 
-async def carrier_api(idempotency_key: UUID) -> str:
+async def carrier_api(idempotency_key: str) -> str:
     if outages:
         raise outages.pop()
     return bookings.setdefault(idempotency_key, f"TRACK-{len(bookings) + 1}")
@@ -23,7 +23,7 @@ async def carrier_api(idempotency_key: UUID) -> str:
 @worker.stage("book")
 async def book(work: ordo.Assignment) -> ordo.Outcome:
     try:
-        return ordo.Outcome.complete(headers={"tracking": await carrier_api(work.idempotency_key)})
+        return ordo.Outcome.complete(headers={"tracking": await carrier_api(work.headers["order"])})
     except ConnectionError:  # An outage suspends the stage, and uses none of its attempts.
         return ordo.Outcome.unavailable("carrier.example:443 is down", after=0.2)
 
@@ -33,7 +33,7 @@ async def track(work: ordo.Assignment) -> ordo.Outcome:
     number = work.headers["tracking"]
     if not work.defer_state or work.text == "backorder":  # The simulated parcel has not left yet.
         return ordo.Outcome.defer(0.2, state=number)
-    await producer.send(mail, f"{work.text} shipped as {number}", message_id=work.idempotency_key)
+    await producer.send(mail, f"{work.text} shipped as {number}", message_id=uuid5(NAMESPACE_OID, number))
     return ordo.Outcome.complete()
 
 
@@ -46,8 +46,8 @@ async def main() -> None:
     async with client:
         await client.admin.create_interface(interface, stages=[ordo.StageConfig("book", max_attempts=1), "track"])
         await client.admin.create_interface(mail)
-        for item in ["backorder", "gloves", "gowns", "masks", "swabs"]:
-            await producer.send(interface, item)
+        for order, item in enumerate(["backorder", "gloves", "gowns", "masks", "swabs"]):
+            await producer.send(interface, item, headers={"order": str(order)})
         async with worker, consumer:
             for _ in range(4):
                 print(await shipped.get())

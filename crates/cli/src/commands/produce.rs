@@ -242,7 +242,7 @@ impl Run {
                     Uuid::new_v4()
                 }
             };
-            let message = Message {
+            let mut message = Message {
                 message_id: Some(message_id.unwrap_or_else(new_id)),
                 payload,
                 headers: args.headers.clone(),
@@ -251,6 +251,13 @@ impl Run {
                 digest: None,
                 key: args.key.clone().unwrap_or_default(),
             };
+            let compares_key = is_numbered && message_id.is_none() && !message.key.is_empty();
+            if compares_key {
+                message = self
+                    .progress
+                    .with_key_compared(producer, &self.interface, message)
+                    .await;
+            }
             self.send(producer, label, number, message).await?;
         }
         self.settle(0).await

@@ -72,6 +72,7 @@ async fn messages_and_orders_are_known_beyond_memory_and_after_a_restore() {
     assert_ne!(shell.run(&order("abandon", "")).await.0, 0);
     assert_eq!(shell.run(&order("add", "2=a")).await.0, 3);
     assert_eq!(shell.json(&whole("1=a 2=a")).await["sequence"], 1603);
+    assert_eq!(shell.json(&order("add", "2=b")).await["sequence"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -92,6 +93,20 @@ async fn other_input_under_a_used_name_is_not_sent_but_an_old_repeat_is_continue
         .says(&(daily("mon", 5) + " --stop-on-refusal"), 4, "2 accepted")
         .await;
     assert_eq!(rest(&shell).await, "mon4 mon5");
+    shell
+        .ok("seq 1 | ordo produce I --producer k --key ann")
+        .await;
+    shell
+        .says(
+            "seq 3 | ordo produce I --producer k --key bob",
+            4,
+            "line 1 is not what",
+        )
+        .await;
+    shell
+        .ok("seq 2 | ordo produce I --producer k --key ann")
+        .await;
+    assert_eq!(rest(&shell).await, "1 2");
     // Only the store knows the line that differs.
     shell.ok("ordo interface create J && seq 1700 | ordo produce J --producer p && ordo consume J --count 1700").await;
     shell

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use bytes::Bytes;
-use ordo_client::{Admin, Reason, SendError, Uuid, proto};
+use ordo_client::{Admin, Message, Producer, Reason, SendError, Uuid, proto};
 
 use super::Args;
 
@@ -69,6 +69,36 @@ impl Progress {
             && self
                 .payload_bytes_max
                 .is_some_and(|limit| payload_bytes > limit as usize)
+    }
+
+    /// Makes the key count among a numbered message's contents, so that the same line for another patient is other input.
+    pub async fn with_key_compared(
+        &self,
+        producer: &Producer,
+        interface: &str,
+        message: Message,
+    ) -> Message {
+        // Versions before 0.6 left the key out, and a rerun of their input is still a repeat. A used number stores nothing.
+        if message.producer_sequence <= Some(self.used)
+            && producer.send(interface, message.clone()).await.is_ok()
+        {
+            return message;
+        }
+        let mut headers: Vec<_> = message
+            .headers
+            .iter()
+            .map(|header| [header.name.as_bytes(), header.value.as_bytes()])
+            .collect();
+        headers.sort_unstable();
+        let mut contents = Vec::new();
+        for part in [&message.key[..], &message.payload]
+            .into_iter()
+            .chain(headers.concat())
+        {
+            contents.extend((part.len() as u64).to_be_bytes());
+            contents.extend(part);
+        }
+        message.known_by(&contents)
     }
 
     /// Takes the cluster's refusal of a message.

@@ -225,7 +225,10 @@ impl Producer {
         }
         let compare = move |store: &StateStore| {
             let mut difference = None;
-            for sequence in sequences {
+            for sequence in sequences
+                .into_iter()
+                .chain(store.uses_of_id(interface, order)?)
+            {
                 let fingerprint = store.fingerprint(interface, sequence)?.unwrap_or_default();
                 match call.difference(&fingerprint) {
                     None => return Ok(Ok(sequence.0)),

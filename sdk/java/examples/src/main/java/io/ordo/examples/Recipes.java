@@ -26,7 +26,7 @@ public final class Recipes {
     return Outcome.complete(work.decode(UTF_8) + ", enriched");
   }
 
-  static String carrierApi(UUID idempotencyKey) throws IOException {
+  static String carrierApi(String idempotencyKey) throws IOException {
     // The simulated API is down for the first call.
     if (!carrierIsUp.getAndSet(true)) {
       throw new IOException("connection refused");
@@ -36,7 +36,8 @@ public final class Recipes {
 
   static Outcome book(Assignment work) {
     try {
-      return Outcome.complete().withHeader("tracking", carrierApi(work.idempotencyKey()));
+      String order = work.header("order").orElseThrow();
+      return Outcome.complete().withHeader("tracking", carrierApi(order));
     } catch (IOException e) {
       return Outcome.unavailable(Duration.ofMillis(200), "carrier.example:443 is down");
     }
@@ -52,7 +53,8 @@ public final class Recipes {
     if (!hasShipped(work)) {
       return Outcome.defer(Duration.ofMillis(200), number.getBytes(UTF_8));
     }
-    producer.send("MAIL", Message.of("shipped as " + number).withId(work.idempotencyKey()));
+    UUID id = UUID.nameUUIDFromBytes(number.getBytes(UTF_8));
+    producer.send("MAIL", Message.of("shipped as " + number).withId(id));
     return Outcome.complete();
   }
 

@@ -139,8 +139,10 @@ class ExamplesIT {
       ordo.run("interface", "create", "MAIL");
       ordo.run("interface", "create", "PARTS", "--stage", "cook");
       ordo.run("produce", "FIFO", "--file", Files.writeString(file(), "12\n13\n14\n").toString());
-      ordo.run(
-          "produce", "SHIP", "--file", Files.writeString(file(), "backorder\nbook\n").toString());
+      for (String item : new String[] {"backorder", "book"}) {
+        String input = Files.writeString(file(), item).toString();
+        ordo.run("produce", "SHIP", "--header", "order=" + item, "--file", input);
+      }
       Order order = client.orders().timeout(Duration.ofMinutes(2)).begin("PARTS", new UUID(1, 1));
       order.add("first", "soup");
       order.add("second", "bread");
