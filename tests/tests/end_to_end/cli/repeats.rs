@@ -72,7 +72,7 @@ async fn messages_and_orders_are_known_beyond_memory_and_after_a_restore() {
     assert_ne!(shell.run(&order("abandon", "")).await.0, 0);
     assert_eq!(shell.run(&order("add", "2=a")).await.0, 3);
     assert_eq!(shell.json(&whole("1=a 2=a")).await["sequence"], 1603);
-    assert_eq!(shell.json(&order("add", "2=b")).await["sequence"], 1);
+    shell.says(&order("add", "2=b"), 4, "it has no item").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -141,6 +141,21 @@ async fn a_run_that_stops_says_where_to_continue() {
         shell.ok(&format!("echo update >2; {produce} {next}")).await;
         assert_eq!(rest(&shell).await, "create update cancel");
     }
+    assert_ne!(
+        shell
+            .run("printf %021d 1 | ordo produce I --producer q")
+            .await
+            .0,
+        0
+    );
+    shell
+        .says(
+            "seq 3 | ordo produce I --producer q",
+            2,
+            "stopped at line 1",
+        )
+        .await;
+    assert_eq!(rest(&shell).await, "");
     let interrupted = "mkfifo pipe; ordo produce I <pipe & exec 3>pipe; seq 2 >&3; ordo consume I --count 2; kill $!; wait $!";
     shell
         .says(interrupted, 1, "send the input after line 2")

@@ -120,7 +120,7 @@ impl Progress {
             }
             // The earlier run was refused here too, so only the numbers before it show whether the input is the same.
             Reason::InvalidField | Reason::TooLarge
-                if number > 1 && !self.has_repeats || self.stops_on_refusal =>
+                if !self.has_repeats || self.stops_on_refusal =>
             {
                 self.stop.get_or_insert_with(|| format!(
                     "stopped at {label}, whose number an earlier run used for a refused message; send the input from \

@@ -225,10 +225,8 @@ impl Producer {
         }
         let compare = move |store: &StateStore| {
             let mut difference = None;
-            for sequence in sequences
-                .into_iter()
-                .chain(store.uses_of_id(interface, order)?)
-            {
+            // Not the stored versions too: a mix of the items of two would pass as a repeat, call by call.
+            for sequence in sequences {
                 let fingerprint = store.fingerprint(interface, sequence)?.unwrap_or_default();
                 match call.difference(&fingerprint) {
                     None => return Ok(Ok(sequence.0)),
