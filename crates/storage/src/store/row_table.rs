@@ -9,6 +9,7 @@ use super::keys;
 use super::sorted_map::{SortedMap, change_in_tree};
 use foldhash::{HashMap, HashMapExt};
 use ordo_core::Mutation;
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::ops::Bound;
@@ -85,13 +86,17 @@ const fn part_of(inner: KeyInInterface) -> usize {
     }
 }
 
+/// A key that lies in its tree's node. Ids and terms come in random order, and with keys on the heap each comparison of a
+/// search would miss the processor's caches.
+type WholeKey = SmallVec<[u8; 48]>;
+
 /// The changes since the last table began.
 #[derive(Default)]
 pub(super) struct RowTable {
     /// Rows of interfaces that nobody reads in order. An interface has few of them, so a change touches little memory.
     interfaces: HashMap<Interface, Rows>,
     /// All other rows, by their whole key.
-    others: BTreeMap<Vec<u8>, Change>,
+    others: BTreeMap<WholeKey, Change>,
     /// Ranges of the engine's rows that are deleted, by their first key, with the end: disjoint, and older than the
     /// changes.
     deleted: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -192,7 +197,9 @@ impl RowTable {
     /// The same table with all of its rows in key order.
     pub(super) fn in_order(&self) -> Self {
         let mut others = BTreeMap::new();
-        self.each(&mut |key, change| drop(others.insert(key.to_vec(), change.clone())));
+        self.each(&mut |key, change| {
+            drop(others.insert(WholeKey::from_slice(key), change.clone()))
+        });
         Self {
             interfaces: HashMap::new(),
             others,
@@ -247,7 +254,7 @@ impl RowTable {
             }
             None => {
                 let change = counted(&mut self.bytes, key.len(), change);
-                change_in_tree(&mut self.others, key.to_vec(), change);
+                change_in_tree(&mut self.others, WholeKey::from_slice(key), change);
             }
         }
     }
@@ -269,9 +276,10 @@ impl RowTable {
                 });
             }
             None => {
-                let gone = self
-                    .others
-                    .extract_if(first.to_vec()..end.to_vec(), |_, _| true);
+                let gone = self.others.extract_if(
+                    WholeKey::from_slice(first)..WholeKey::from_slice(end),
+                    |_, _| true,
+                );
                 for (key, change) in gone {
                     self.bytes -= change.bytes(key.len());
                 }
