@@ -37,6 +37,11 @@ pub trait Engine: Send + Sync + 'static {
     /// The value of `key`.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
+    /// The values of `keys`, in their order.
+    fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
+        keys.iter().map(|key| self.get(key)).collect()
+    }
+
     /// A cursor over the map as it is now, whatever is written later. It has no position until it seeks one.
     fn cursor(&self) -> Box<dyn Cursor + '_>;
 

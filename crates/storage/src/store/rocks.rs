@@ -312,6 +312,11 @@ impl Engine for RocksEngine {
         self.db.get(key).map_err(self.error("read"))
     }
 
+    fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
+        let values: Result<_, _> = self.db.multi_get(keys).into_iter().collect();
+        values.map_err(self.error("read"))
+    }
+
     fn cursor(&self) -> Box<dyn Cursor + '_> {
         Box::new(self.reading(ReadOptions::default()))
     }

@@ -15,13 +15,26 @@ impl StateStore {
         &self,
         wanted: &[(InterfaceId, StoredId)],
     ) -> Result<Vec<Option<Sequence>>, StoreError> {
-        let sequences = wanted.iter().map(|(interface, id)| {
-            Ok(match self.get(&Key::StoredId(*interface, *id))? {
-                Some(Row::StoredId(sequence)) => Some(sequence),
-                _ => None,
-            })
-        });
-        sequences.collect()
+        let encode = |(interface, id): &(InterfaceId, StoredId)| {
+            let mut key = Vec::with_capacity(48);
+            keys::encode(&Key::StoredId(*interface, *id), &mut key);
+            key
+        };
+        let keys: Vec<_> = wanted.iter().map(encode).collect();
+        self.read(|engine| {
+            let sequences = keys
+                .iter()
+                .zip(engine.get_many(&keys)?)
+                .map(|(key, value)| {
+                    Ok(
+                        match value.map(|value| self.decode(key, &value)).transpose()? {
+                            Some((_, Row::StoredId(sequence))) => Some(sequence),
+                            _ => None,
+                        },
+                    )
+                });
+            sequences.collect()
+        })
     }
 
     /// The messages that came under an id, with any contents. They are few, since an id can be used again only after a

@@ -190,6 +190,32 @@ impl WriteBuffer {
         self.shared.engine.get(key)
     }
 
+    /// The values of `keys`, in their order. Each table is locked once, and the engine is asked once.
+    pub(crate) fn get_many(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
+        let mut values = vec![None; keys.len()];
+        let mut missing: Vec<usize> = (0..keys.len()).collect();
+        // Neighbouring keys share the nodes of a tree, and the engine's filter blocks.
+        missing.sort_unstable_by_key(|index| &keys[*index]);
+        for table in self.shared.tables().iter().rev() {
+            let table = read(table);
+            missing.retain(|index| {
+                let found = table.find(&keys[*index]);
+                if let Found::Value(value) = found {
+                    values[*index] = Some(value.to_vec());
+                }
+                matches!(found, Found::Nothing)
+            });
+        }
+        let missing_keys: Vec<&[u8]> = missing.iter().map(|index| &keys[*index][..]).collect();
+        for (index, value) in missing
+            .into_iter()
+            .zip(self.shared.engine.get_many(&missing_keys)?)
+        {
+            values[index] = value;
+        }
+        Ok(values)
+    }
+
     /// Like [`Self::get`], for keys that are asked for in ascending order and are close to each other: one cursor reads
     /// the engine's rows. With `is_bulk` they leave no trace in its cache.
     pub(crate) fn getter(

@@ -78,6 +78,7 @@ proptest! {
         let engine = Arc::new(TestEngine::default());
         let buffer = WriteBuffer::new(engine, table_bytes_max, Driver::Tasks);
         let mut plain: BTreeMap<Vec<u8>, Vec<u8>> = BTreeMap::new();
+        let mut written = Vec::new();
         for step in steps {
             let change = |fill: &mut dyn FnMut(&mut dyn Batch)| {
                 if buffer.write(fill).unwrap() >= 100 {
@@ -86,6 +87,7 @@ proptest! {
             };
             match step {
                 Step::Put(key, value) => {
+                    written.push(key.clone());
                     let is_new = !plain.contains_key(&key);
                     change(&mut |batch| match is_new {
                         true => batch.insert(&key, &value),
@@ -110,6 +112,8 @@ proptest! {
             let found = buffer.get(key).unwrap();
             prop_assert_eq!(found.as_ref(), Some(value));
         }
+        let expected: Vec<_> = written.iter().map(|key| plain.get(key).cloned()).collect();
+        prop_assert_eq!(buffer.get_many(&written).unwrap(), expected);
         // Near and far ones, and some that have no row.
         for distance in [1, 3, 11] {
             let mut get = buffer.getter(distance == 1);
