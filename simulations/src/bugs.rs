@@ -201,6 +201,8 @@ bugs! {
     ArchiveSkipsAhead,
     /// A leader keeps leading for as long as its heartbeats are acknowledged.
     NeverGivesWay,
+    /// An id is known only for as long as it is in memory.
+    IdsNotStored,
 }
 
 impl Bug {
@@ -210,6 +212,7 @@ impl Bug {
         match self {
             Self::PositionBeyondBranchCounts | Self::ArchiveSkipsAhead => Scenario::Disaster,
             Self::NeverGivesWay => Scenario::Partial,
+            Self::IdsNotStored => Scenario::Members,
             _ => Scenario::Faults,
         }
     }

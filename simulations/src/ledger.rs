@@ -1,5 +1,6 @@
 //! A client that keeps its own record of which messages were acknowledged, and which it has received.
 
+use crate::bugs::{self, Bug};
 use crate::canary::NAME;
 use crate::run::Notes;
 use crate::workload::Clients;
@@ -133,11 +134,13 @@ async fn prepare(cluster: &Cluster, name: &str) {
         delivery: true,
         ..Default::default()
     };
+    let mut config = InterfaceConfig::default();
+    if bugs::has(Bug::IdsNotStored) {
+        config.dedup_messages = ordo_core::limits::DEDUP_MESSAGES_DEFAULT - 1;
+    }
     while admin.release_interfaces(release.clone()).await.is_err() {
         // The next release shows whether it exists.
-        let _ = admin
-            .create_interface(name, InterfaceConfig::default())
-            .await;
+        let _ = admin.create_interface(name, config.clone()).await;
         sleep(AGAIN).await;
     }
 }
