@@ -172,6 +172,7 @@ impl From<proto::Interface> for Interface {
     fn from(wire: proto::Interface) -> Self {
         let instance = instance::of(&wire);
         let config = wire.config.unwrap_or_default();
+        let keep_id_hours = crate::settings::id_hours(&config);
         let destinations = config.destinations;
         let with_config = |state| Destination::configured(state, &destinations);
         Self {
@@ -210,9 +211,7 @@ impl From<proto::Interface> for Interface {
             keep_payload_hours: config.keep_payload_hours,
             keep_original: config.keep_original.unwrap_or(false),
             keep_record_hours: config.keep_record_hours,
-            keep_id_hours: config
-                .keep_id_hours
-                .unwrap_or(ordo_core::limits::DEDUP_HOURS as u32),
+            keep_id_hours,
             kept_headers: config.kept_headers.unwrap_or_default().names,
             indexed_headers: config.indexed_headers,
             index_message_ids: config.index_message_ids,
