@@ -70,7 +70,10 @@ fn mark_stored(
     known: &mut [bool],
 ) -> Result<(), StoreError> {
     for (place, id) in query.message_ids.iter().copied().enumerate() {
-        known[place] |= match query.digests.get(place) {
+        if known[place] {
+            continue;
+        }
+        known[place] = match query.digests.get(place) {
             Some(digest) => {
                 store.stored_sequences(&[(interface, StoredId::new(id, *digest))])? != [None]
             }
