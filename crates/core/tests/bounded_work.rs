@@ -399,6 +399,7 @@ fn order(measured: &mut Measured) {
             order,
             ttl_ms: 1,
             key: None,
+            reopens: false,
         }),
         Command::AddItems(AddItems {
             interface,

@@ -58,6 +58,7 @@ impl Bench {
             order: ORDER,
             ttl_ms: 5_000,
             key: None,
+            reopens: false,
         }))
     }
 

@@ -97,6 +97,7 @@ impl TestState {
             order,
             ttl_ms: 0,
             key: None,
+            reopens: false,
         }));
         self.done(Command::ExpireOrder(ExpireOrder { interface, order }));
     }

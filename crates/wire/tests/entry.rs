@@ -587,6 +587,7 @@ fn orders() -> impl Strategy<Value = Command> {
                 order,
                 ttl_ms,
                 key,
+                reopens: ttl_ms % 2 == 0,
             })
         },
     );

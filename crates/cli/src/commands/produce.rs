@@ -327,7 +327,7 @@ impl Run {
                     (&mut self.waiting[0].receipt).await
                 }
             };
-            let first = &mut self.waiting[0];
+            let first = &self.waiting[0];
             let Waiting {
                 number, message_id, ..
             } = *first;

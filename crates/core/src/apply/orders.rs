@@ -23,7 +23,10 @@ impl CommandContext<'_> {
         let order = command.order;
         let corrects =
             context.level >= FeatureLevel::V3 && context.interface.may_be_corrected(order);
-        if let Some(sequence) = context.finished_as(order).filter(|_| !corrects) {
+        if !corrects
+            && !command.reopens
+            && let Some(sequence) = context.finished_as(order)
+        {
             return Ok(Reply::Ordered { sequence });
         }
         if context.interface.orders.contains_key(&order) {
@@ -192,7 +195,7 @@ impl InterfaceContext<'_> {
         self.interface.order_time(self.clock.cluster_time)
     }
 
-    /// The sequence that an order has, unless it is open again to be corrected.
+    /// The sequence that an order has, unless it is open again to be corrected or compared.
     fn finished_as(&self, id: MessageId) -> Option<Sequence> {
         let sequence = self.interface.newest_of(id);
         sequence.filter(|_| !self.interface.orders.contains_key(&id))

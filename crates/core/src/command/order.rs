@@ -19,6 +19,8 @@ pub struct BeginOrder {
     pub ttl_ms: u64,
     /// What it shares with other messages of one patient or order.
     pub key: Option<MessageKey>,
+    /// Opens the order even if it is finished, so that a repeat can be compared as a whole. Since feature level 7.
+    pub reopens: bool,
 }
 
 /// Adds items to an order.

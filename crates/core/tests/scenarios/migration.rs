@@ -302,6 +302,7 @@ fn a_switched_back_interface_takes_nothing_new_until_it_is_switched_over() {
         order: MessageId(id_of("order")),
         ttl_ms: 1_000,
         key: None,
+        reopens: false,
     });
     let reply = super::restore::apply(&mut scenario, 0, begin);
     assert_eq!(reply, Reply::Refused(Refusal::SwitchedBack));

@@ -510,6 +510,7 @@ fn an_order_does_not_age_while_ingest_is_held() {
             order,
             ttl_ms: 1_000,
             key: None,
+            reopens: false,
         })
     };
     let expire = |order| Command::ExpireOrder(ExpireOrder { interface, order });

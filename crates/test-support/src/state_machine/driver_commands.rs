@@ -490,6 +490,7 @@ fn order(
             order,
             ttl_ms: 40,
             key: MessageKey::new(&[b'a' + id % 2]).filter(|_| by_hand),
+            reopens: id.is_multiple_of(3),
         }),
         Part::Add(item, other) => {
             let payload = "x".repeat(usize::from(item % 4) + usize::from(other));

@@ -59,7 +59,10 @@ impl InterfaceModel {
     pub fn begin_order(&mut self, c: &BeginOrder, now: u64) -> Result<Reply, Refusal> {
         let newest = self.variants(c.order).last().and_then(|s| self.message(*s));
         let corrects = self.level >= FeatureLevel::V3 && newest.is_some_and(|m| m.discarded);
-        if let Some(ordered) = self.ordered(c.order).filter(|_| !corrects) {
+        if !corrects
+            && !c.reopens
+            && let Some(ordered) = self.ordered(c.order)
+        {
             return Ok(ordered);
         }
         if !self.orders.iter().any(|order| order.id == c.order) {
@@ -129,10 +132,14 @@ impl InterfaceModel {
             headers: c.headers.clone(),
             numbered: None,
             session: None,
-            key: order.key,
+            key: order.key.clone(),
             lookup: c.lookup,
         };
-        match self.ingest(&message)? {
+        let reply = self.ingest(&message);
+        if reply.is_err() {
+            self.orders.insert(at, order);
+        }
+        match reply? {
             Reply::Ingested { sequence, .. } => Ok(Reply::Ordered { sequence }),
             other => panic!("a new message was answered with {other:?}"),
         }

@@ -270,6 +270,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 order: order(&c.order_id)?,
                 ttl_ms: c.ttl_ms,
                 key: message_key(&c.key)?,
+                reopens: c.reopens,
             }),
             From::AddItems(c) => Command::AddItems(AddItems {
                 interface: interface(&c.interface_id)?,

@@ -264,6 +264,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             interface_id: id(c.interface.0),
             order_id: id(c.order.0),
             ttl_ms: c.ttl_ms,
+            reopens: c.reopens,
             key: key_to_proto(c.key.as_ref()),
         }),
         Command::AddItems(c) => To::AddItems(proto::AddItems {

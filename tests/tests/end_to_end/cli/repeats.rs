@@ -65,14 +65,49 @@ async fn messages_and_orders_are_known_beyond_memory_and_after_a_restore() {
         .ok("ordo interface release I --ingest --delivery")
         .await;
     shell.says(files, 0, "0 accepted, 1600 deduplicated").await;
-    for again in [finish.clone(), order("add", "2=b"), whole("2=b 1=a")] {
+    shell.says(&finish, 3, "begin it again").await;
+    for again in [order("add", "2=b"), whole("2=b 1=a")] {
         assert_eq!(shell.json(&again).await["sequence"], 1, "{again}");
     }
     assert_eq!(rest(&shell).await, "");
     assert_ne!(shell.run(&order("abandon", "")).await.0, 0);
     assert_eq!(shell.run(&order("add", "2=a")).await.0, 3);
     assert_eq!(shell.json(&whole("1=a 2=a")).await["sequence"], 1603);
-    shell.says(&order("add", "2=b"), 4, "it has no item").await;
+    shell.says(&order("add", "1=b"), 4, "it has no item").await;
+    assert_eq!(shell.json(&whole("1=a 2=b")).await["sequence"], 1);
+    let discard = |sequence| {
+        format!(
+            "ordo resolve I {sequence} skip --destination default && ordo dlq discard I {sequence}"
+        )
+    };
+    shell.ok(&discard(1603)).await;
+    // Someone abandons a correction before its producer has finished it.
+    shell
+        .run(&whole("1=b 2=b").replace(&finish, &order("abandon", "")))
+        .await;
+    shell.says(&finish, 3, "begin it again").await;
+    assert_eq!(shell.json(&whole("1=b 2=b")).await["sequence"], 1604);
+    // Each of these calls repeats a version, but the order repeats none.
+    shell
+        .ok(&[order("begin", ""), order("add", "1=b"), order("add", "2=a")].join(" && "))
+        .await;
+    for _ in 0..2 {
+        assert_eq!(shell.run(&finish).await.0, 4);
+    }
+    shell.run(&order("abandon", "")).await;
+    for (items, sequence) in [("2=a 1=a", 1603), ("1=a 2=b", 1), ("1=b 2=b", 1604)] {
+        assert_eq!(shell.json(&whole(items)).await["sequence"], sequence);
+    }
+    shell.ok(&discard(1604)).await;
+    let with_key = whole("1=b 2=b").replace("begin", "begin --key ann");
+    for _ in 0..2 {
+        assert_eq!(shell.json(&with_key).await["sequence"], 1605);
+    }
+    assert_eq!(shell.json(&whole("1=b 2=b")).await["sequence"], 1604);
+    assert_eq!(
+        shell.json("ordo interface show I").await["last_sequence"],
+        1605
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

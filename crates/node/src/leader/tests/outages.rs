@@ -415,6 +415,7 @@ fn no_time_is_waited_for_once_an_interface_with_deferred_messages_and_open_order
         order: MessageId(Uuid::from_u128(7)),
         ttl_ms: 3_600_000,
         key: None,
+        reopens: false,
     })]);
     assert!(world.dispatcher.is_waiting() && world.releaser.is_waiting());
     world.apply(vec![delete()]);

@@ -173,6 +173,7 @@ fn orders_and_failed_messages_keep_the_rest_of_their_time_while_held() {
         order: MessageId(Uuid::max()),
         ttl_ms: 10_000,
         key: None,
+        reopens: false,
     })]);
     world.pass(4_000);
     restore(&mut world);

@@ -13,6 +13,7 @@ mod deliveries;
 mod fingerprint;
 mod interfaces;
 mod migration;
+mod order_versions;
 pub(super) mod producer;
 mod release;
 mod repair;

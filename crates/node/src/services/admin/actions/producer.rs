@@ -1,8 +1,8 @@
 //! Begins, fills, finishes and abandons the orders that come in parts.
 
 use super::fingerprint::{self, Call};
+use super::order_versions::Versions;
 use crate::context::Context;
-use crate::leader::LeaderView;
 use crate::resources::admission::{AdmissionPermit, InterfaceView};
 use crate::resources::id_claims::IdClaim;
 use crate::services::admin::arguments::{order_of, unknown_interface};
@@ -15,10 +15,9 @@ use crate::services::views::view_named;
 use bytes::Bytes;
 use ordo_core::limits::{ORDER_TTL_MS_DEFAULT, ORDER_TTL_MS_MAX};
 use ordo_core::{
-    AbandonOrder, AddItems, BeginOrder, Command, FeatureLevel, FinishOrder, Interface,
-    InterfaceConfig, Lookup, MessageId, NewItem, Refusal, Reply,
+    AbandonOrder, AddItems, BeginOrder, Command, FeatureLevel, FinishOrder, InterfaceConfig,
+    MessageId, NewItem, Refusal, Reply, Sequence,
 };
-use ordo_storage::StateStore;
 use ordo_wire::convert::{digest, header_from_proto};
 use ordo_wire::request::{check_headers, item_key_of, message_key_of};
 use ordo_wire::status::Failure;
@@ -82,19 +81,27 @@ impl Producer {
             }
         };
         let view = self.interface_of(&request.interface).await?;
-        let begin = BeginOrder {
+        let mut begin = BeginOrder {
             interface: view.id,
             order,
             ttl_ms,
             key: message_key_of(&request.key)?,
+            reopens: false,
         };
-        let call = Call::Begin(begin.key.clone());
         let mut state = self
-            .take_in(&view, Command::BeginOrder(begin), 0, None)
+            .take_in(&view, Command::BeginOrder(begin.clone()), 0, None)
             .await?;
-        state.sequence = self
-            .repeated(&request.interface, order, state.sequence, call)
-            .await?;
+        if state.sequence != 0 {
+            let versions = self.versions(&view, order).await?;
+            begin.reopens = versions.are_compared_as_a_whole();
+            if begin.reopens {
+                state = self
+                    .take_in(&view, Command::BeginOrder(begin), 0, None)
+                    .await?;
+            } else {
+                state.sequence = versions.repeated_by(&Call::Begin(begin.key))?;
+            }
+        }
         Ok(v1::BeginOrderResponse { state: Some(state) })
     }
 
@@ -134,16 +141,9 @@ impl Producer {
             .take_in(&view, Command::AddItems(add), bytes, None)
             .await
         {
-            Ok(state) => v1::OrderState {
-                sequence: self
-                    .repeated(&request.interface, order, state.sequence, call)
-                    .await?,
-                ..state
-            },
-            Err(failure) => v1::OrderState {
-                sequence: self
-                    .repeated_late(&request.interface, order, call, failure)
-                    .await?,
+            Ok(state) if state.sequence == 0 => state,
+            finished => v1::OrderState {
+                sequence: self.repeated(&view, order, call, finished.err()).await?,
                 ..v1::OrderState::default()
             },
         };
@@ -166,11 +166,10 @@ impl Producer {
                 .map(header_from_proto)
                 .collect(),
         };
-        let name = request.interface.clone();
-        let sequence = match self.give_sequence(order, request).await {
-            Ok((sequence, true)) => sequence,
-            Ok((sequence, false)) => self.repeated(&name, order, sequence, call).await?,
-            Err(failure) => self.repeated_late(&name, order, call, failure).await?,
+        let view = self.interface_of(&request.interface).await?;
+        let sequence = match self.give_sequence(&view, order, request).await {
+            Ok(Some(sequence)) => sequence,
+            finished => self.repeated(&view, order, call, finished.err()).await?,
         };
         Ok(v1::FinishOrderResponse { sequence })
     }
@@ -186,126 +185,60 @@ impl Producer {
             order,
             by_hand: request.expired,
         };
-        match self
+        let reply = self
             .change(Command::AbandonOrder(abandon), Vec::new())
-            .await?
-        {
-            Reply::Ordered { sequence } => Ok(v1::AbandonOrderResponse {
-                sequence: sequence.0,
-            }),
+            .await?;
+        let sequence = match reply {
+            Reply::Ordered { sequence } => sequence,
+            _ if request.expired => Sequence::ZERO,
             // A producer must not take an order for withdrawn that it has finished before.
-            _ => match self.look_up(&view, order, Vec::new()).await? {
-                Lookup::Found(sequence) if !request.expired => Ok(v1::AbandonOrderResponse {
-                    sequence: sequence.0,
-                }),
-                _ => Ok(v1::AbandonOrderResponse::default()),
-            },
-        }
-    }
-
-    /// Checks a call that was answered with `sequence` because its order is finished; 0 says that it is open. Returns the
-    /// sequence of the order, or of its correction, that the call repeats.
-    async fn repeated(
-        &self,
-        name: &str,
-        order: MessageId,
-        sequence: u64,
-        call: Call,
-    ) -> Result<u64, Failure> {
-        if sequence == 0 {
-            return Ok(0);
-        }
-        let look = move |there: &Interface, view: &LeaderView<'_>| {
-            (there.id, there.all_of(order), view.state.level())
+            _ => self
+                .versions(&view, order)
+                .await?
+                .newest_stored
+                .unwrap_or_default(),
         };
-        let (interface, sequences, level) = self.reader.read_interface(name, true, look).await?;
-        if level < FeatureLevel::V3 {
-            // Nothing is kept to compare it with.
-            return Ok(sequence);
-        }
-        let compare = move |store: &StateStore| {
-            let mut difference = None;
-            // Not the stored versions too: a mix of the items of two would pass as a repeat, call by call.
-            for sequence in sequences {
-                let fingerprint = store.fingerprint(interface, sequence)?.unwrap_or_default();
-                match call.difference(&fingerprint) {
-                    None => return Ok(Ok(sequence.0)),
-                    some => difference = difference.or(some),
-                }
-            }
-            Ok(Err(
-                difference.unwrap_or_else(|| "it is no longer known".to_owned())
-            ))
-        };
-        let compared = self.reader.read_store(compare).await?;
-        compared.map_err(|difference| {
-            let text = format!(
-                "order {order} is finished as sequence {sequence}, and {difference}; nothing changed. To correct it, discard \
-                 its dead letter and begin it again"
-            );
-            Failure::new(Reason::ConflictingItem, text)
+        Ok(v1::AbandonOrderResponse {
+            sequence: sequence.0,
         })
     }
 
-    /// Answers a call about an order that memory does not know, if it repeats one that the store does. Otherwise
-    /// `failure` stands.
-    async fn repeated_late(
-        &self,
-        name: &str,
-        order: MessageId,
-        call: Call,
-        failure: Failure,
-    ) -> Result<u64, Failure> {
-        if failure.reason != Reason::UnknownOrder {
-            return Err(failure);
-        }
-        let view = self.interface_of(name).await?;
-        match self.look_up(&view, order, vec![call]).await? {
-            Lookup::Found(sequence) => Ok(sequence.0),
-            Lookup::Absent | Lookup::Skipped => Err(failure),
-        }
+    async fn versions(&self, view: &InterfaceView, order: MessageId) -> Result<Versions, Failure> {
+        Versions::read(&self.reader, &view.name, order).await
     }
 
-    /// Looks among the stored ids for an order that all of these calls repeat. It compares fingerprints, because the
-    /// digest depends on the order in which the items arrived.
-    async fn look_up(
+    /// Returns the sequence of the finished order that a call repeats. If memory has refused the call, that `failure`
+    /// stands unless the store knows the order.
+    async fn repeated(
         &self,
         view: &InterfaceView,
         order: MessageId,
-        calls: Vec<Call>,
-    ) -> Result<Lookup, Failure> {
-        if !view
-            .config()
-            .stores_ids(self.reader.context.peers.levels.cluster.get())
-        {
-            return Ok(Lookup::Skipped);
-        }
-        let interface = view.id;
-        let find = move |store: &StateStore| {
-            for sequence in store.uses_of_id(interface, order)?.into_iter().rev() {
-                let fingerprint = store.fingerprint(interface, sequence)?.unwrap_or_default();
-                if calls
-                    .iter()
-                    .all(|call| call.difference(&fingerprint).is_none())
-                {
-                    return Ok(Lookup::Found(sequence));
-                }
+        call: Call,
+        failure: Option<Failure>,
+    ) -> Result<u64, Failure> {
+        match failure {
+            Some(failure) if failure.reason != Reason::UnknownOrder => Err(failure),
+            _ => {
+                let repeated = self.versions(view, order).await?.repeated_by(&call);
+                repeated.map_err(|refusal| match failure {
+                    Some(unknown) if refusal.reason == Reason::ConflictingItem => unknown,
+                    _ => refusal,
+                })
             }
-            Ok(Lookup::Absent)
-        };
-        self.reader.read_store(find).await
+        }
     }
 
     /// Puts the items together and proposes the message. Apply compares their number, since more may come meanwhile.
-    /// Returns the order's sequence, and whether it was proposed by this call.
+    /// Returns the order's sequence, or `None` if it was finished before this call.
     async fn give_sequence(
         &self,
+        view: &Arc<InterfaceView>,
         order: MessageId,
         request: v1::FinishOrderRequest,
-    ) -> Result<(u64, bool), Failure> {
+    ) -> Result<Option<u64>, Failure> {
         let (interface, found) = self.reader.find_order(&request.interface, order).await?;
         let there = match found {
-            Found::Sequence(sequence) => return Ok((sequence, false)),
+            Found::Sequence(_) => return Ok(None),
             Found::Open(there) => there,
             Found::Unknown => return Err(Failure::from(&Refusal::UnknownOrder(order))),
         };
@@ -321,7 +254,7 @@ impl Producer {
             Ok(payloads) => payloads,
             // An earlier try of this very call may have finished it meanwhile.
             Err(failure) => match self.reader.find_order(&request.interface, order).await?.1 {
-                Found::Sequence(sequence) => return Ok((sequence, false)),
+                Found::Sequence(_) => return Ok(None),
                 Found::Open(_) | Found::Unknown => return Err(failure),
             },
         };
@@ -346,7 +279,7 @@ impl Producer {
         }
         let bytes = payload.len() as u64;
         let digests = in_order.iter().map(|(key, item)| (*key, item.digest));
-        let calls = vec![
+        let calls = [
             Call::Begin(there.row.key.clone()),
             Call::Add(
                 digests
@@ -360,22 +293,29 @@ impl Producer {
                 headers: headers.clone(),
             },
         ];
-        let view = self.interface_of(&request.interface).await?;
         let claims = &self.reader.context.admission.id_claims;
         let claim = claims.claim(vec![(interface, order)]).await;
+        let versions = self.versions(view, order).await?;
+        let fingerprint = fingerprint::of(&sha256, &compared, there.row.key.as_ref(), digests);
+        // The usual digest leaves out the key, so a correction of the key alone would pass for a repeat.
+        let digest = if level >= FeatureLevel::V7 && versions.find(&calls[1..]).is_some() {
+            digest(&fingerprint, &[])
+        } else {
+            digest(&payload, &compared)
+        };
         let finish = FinishOrder {
-            lookup: self.look_up(&view, order, calls).await?,
-            fingerprint: fingerprint::of(&sha256, &compared, there.row.key.as_ref(), digests),
+            lookup: versions.look_up(&calls),
+            fingerprint,
             interface,
             order,
             items,
-            digest: digest(&payload, &compared),
+            digest,
             payload,
             headers,
             by_hand: request.expired,
         };
-        let state = self.take_in(&view, Command::FinishOrder(finish), bytes, Some(claim));
-        Ok((state.await?.sequence, true))
+        let state = self.take_in(view, Command::FinishOrder(finish), bytes, Some(claim));
+        Ok(Some(state.await?.sequence))
     }
 
     async fn interface_of(&self, name: &str) -> Result<Arc<InterfaceView>, Failure> {

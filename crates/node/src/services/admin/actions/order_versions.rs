@@ -1,0 +1,127 @@
+//! Decides whether calls repeat a finished multipart order.
+//!
+//! An id has several versions after a correction, or after it was used again. Say that version 1 is soup and tea, and
+//! version 2 is fish and wine. Each call of an order for soup and wine repeats one of them, and yet the order repeats
+//! neither. So from feature level 7 on, `begin` opens such an order again and `finish` compares all of it.
+
+use super::fingerprint::Call;
+use crate::leader::LeaderView;
+use crate::services::admin::queries::Reader;
+use bytes::Bytes;
+use ordo_core::{Digest, FeatureLevel, Interface, Lookup, MessageId, Refusal, Sequence};
+use ordo_storage::StateStore;
+use ordo_wire::status::Failure;
+use ordo_wire::v1::Reason;
+use std::collections::BTreeSet;
+
+/// What was finished under one id, as far as memory and the store know.
+pub(super) struct Versions {
+    order: MessageId,
+    level: FeatureLevel,
+    stores_ids: bool,
+    /// True if other contents under this id would be a new message, and not a conflict.
+    is_reusable: bool,
+    /// The newest comes first.
+    fingerprints: Vec<(Sequence, Bytes)>,
+    /// The newest version that has a row among the stored ids.
+    pub(super) newest_stored: Option<Sequence>,
+}
+
+impl Versions {
+    pub(super) async fn read(
+        reader: &Reader,
+        name: &str,
+        order: MessageId,
+    ) -> Result<Self, Failure> {
+        let look = move |interface: &Interface, view: &LeaderView<'_>| {
+            let level = view.state.level();
+            (
+                interface.id,
+                interface.all_of(order),
+                level,
+                interface.config.stores_ids(level),
+                !interface.is_known(order, Digest([0; 16])),
+            )
+        };
+        let (interface, in_memory, level, stores_ids, is_reusable) =
+            reader.read_interface(name, true, look).await?;
+        let read = move |store: &StateStore| {
+            let mut sequences = if stores_ids {
+                store.uses_of_id(interface, order)?
+            } else {
+                BTreeSet::new()
+            };
+            let newest_stored = sequences.last().copied();
+            sequences.extend(in_memory);
+            let mut fingerprints = Vec::new();
+            for sequence in sequences.into_iter().rev() {
+                fingerprints.push((
+                    sequence,
+                    store.fingerprint(interface, sequence)?.unwrap_or_default(),
+                ));
+            }
+            Ok(Self {
+                order,
+                level,
+                stores_ids,
+                is_reusable,
+                fingerprints,
+                newest_stored,
+            })
+        };
+        reader.read_store(read).await
+    }
+
+    pub(super) fn are_compared_as_a_whole(&self) -> bool {
+        self.level >= FeatureLevel::V7 && self.fingerprints.len() > 1
+    }
+
+    /// Returns the sequence of the version that a call outside an open order repeats.
+    pub(super) fn repeated_by(&self, call: &Call) -> Result<u64, Failure> {
+        let order = self.order;
+        let Some((Sequence(newest), fingerprint)) = self.fingerprints.first() else {
+            return Err(Failure::from(&Refusal::UnknownOrder(order)));
+        };
+        if self.level < FeatureLevel::V3 {
+            // Nothing is kept to compare it with.
+            return Ok(*newest);
+        }
+        // The caller may have begun other items, which were abandoned or lost in a restore. Their number does not show that.
+        let names_no_contents = matches!(call, Call::Finish { sha256, .. } if sha256.is_empty());
+        if self.level >= FeatureLevel::V7 && self.is_reusable && names_no_contents {
+            let text = format!(
+                "order {order} is not open, and this call may or may not repeat sequence {newest}; begin it again"
+            );
+            return Err(Failure::new(Reason::UnknownOrder, text));
+        }
+        if let Some(repeated) = self.find(std::slice::from_ref(call)) {
+            return Ok(repeated.0);
+        }
+        let difference = call.difference(fingerprint).unwrap_or_default();
+        let text = format!(
+            "order {order} is finished as sequence {newest}, and {difference}; nothing changed. To correct it, discard its \
+             dead letter and begin it again"
+        );
+        Err(Failure::new(Reason::ConflictingItem, text))
+    }
+
+    /// Looks for the version that a whole order repeats. Its digest would not do, because that depends on the order in
+    /// which the items arrived.
+    pub(super) fn look_up(&self, calls: &[Call]) -> Lookup {
+        match self.find(calls) {
+            Some(sequence) if self.level >= FeatureLevel::V7 => Lookup::Found(sequence),
+            None if self.stores_ids => Lookup::Absent,
+            _ => Lookup::Skipped,
+        }
+    }
+
+    /// The newest version that all of these calls repeat.
+    pub(super) fn find(&self, calls: &[Call]) -> Option<Sequence> {
+        let (sequence, _) = self.fingerprints.iter().find(|(_, fingerprint)| {
+            calls
+                .iter()
+                .all(|call| call.difference(fingerprint).is_none())
+        })?;
+        Some(*sequence)
+    }
+}
