@@ -298,6 +298,8 @@ impl SimHost {
 
     /// Records that the node stopped by itself.
     pub fn stopped(&self, why: String) {
+        // The directory has another name in each run, and a trace must repeat.
+        let why = why.replace(&self.directory.display().to_string(), &self.name);
         self.notes
             .line(format_args!("{} stopped: {why}", self.name));
         let mut state = self.lock();
