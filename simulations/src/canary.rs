@@ -27,10 +27,17 @@ pub struct Canary {
     pub skipped: Cell<u64>,
     /// Number of large messages that it is to send next.
     pub sends_large: Cell<u64>,
+    /// The most stages that a message passes, each of which returns a payload of the same size.
+    pub stages_max: Cell<u64>,
 }
 
 /// Sends and receives for ever.
 pub async fn run(cluster: Cluster, canary: &Canary, has_stage: bool) {
+    if has_stage {
+        canary
+            .stages_max
+            .set(LISTS.map(str::len).into_iter().fold(0, usize::max) as u64);
+    }
     let admin = cluster.admin();
     let config = || InterfaceConfig {
         stages: stages(if has_stage { LISTS[0] } else { "" }),

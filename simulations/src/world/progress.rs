@@ -83,10 +83,11 @@ impl World<'_, Workload> {
             for host in &self.hosts {
                 host.degrade(|it| it.narrow_links(self.node_names(), rate));
             }
-            // They get the time to cross the link once.
+            // They get the time to cross the link once, and once more as the result of each stage.
             let large = self.rng.random_range(1..=6);
             self.workload.canary.sends_large.set(large);
-            self.pass(large * canary::LARGE_PAYLOAD_BYTES as u64 * 1_000 / rate)?;
+            let crossings = large * (1 + self.workload.canary.stages_max.get());
+            self.pass(crossings * canary::LARGE_PAYLOAD_BYTES as u64 * 1_000 / rate)?;
         }
         self.pass(5_000)?;
         self.delivers("a_slow_cluster_delivers")?;
