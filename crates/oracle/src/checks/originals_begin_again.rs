@@ -71,8 +71,23 @@ fn check_deliveries(
         let has_begun_again = if history.shape.stages.is_empty() {
             is_original(*digest)
         } else {
-            let mut later = history.assigned.iter().filter(|it| it.at > operate.at);
-            later.any(|it| it.sequence == sequence && it.stage == Some(0) && is_original(it.digest))
+            let mut runs = history
+                .assigned
+                .iter()
+                .filter(|assigned| {
+                    assigned.at > operate.at
+                        && assigned.sequence == sequence
+                        && assigned.stage == Some(0)
+                })
+                .peekable();
+            if runs.peek().is_some() {
+                runs.any(|assigned| is_original(assigned.digest))
+            } else {
+                // A worker that guesses the turn can complete the stage without having seen the payload.
+                history.reports.iter().any(|report| {
+                    report.at > operate.at && report.sequence == sequence && report.stage == Some(0)
+                })
+            }
         };
         ensure!(
             has_begun_again,
