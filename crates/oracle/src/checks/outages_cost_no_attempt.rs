@@ -1,4 +1,4 @@
-//! An assignment counts the failed attempts that were reported, and neither deferrals nor outages (guarantee 9).
+//! An assignment counts the failed attempts that were reported, up to the stage's limit, and neither deferrals nor outages (guarantee 9).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use super::{Seen, ensure};
 use crate::history::ReportKind;
 use crate::interface_history::{InterfaceHistory, Step};
 
-pub(super) const SENTENCE: &str = "An assignment counts the failed attempts that were reported, and neither deferrals nor outages (guarantee 9).";
+pub(super) const SENTENCE: &str = "An assignment counts the failed attempts that were reported, up to the stage's limit, and neither deferrals nor outages (guarantee 9).";
 pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
@@ -27,6 +27,16 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                 if history.is_made(assigned.sequence) {
                     continue;
                 }
+                let limit = assigned
+                    .stage
+                    .map(|stage| history.shape.stages[stage].max_attempts);
+                ensure!(
+                    limit.is_none_or(|limit| assigned.attempts < limit),
+                    [assigned.at],
+                    "sequence {} comes to stage {} although its attempts are used up",
+                    assigned.sequence,
+                    assigned.stage_name
+                );
                 let turns = failed.get(&(assigned.sequence, assigned.stage));
                 let known = turns.map_or(0, |turns| turns.range(..assigned.turn).count());
                 ensure!(
