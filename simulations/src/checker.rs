@@ -4,7 +4,7 @@ use crate::run::Notes;
 use crate::sim_host::SimHost;
 use openraft::async_runtime::WatchReceiver;
 use openraft::vote::RaftLeaderId;
-use ordo_core::{InterfaceId, Sequence, StageNumber, State};
+use ordo_core::{Incarnation, InterfaceId, RunPosition, Sequence, StageNumber, State};
 use ordo_storage::{Entry, EntryPayload, LeaderId, LogId, Vote};
 use ordo_test_support::MemoryRows;
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,6 +61,8 @@ struct Node {
     batches: usize,
     progress: BTreeMap<InterfaceId, InterfaceProgress>,
     status: Option<RaftStatus>,
+    /// The position in the leader's run after the last apply batch. A restore begins the runs anew.
+    run: Option<(Incarnation, RunPosition)>,
 }
 
 /// Positions of an interface that may only grow.
@@ -265,6 +267,7 @@ impl Watch {
         node.applied = 0;
         node.leads_from = None;
         node.progress.clear();
+        node.run = None;
         self.notes.line(format_args!(
             "{} opens its log: ({purged}, {}] {vote:?}",
             host.name, node.acknowledged
@@ -389,6 +392,16 @@ impl Watch {
         self.check_pauses(node, host, state, first..=last);
         node.applied = last;
         node.batches += 1;
+        if let Some((incarnation, before)) =
+            node.run.replace((state.incarnation(), state.position()))
+            && incarnation == state.incarnation()
+            && state.position() < before
+        {
+            self.broken(
+                "void_runs_stay_void",
+                format_args!("{} goes back to an earlier run at {last}", host.name),
+            );
+        }
         let interfaces = state.interfaces().count();
         if node
             .batches
