@@ -124,9 +124,9 @@ section_sweep() {
     "$target/debug/simulations" --scenario progress --seed 1406
 }
 
+# The search takes hundreds of seeds, so optimizing the program saves more time than it takes.
 section_planted() {
-    build --quiet
-    "$target/debug/simulations" --mutants --jobs "$(nproc)"
+    cargo run --locked --release --package simulations -- --mutants --jobs "$(nproc)"
 }
 
 section_full() {

@@ -31,7 +31,7 @@ section_simulations() {
     nice -n 5 "$target/debug/simulations" --scenario disaster --from 5 --replay 1 --seeds 4 --jobs "$(nproc)"
     nice -n 5 "$target/debug/simulations" --scenario partial --seeds 2 --jobs "$(nproc)"
     nice -n 5 "$target/debug/simulations" --scenario progress --seeds 3 --jobs "$(nproc)"
-    nice -n 5 "$target/debug/simulations" --scenario members --seeds 6 --jobs "$(nproc)"
+    nice -n 5 "$target/debug/simulations" --scenario members --replay 1 --seeds 6 --jobs "$(nproc)"
     # A leader of the other history announces a commit beyond a follower's log.
     nice -n 5 "$target/debug/simulations" --scenario members --seed 1155
     # A request arrives at the instant at which the previous one is answered.
