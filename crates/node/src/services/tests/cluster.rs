@@ -141,6 +141,18 @@ impl Cluster {
         let node = loop {
             let mut config = self.config(node_id);
             adjust(&mut config, &mut seams);
+            let for_retry = Seams {
+                public: None,
+                peer: None,
+                http: None,
+                dial: Arc::clone(&seams.dial),
+                wall: Arc::clone(&seams.wall),
+                boot: seams.boot.clone(),
+                resources: seams.resources.clone(),
+                storage: None,
+                repository: seams.repository.clone(),
+                ..seams
+            };
             let error = match start(config, seams).await {
                 Ok(node) => break node,
                 Err(error) => error,
@@ -152,7 +164,7 @@ impl Cluster {
             };
             assert!(held && Instant::now() < deadline, "{error}");
             sleep(Duration::from_millis(5)).await;
-            seams = Seams::default();
+            seams = for_retry;
         };
         self.nodes.insert(node_id, node);
     }
