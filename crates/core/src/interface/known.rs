@@ -177,7 +177,8 @@ impl Interface {
     }
 
     /// True if another payload under this id would correct a message whose dead letter was discarded.
-    pub(crate) fn may_be_corrected(&self, id: MessageId) -> bool {
+    #[must_use]
+    pub fn may_be_corrected(&self, id: MessageId) -> bool {
         let newest = self.variants.of(id).next();
         newest.is_some_and(|(_, variant)| variant.discarded)
     }

@@ -73,7 +73,7 @@ async fn messages_and_orders_are_known_beyond_memory_and_after_a_restore() {
     assert_ne!(shell.run(&order("abandon", "")).await.0, 0);
     assert_eq!(shell.run(&order("add", "2=a")).await.0, 3);
     assert_eq!(shell.json(&whole("1=a 2=a")).await["sequence"], 1603);
-    shell.says(&order("add", "1=b"), 4, "it has no item").await;
+    shell.says(&order("add", "2=b"), 4, "it has no item").await;
     assert_eq!(shell.json(&whole("1=a 2=b")).await["sequence"], 1);
     let discard = |sequence| {
         format!(

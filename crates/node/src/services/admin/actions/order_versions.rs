@@ -8,7 +8,7 @@ use super::fingerprint::Call;
 use crate::leader::LeaderView;
 use crate::services::admin::queries::Reader;
 use bytes::Bytes;
-use ordo_core::{Digest, FeatureLevel, Interface, Lookup, MessageId, Refusal, Sequence};
+use ordo_core::{FeatureLevel, Interface, Lookup, MessageId, Refusal, Sequence};
 use ordo_storage::StateStore;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
@@ -17,10 +17,11 @@ use std::collections::BTreeSet;
 /// What was finished under one id, as far as memory and the store know.
 pub(super) struct Versions {
     order: MessageId,
-    level: FeatureLevel,
+    pub(super) level: FeatureLevel,
     stores_ids: bool,
     /// True if other contents under this id would be a new message, and not a conflict.
     is_reusable: bool,
+    in_memory: Vec<Sequence>,
     /// The newest comes first.
     fingerprints: Vec<(Sequence, Bytes)>,
     /// The newest version that has a row among the stored ids.
@@ -40,10 +41,10 @@ impl Versions {
                 interface.all_of(order),
                 level,
                 interface.config.stores_ids(level),
-                !interface.is_known(order, Digest([0; 16])),
+                interface.may_be_corrected(order),
             )
         };
-        let (interface, in_memory, level, stores_ids, is_reusable) =
+        let (interface, in_memory, level, stores_ids, may_be_corrected) =
             reader.read_interface(name, true, look).await?;
         let read = move |store: &StateStore| {
             let mut sequences = if stores_ids {
@@ -52,7 +53,7 @@ impl Versions {
                 BTreeSet::new()
             };
             let newest_stored = sequences.last().copied();
-            sequences.extend(in_memory);
+            sequences.extend(&in_memory);
             let mut fingerprints = Vec::new();
             for sequence in sequences.into_iter().rev() {
                 fingerprints.push((
@@ -64,7 +65,8 @@ impl Versions {
                 order,
                 level,
                 stores_ids,
-                is_reusable,
+                is_reusable: may_be_corrected || in_memory.is_empty(),
+                in_memory,
                 fingerprints,
                 newest_stored,
             })
@@ -94,7 +96,10 @@ impl Versions {
             );
             return Err(Failure::new(Reason::UnknownOrder, text));
         }
-        if let Some(repeated) = self.find(std::slice::from_ref(call)) {
+        // The other calls may have matched the version in memory, so a match with an older one could complete a mix.
+        let is_current =
+            |sequence: &Sequence| self.in_memory.is_empty() || self.in_memory.contains(sequence);
+        if let Some(repeated) = self.find(std::slice::from_ref(call)).filter(is_current) {
             return Ok(repeated.0);
         }
         let difference = call.difference(fingerprint).unwrap_or_default();

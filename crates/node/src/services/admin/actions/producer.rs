@@ -271,7 +271,10 @@ impl Producer {
         let payload = Bytes::from(message.encode_to_vec());
         let headers: Vec<_> = request.headers.into_iter().map(header_from_proto).collect();
         let mut compared = fingerprint::without_trace(&headers);
-        let level = self.reader.read(true, |view| view.state.level()).await?;
+        let claims = &self.reader.context.admission.id_claims;
+        let claim = claims.claim(vec![(interface, order)]).await;
+        let versions = self.versions(view, order).await?;
+        let level = versions.level;
         if level < FeatureLevel::V4 {
             compared.clone_from(&headers);
         } else if level >= FeatureLevel::V5 {
@@ -293,9 +296,6 @@ impl Producer {
                 headers: headers.clone(),
             },
         ];
-        let claims = &self.reader.context.admission.id_claims;
-        let claim = claims.claim(vec![(interface, order)]).await;
-        let versions = self.versions(view, order).await?;
         let fingerprint = fingerprint::of(&sha256, &compared, there.row.key.as_ref(), digests);
         // The usual digest leaves out the key, so a correction of the key alone would pass for a repeat.
         let digest = if level >= FeatureLevel::V7 && versions.find(&calls[1..]).is_some() {
