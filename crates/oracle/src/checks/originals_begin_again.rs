@@ -1,7 +1,7 @@
 //! What is reprocessed, or redriven from its original, begins at the first stage as its producer sent it, and goes only where the operator said (guarantee 10).
 
 use super::{Seen, ensure};
-use crate::history::{Content, OperateResult, OperatorAction};
+use crate::history::{Content, OperateResult, OperatorAction, ReportKind};
 use crate::interface_history::{InterfaceHistory, Operate};
 
 pub(super) const SENTENCE: &str = "What is reprocessed, or redriven from its original, begins at the first stage as its producer sent it, and goes only where the operator said (guarantee 10).";
@@ -85,7 +85,11 @@ fn check_deliveries(
             } else {
                 // A worker that guesses the turn can complete the stage without having seen the payload.
                 history.reports.iter().any(|report| {
-                    report.at > operate.at && report.sequence == sequence && report.stage == Some(0)
+                    report.at > operate.at
+                        && report.sequence == sequence
+                        && report.stage == Some(0)
+                        && matches!(report.kind, ReportKind::Complete { .. })
+                        && report.may_count()
                 })
             }
         };
