@@ -4,6 +4,7 @@
 //! into a worker's reports. Reasons and logs name an endpoint by `host:port` only: the path and query of its URL may
 //! contain a secret, and a response's body may contain patient data.
 
+mod body;
 mod connection;
 mod endpoint;
 mod headers;

@@ -16,6 +16,7 @@ pub mod lease;
 pub mod limits;
 pub mod mask;
 pub mod migration;
+pub mod order;
 pub mod reason_id;
 pub mod request;
 pub mod shape;

@@ -59,6 +59,9 @@ async fn http_endpoints_are_receivers_and_stages() {
         Box::pin(stages::a_wrong_url_and_five_rejections_suspend_a_stage(
             &world
         )),
+        Box::pin(stages::only_what_the_endpoint_meant_replaces_a_payload(
+            &world
+        )),
         Box::pin(security::secrets_rotate_without_a_restart(&world)),
         Box::pin(security::https_needs_a_trusted_endpoint_and_a_client_certificate(&world)),
         Box::pin(security::check_names_an_unusable_secret_without_showing_it(

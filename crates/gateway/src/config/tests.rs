@@ -308,7 +308,7 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
         format!("listen[1].ignored is \"MSH-2\"; allowed: {fields}"),
         format!("listen[1].ignored is \"PID\"; allowed: {fields}"),
         "send[0].address is missing; allowed: \"host:port\", or url instead".to_owned(),
-        "send[0].adress is not a key of the configuration; allowed: interface, destination, address, charset, match, await, replies, application_replies, on_ae, on_ar, connection, connections, tls, url, secret_file, authorization_file, content_type, timeout_ms, concurrency, retry_after_ms_max, rejects_max, status".to_owned(),
+        "send[0].adress is not a key of the configuration; allowed: interface, destination, address, charset, match, await, replies, application_replies, on_ae, on_ar, connection, connections, tls, url, secret_file, authorization_file, content_type, timeout_ms, concurrency, retry_after_ms_max, rejects_max, status, require_outcome, orders_as_json".to_owned(),
         "send[2].match is \"loose\"; allowed: \"strict\", \"lenient\" or \"any\"".to_owned(),
         "send[2].await is \"CA\"; allowed: \"commit\" or \"application\"".to_owned(),
         "send[2].connection is 1; allowed: \"keep\" or \"per_message\"".to_owned(),

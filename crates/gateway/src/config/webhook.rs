@@ -30,7 +30,7 @@ const MLLP_KEYS: [&str; 10] = [
     "connection",
     "connections",
 ];
-const WEBHOOK_KEYS: [&str; 9] = [
+const WEBHOOK_KEYS: [&str; 11] = [
     "url",
     "secret_file",
     "authorization_file",
@@ -40,6 +40,8 @@ const WEBHOOK_KEYS: [&str; 9] = [
     "retry_after_ms_max",
     "rejects_max",
     "status",
+    "require_outcome",
+    "orders_as_json",
 ];
 
 /// An HTTP endpoint, which is called as the Standard Webhooks specification says.
@@ -63,6 +65,10 @@ pub struct WebhookConfig {
     pub rejects_max: u32,
     /// Meaning of each status.
     pub status: StatusRules,
+    /// A 2xx response counts only with the header `ordo-outcome`, and a body only with a known length.
+    pub require_outcome: bool,
+    /// Multipart orders are posted as JSON instead of protobuf.
+    pub orders_as_json: bool,
 }
 
 /// A stage that an HTTP endpoint works on.
@@ -122,6 +128,8 @@ impl WebhookConfig {
             retry_after_max: Duration::from_secs(60 * 60),
             rejects_max: 5,
             status: StatusRules::default(),
+            require_outcome: false,
+            orders_as_json: false,
         }
     }
 }
@@ -258,6 +266,16 @@ fn read(table: &mut Table<'_>) -> WebhookConfig {
     table.set("rejects_max", &mut webhook.rejects_max, allowed);
     let status = table.get_if("status", STATUS_ALLOWED, StatusRules::is_valid);
     webhook.status = status.unwrap_or_default();
+    table.set(
+        "require_outcome",
+        &mut webhook.require_outcome,
+        "true or false",
+    );
+    table.set(
+        "orders_as_json",
+        &mut webhook.orders_as_json,
+        "true or false",
+    );
     webhook
 }
 

@@ -11,6 +11,7 @@ use ordo_client::Uuid;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
+use super::body;
 use super::connection::{Connection, describe, refusal_in};
 use super::headers::{retry_after, set};
 use super::secrets::Secrets;
@@ -127,7 +128,36 @@ impl Endpoint {
     }
 
     pub(super) fn meaning(&self, response: &Response) -> OnStatus {
+        if self.lacks_outcome(response) {
+            return OnStatus::Unavailable;
+        }
         self.config.status.of(response.status.as_u16())
+    }
+
+    /// Like [`Self::meaning`], for a receiver. With `require_outcome`, that header decides about a 2xx response.
+    pub(super) fn answer(&self, response: &Response) -> OnStatus {
+        let meaning = self.meaning(response);
+        if meaning != OnStatus::Ack || !self.config.require_outcome {
+            return meaning;
+        }
+        let mut outcomes = response
+            .headers
+            .get_all("ordo-outcome")
+            .iter()
+            .map(|value| value.as_bytes());
+        match outcomes.find(|outcome| !matches!(*outcome, b"ack" | b"complete")) {
+            None => OnStatus::Ack,
+            Some(b"retry") => OnStatus::Retry,
+            Some(b"reject") => OnStatus::Reject,
+            Some(_) => OnStatus::Hold,
+        }
+    }
+
+    /// Returns true for a success that may come from something in front of the endpoint, such as a maintenance page.
+    fn lacks_outcome(&self, response: &Response) -> bool {
+        self.config.require_outcome
+            && response.status.is_success()
+            && !response.headers.contains_key("ordo-outcome")
     }
 
     /// The longer of `backoff` and what the response asks for, up to the cap.
@@ -146,6 +176,9 @@ impl Endpoint {
         );
         match response.own_reason() {
             Some(text) => format!("{reason}: {text}"),
+            None if self.lacks_outcome(response) => {
+                format!("{reason}, without the header ordo-outcome")
+            }
             None => reason,
         }
     }
@@ -180,10 +213,11 @@ impl Endpoint {
             concat!("ordo/", env!("CARGO_PKG_VERSION")),
         );
         set(&mut map, "accept-encoding", "identity");
-        set(&mut map, "content-length", post.payload.len());
         if !map.contains_key(CONTENT_TYPE) {
             set(&mut map, "content-type", &self.config.content_type);
         }
+        let body = body::of_payload(post.payload, &mut map, self.config.orders_as_json);
+        set(&mut map, "content-length", body.len());
         if let Some(value) = &keys.authorization {
             map.insert(AUTHORIZATION, value.clone());
         }
@@ -192,9 +226,9 @@ impl Endpoint {
         set(
             &mut map,
             "webhook-signature",
-            keys.sign(&id, timestamp, &post.payload),
+            keys.sign(&id, timestamp, &body),
         );
-        let mut request = Request::new(Full::new(post.payload));
+        let mut request = Request::new(Full::new(body));
         *request.method_mut() = Method::POST;
         *request.uri_mut() = self.config.url.target.clone();
         *request.headers_mut() = map;

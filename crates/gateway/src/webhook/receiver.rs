@@ -255,7 +255,7 @@ impl Sender {
     async fn responded(&mut self, delivery: &Delivery, response: &Response) -> Answer {
         let endpoint = &self.to.endpoint;
         let (address, status) = (endpoint.address(), response.status.as_u16());
-        let meaning = endpoint.meaning(response);
+        let meaning = endpoint.answer(response);
         if meaning != OnStatus::Unavailable && self.backoff.reset() {
             tracing::info!(
                 interface = self.interface,
@@ -298,6 +298,10 @@ impl Sender {
                 let after = endpoint.pause(response, self.backoff.next());
                 Answer::unavailable_sent(after, endpoint.reason(response))
             }
+            OnStatus::Hold if endpoint.meaning(response) == OnStatus::Ack => hold(
+                delivery,
+                format!("{address}: ordo-outcome must be ack, retry or reject"),
+            ),
             OnStatus::Hold => hold(delivery, endpoint.reason(response)),
             OnStatus::Reject => self.rejected(delivery, endpoint.reason(response)).await,
         }

@@ -11,6 +11,7 @@ use ordo_server::http_content::{check_plain, is_multipart, message_headers};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::body::{has_no_length, is_cut_json, is_default};
 use super::endpoint::{BODY_BYTES_MAX, Endpoint, Post, Response};
 use super::headers::{self, HEADERS, KEY, STATE, get_bytes, retry_after, set, set_bytes};
 use crate::config::{OnStatus, StageConfig};
@@ -168,15 +169,17 @@ impl Stage {
         let earlier = self.count(assignment.interface_id(), meaning);
         let pause = endpoint.pause(&response, self.pause_min);
         match meaning {
-            OnStatus::Ack => outcome_of(response, reason, self.pause_min).unwrap_or_else(|error| {
-                tracing::warn!(
-                    ?assignment,
-                    address,
-                    error,
-                    "the endpoint's response is invalid"
-                );
-                Outcome::retry(format!("{address}: the response is invalid: {error}"))
-            }),
+            OnStatus::Ack => check_whole(&response, endpoint.config.require_outcome)
+                .and_then(|()| outcome_of(response, reason, self.pause_min))
+                .unwrap_or_else(|error| {
+                    tracing::warn!(
+                        ?assignment,
+                        address,
+                        error,
+                        "the endpoint's response is invalid"
+                    );
+                    Outcome::retry(format!("{address}: the response is invalid: {error}"))
+                }),
             OnStatus::Retry => Outcome::retry(reason),
             OnStatus::Reject if endpoint.is_too_many(earlier) => {
                 let count = endpoint.config.rejects_max;
@@ -243,10 +246,26 @@ fn post_of(assignment: &Assignment) -> Post {
 
 /// Returns true for a completion, such as one with 201 or 202, whose body may have been meant as the payload.
 fn completes_without_its_body(response: &Response) -> bool {
+    response.is_body_discarded && response.status.is_success() && completes(response)
+}
+
+fn completes(response: &Response) -> bool {
     let outcome = response.headers.get("ordo-outcome");
-    response.is_body_discarded
-        && response.status.is_success()
-        && outcome.is_none_or(|it| it == "complete")
+    outcome.is_none_or(|outcome| outcome == "complete")
+}
+
+/// Fails if the new payload may be only a part of what the endpoint meant to send.
+fn check_whole(response: &Response, needs_length: bool) -> Result<(), String> {
+    if response.status == StatusCode::OK
+        && completes(response)
+        && has_no_length(&response.headers)
+        && (needs_length || response.body.as_deref().is_some_and(is_cut_json))
+    {
+        let text =
+            "its body ended with the connection, and may be cut off; send Content-Length or chunks";
+        return Err(text.to_owned());
+    }
+    Ok(())
 }
 
 /// Reads the outcome from a successful response. An error never quotes the response.
@@ -309,7 +328,7 @@ fn completion_of(response: Response) -> Result<Outcome, String> {
         .any(|(name, _)| name.eq_ignore_ascii_case("content-type"));
     let mut outcome = match response.body {
         None => return Err(format!("its body has more than {BODY_BYTES_MAX} bytes")),
-        Some(body) if body.is_empty() => Outcome::complete(),
+        Some(body) if is_default(&body) => Outcome::complete(),
         Some(_) if is_multipart(map) && !keeps_type => {
             return Err(format!(
                 "a multipart body needs its content-type, with the boundary, in {HEADERS}"

@@ -97,3 +97,45 @@ pub async fn a_wrong_url_and_five_rejections_suspend_a_stage(world: &World) {
     }
     gateway.stop().await;
 }
+
+pub async fn only_what_the_endpoint_meant_replaces_a_payload(world: &World) {
+    let complete = json!({ "ordo-outcome": "complete" });
+    let default_body = json!({ "status": 200, "body": "OK", "headers": complete });
+    let cut = json!({ "status": 200, "body": "[{", "no_length": true });
+    let unmeasured =
+        json!({ "status": 200, "body": "MSH|", "no_length": true, "headers": complete });
+    let page = json!({ "status": 200, "body": "<html>Maintenance" });
+    for (name, is_strict, script, attempts, deliveries) in [
+        (
+            "lenient",
+            false,
+            json!([cut, default_body]),
+            &["0", "1"][..],
+            1,
+        ),
+        (
+            "strict",
+            true,
+            json!([page, unmeasured, default_body]),
+            &["0", "0", "1"],
+            2,
+        ),
+    ] {
+        world.create(name, &[name]).await;
+        world.send(name, script.clone()).await;
+        let setting = format!("require_outcome = {is_strict}\n");
+        let stage = format!("[[stage]]\nname = '{name}'\n{}{setting}", world.endpoint());
+        let gateway = world.gateway(&(stage + &world.send_table(name) + &setting));
+        world.delivered(name, 1).await;
+        let (work, delivered): (Vec<_>, Vec<_>) = world
+            .requests(name)
+            .into_iter()
+            .partition(|request| request["ordo-stage"] == name);
+        assert_eq!(column(&work, "ordo-attempts"), attempts);
+        assert_eq!(
+            column(&delivered, "content-length"),
+            vec![script.to_string().len().to_string(); deliveries]
+        );
+        gateway.stop().await;
+    }
+}

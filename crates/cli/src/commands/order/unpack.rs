@@ -5,8 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use ordo_client::proto::{Order, OrderItem};
-use prost::Message;
+use ordo_client::proto::OrderItem;
 use serde_json::json;
 
 use crate::exit::NotFound;
@@ -55,12 +54,8 @@ pub fn run(output: Output, args: &Args) -> Result<()> {
 }
 
 fn items_of(payload: &[u8]) -> Result<Vec<OrderItem>> {
-    // The decoder passes over unknown fields, so it takes many other payloads for an order without items.
-    let order = Order::decode(payload).ok();
-    let order = order.filter(|order| order.encoded_len() == payload.len());
-    Ok(order
-        .context("standard input is not an order that was built from parts")?
-        .items)
+    ordo_wire::order::items_in(payload)
+        .context("standard input is not an order that was built from parts")
 }
 
 /// Files are numbered because a key may be any text, including a path.
