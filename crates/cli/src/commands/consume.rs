@@ -1,5 +1,6 @@
 //! `ordo consume`.
 
+mod tally;
 mod wait;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use ordo_client::proto::DeliveredMessage;
 use ordo_client::{Answer, Delivery, SubscribeTo, Subscription};
 use serde::Serialize;
 
+use self::tally::Tally;
 use self::wait::Waiter;
 use super::PATIENCE;
 use super::exec::{self, Exec, Verdict};
@@ -39,7 +41,8 @@ const PAUSE: Duration = Duration::from_secs(1);
                           126, 127  The shell could not run the program: same as 69\n\n\
                           Any other status is treated as 75. The last line on standard error is recorded as the \
                           reason. If the program is killed, the message may have reached the receiver; it is \
-                          redelivered without counting an attempt.\n\n\
+                          redelivered without counting an attempt. If it has used up a message's attempts and \
+                          accepted no message, this command ends with exit status 1.\n\n\
                           The program's environment contains ORDO_INTERFACE, ORDO_INTERFACE_ID, ORDO_INCARNATION, \
                           ORDO_SEQUENCE, ORDO_ORIGIN, ORDO_EPOCH, ORDO_MESSAGE_ID and ORDO_KEY.\n\n\
                           {}", exec::HELP)
@@ -110,11 +113,13 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         may_list_held: true,
     };
     let count = args.count.unwrap_or(u64::MAX);
+    let mut tally = Tally::default();
     let consumed = consume(
         &mut subscription,
         &mut waiter,
         &receiver,
         &mut signals,
+        &mut tally,
         count,
     )
     .await;
@@ -123,7 +128,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     if let Receiver::Program(exec, _) = &receiver {
         exec.note_background();
     }
-    consumed
+    consumed.and(tally.finish(&waiter).await)
 }
 
 async fn consume(
@@ -131,6 +136,7 @@ async fn consume(
     waiter: &mut Waiter,
     receiver: &Receiver,
     signals: &mut Signals,
+    tally: &mut Tally,
     count: u64,
 ) -> Result<()> {
     let (mut done, mut is_stopping) = (0, false);
@@ -147,6 +153,7 @@ async fn consume(
         let second_signal = async {
             signals.arrived().await;
             is_stopping = true;
+            signals.settled().await;
             output::note("stopping after the message in flight; a second signal kills its program");
             signals.arrived().await;
             is_killed = true;
@@ -161,7 +168,12 @@ async fn consume(
         let (sequence, is_done) = (delivery.sequence(), answer == Answer::Ack);
         let reported = receiver.report(&delivery, &answer);
         done += u64::from(is_done);
-        give(delivery, answer);
+        if let Err(error) = delivery.answer(answer.clone()) {
+            // It comes again under the next grant.
+            tracing::debug!(%error, "answer not given");
+        } else {
+            tally.add(waiter, &delivery, &answer).await;
+        }
         reported?;
         ensure!(
             !is_killed,
@@ -169,22 +181,6 @@ async fn consume(
         );
     }
     Ok(())
-}
-
-fn give(delivery: Delivery, answer: Answer) {
-    let given = match answer {
-        Answer::Ack => {
-            delivery.ack();
-            return;
-        }
-        Answer::Retry { after, reason } => delivery.retry(after, reason),
-        Answer::Reject { reason } => delivery.reject(reason),
-        answer @ Answer::Unavailable { .. } => delivery.answer(answer),
-    };
-    if let Err(error) = given {
-        // It comes again under the next grant.
-        tracing::debug!(%error, "answer not given");
-    }
 }
 
 #[derive(Serialize)]

@@ -67,10 +67,29 @@ pub const HELP: &str = "Each header is passed as ORDO_HEADER_<NAME>, with the na
 pub struct Exec {
     command: String,
     time_max: Option<Duration>,
+    filter: FilterStatus,
     guard: Arc<Guard>,
     background: Arc<Semaphore>,
     /// Header variables of this process, which belong to another message.
     inherited: Vec<String>,
+}
+
+/// The exit status by which a program filters a message, if it can.
+#[derive(Clone, Copy, Debug)]
+pub struct FilterStatus(Option<i32>);
+
+impl std::str::FromStr for FilterStatus {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.parse() {
+            Ok(status @ 1..NOT_ALLOWED) if ![REJECT, UNAVAILABLE, RETRY].contains(&status) => {
+                Ok(Self(Some(status)))
+            }
+            _ if text == "none" => Ok(Self(None)),
+            _ => Err("allowed: none, or 1 to 125 except 65, 69 and 75"),
+        }
+    }
 }
 
 /// A program's verdict on a message.
@@ -93,7 +112,7 @@ pub enum Verdict {
     InvalidDefer(String),
     /// Exit status 65.
     Reject(String),
-    /// Exit status 77.
+    /// The [`FilterStatus`], by default 77.
     Filter(String),
     /// Exit status 69, or the program could not be run.
     Unavailable(String),
@@ -131,11 +150,20 @@ impl Exec {
         Self {
             command: format!("{GATE}{command}"),
             time_max,
+            filter: FilterStatus(Some(FILTER)),
             guard: Arc::default(),
             background: Arc::new(Semaphore::new(BACKGROUND_MAX)),
             inherited: names
                 .filter(|name| name.starts_with(HEADER_PREFIX))
                 .collect(),
+        }
+    }
+
+    /// Replaces the exit status that filters a message.
+    pub fn filtering_with(self, filter: Option<FilterStatus>) -> Self {
+        Self {
+            filter: filter.unwrap_or(self.filter),
+            ..self
         }
     }
 
@@ -173,7 +201,12 @@ impl Exec {
                 "the program wrote more than {PAYLOAD_BYTES_MAX} bytes"
             ));
         };
-        let verdict = verdict(status, pipes.take_output(), &pipes.last_error_line());
+        let verdict = verdict(
+            status,
+            self.filter,
+            pipes.take_output(),
+            &pipes.last_error_line(),
+        );
         // What a killed program has started must not run beside the next try.
         if !group.has_ended() && !matches!(verdict, Verdict::Killed(_)) {
             self.leave_running(group, pipes);
@@ -335,7 +368,7 @@ pub fn deferral(
     }
 }
 
-fn verdict(status: ExitStatus, output: Bytes, last_line: &str) -> Verdict {
+fn verdict(status: ExitStatus, filter: FilterStatus, output: Bytes, last_line: &str) -> Verdict {
     let reason = |what: &str| match last_line {
         "" => what.to_owned(),
         line => line.to_owned(),
@@ -357,7 +390,9 @@ fn verdict(status: ExitStatus, output: Bytes, last_line: &str) -> Verdict {
             }
         }
         (Some(REJECT), _) => Verdict::Reject(reason("the program rejected it (exit status 65)")),
-        (Some(FILTER), _) => Verdict::Filter(reason("the program filtered it (exit status 77)")),
+        (Some(code), _) if filter.0 == Some(code) => Verdict::Filter(reason(&format!(
+            "the program filtered it (exit status {code})"
+        ))),
         (Some(UNAVAILABLE), _) => Verdict::Unavailable(reason("unavailable (exit status 69)")),
         (Some(code @ (NOT_ALLOWED | NOT_FOUND)), _) => Verdict::Unavailable(format!(
             "the program could not be run (exit status {code}): {}",

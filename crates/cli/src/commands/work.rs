@@ -1,6 +1,6 @@
 //! `ordo work`.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ordo_client::{Assignment, Outcome, WorkerBuilder};
 use ordo_demo::stages::{DEMO_STAGES, demo_stage, outcome_of};
 
-use super::exec::{self, Exec, Verdict};
+use super::exec::{self, Exec, FilterStatus, Verdict};
 use super::explain_futile_wait;
 use super::shutdown::Signals;
 use crate::args::{self, Global};
@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_secs(1);
                           65        Reject: the message fails without a retry\n  \
                           69        A dependency is unavailable: suspend the interface's stage, count no attempt\n  \
                           75        Retry later and count an attempt\n  \
-                          77        Filter: the message is skipped\n  \
+                          77        Filter: the message is skipped (see --filter-status)\n  \
                           126, 127  The shell could not run the program: same as 69\n\n\
                           Any other status is treated as 75. The last line on standard error is recorded as the \
                           reason.\n\n\
@@ -54,6 +54,10 @@ pub struct Args {
     /// command and its child processes are killed and the attempt counts as failed.
     #[arg(long, value_name = "TIME", default_value = exec::TIMEOUT, value_parser = args::seconds, requires = "exec")]
     exec_timeout: Duration,
+    /// The exit status by which the --exec command filters a message, or `none`. Default: 77, with which some programs
+    /// also report errors, such as curl without its CA file.
+    #[arg(long, value_name = "STATUS", requires = "exec")]
+    filter_status: Option<FilterStatus>,
     /// Process only interfaces whose names start with this prefix.
     #[arg(long, value_name = "PREFIX", default_value = "")]
     interface_prefix: String,
@@ -73,7 +77,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         .unwrap_or(if args.exec.is_some() { 4 } else { 64 });
     let exec = args
         .exec
-        .map(|command| Exec::new(command, args.exec_timeout));
+        .map(|command| Exec::new(command, args.exec_timeout).filtering_with(args.filter_status));
     let cluster = global.connect()?;
     let refused = explain_futile_wait(&cluster, args.interface_prefix.clone(), args.stages.clone());
     let mut worker = cluster
@@ -82,7 +86,12 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         .interface_prefix(args.interface_prefix)
         .concurrency(concurrency);
     worker = match &exec {
-        Some(exec) => with_exec(worker, &args.stages, exec.clone()),
+        Some(exec) => with_exec(
+            worker,
+            &args.stages,
+            exec.clone(),
+            args.filter_status.is_none(),
+        ),
         None => with_demo_stages(worker, &args.stages)?,
     };
     let mut worker = worker.start()?;
@@ -117,7 +126,12 @@ fn with_demo_stages(mut worker: WorkerBuilder, stages: &[String]) -> Result<Work
     Ok(worker)
 }
 
-fn with_exec(mut worker: WorkerBuilder, stages: &[String], exec: Exec) -> WorkerBuilder {
+fn with_exec(
+    mut worker: WorkerBuilder,
+    stages: &[String],
+    exec: Exec,
+    warns_of_filter: bool,
+) -> WorkerBuilder {
     let exec = Arc::new(exec);
     // What limits a program's time is its own limit.
     worker = worker.extend_max(Duration::MAX);
@@ -125,10 +139,23 @@ fn with_exec(mut worker: WorkerBuilder, stages: &[String], exec: Exec) -> Worker
         let exec = Arc::clone(&exec);
         worker = worker.stage_spawned(name, move |assignment: Assignment| {
             let exec = Arc::clone(&exec);
-            async move { report_of(run_program(&exec, &assignment).await) }
+            async move {
+                let verdict = run_program(&exec, &assignment).await;
+                if warns_of_filter && matches!(verdict, Verdict::Filter(_)) {
+                    warn_of_filter(&assignment);
+                }
+                report_of(verdict)
+            }
         });
     }
     worker
+}
+
+fn warn_of_filter(assignment: &Assignment) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| output::note(&format!(
+"warning: exit status 77 has dropped {} #{} without a dead letter. Programs such as curl also exit with 77 on \
+             an error; give --filter-status none, or --filter-status 77 if this is meant", assignment.interface(), assignment.sequence())));
 }
 
 async fn run_program(exec: &Exec, assignment: &Assignment) -> Verdict {

@@ -43,7 +43,9 @@ async fn sigterm_lets_the_program_finish_and_a_second_one_counts_a_repeat() {
     shell
         .ok("ordo interface create I && seq 2 | ordo produce I")
         .await;
-    let stopping = "cat >>seen; kill $PPID; until grep -q stopping errors; do sleep 0.01; done";
+    // Two signals at one moment, as `timeout` sends them, count as one.
+    let stopping = "cat >>seen; for name in STOP TERM INT CONT; do kill -s $name $PPID; done; \
+                    until grep -q stopping errors; do sleep 0.01; done";
     shell
         .ok(&format!(
             "ordo consume I --exec '{stopping}; echo end >>seen' 2>errors"
@@ -131,4 +133,36 @@ async fn a_defer_line_is_understood_or_reported_and_a_deferred_message_can_be_ru
         .await;
     shell.ok("ordo resolve I 2 retry").await;
     assert_eq!(shell.ok("ordo consume I --count 2").await, "defer 1.5H\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_that_fails_is_taken_neither_for_a_filter_nor_for_a_success() {
+    let shell = crate::support::shell::Shell::new().await;
+    for name in ["careful", "careless"] {
+        shell.ok(&format!("ordo interface create {name} --stage {name},max_attempts=1 && seq 1 | ordo produce {name}")).await;
+    }
+    let _careful = shell.start("ordo work --stage careful --filter-status none --exec 'exit 77'");
+    let _careless = shell.start("ordo work --stage careless --exec 'exit 77' 2>warning");
+    shell
+        .until("ordo dlq list careful | grep 'exit status 77'")
+        .await;
+    shell.until("grep 'has dropped careless #1' warning").await;
+    shell
+        .says(
+            "ordo work --stage a --filter-status 75 --exec true",
+            2,
+            "except 65",
+        )
+        .await;
+
+    shell.ok("ordo interface create I --destination default,max_attempts=1 && seq 4 | ordo produce I").await;
+    shell
+        .says(
+            "ordo consume I --exec 'grep -q 2' --count 1",
+            0,
+            "1 dead letter",
+        )
+        .await;
+    let until_stopped = "ordo consume I --exec false & until ordo dlq show I 4; do sleep 0.1; done; kill $!; wait $!";
+    shell.says(until_stopped, 1, "2 dead letters").await;
 }
