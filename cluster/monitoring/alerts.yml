@@ -378,6 +378,14 @@ groups:
           summary: "Interfaces whose receiver sent rejections that match no message: {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-rejection-matches-no-message
 
+      - alert: OrdoReceiverBehind
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="receiver_behind"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Interfaces whose receiver has lost messages that it had acknowledged: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-receiver-is-behind
+
       - alert: OrdoReplyOverdue
         expr: max by (job, kind) (ordo_problem_interfaces{kind="reply_overdue"}) > 0
         for: 1m

@@ -67,6 +67,7 @@ const CASES = {
   OrdoDeadLetters: [kind("dead_letters")],
   OrdoRejectedAfterDelivery: [kind("rejected_late")],
   OrdoRejectionUnmatched: [kind("rejection_unmatched")],
+  OrdoReceiverBehind: [kind("receiver_behind")],
   OrdoReplyOverdue: [kind("reply_overdue")],
   OrdoInterfaceSilent: [kind("silent")],
   OrdoCertificateExpires: ["ordo_tls_certificate_expiry_days", "ordo_gateway_tls_certificate_expiry_days"].map(days),

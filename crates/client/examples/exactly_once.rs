@@ -39,8 +39,11 @@ fn save(count: u64, position: Position) -> Result<()> {
     Ok(())
 }
 
-fn count_once(delivery: &Delivery) -> Result<()> {
+fn count_once(delivery: &Delivery) -> Result<Answer> {
     let (count, stored) = load()?;
+    if let Some(hold) = stored.and_then(|stored| delivery.answer_if_behind(stored)) {
+        return Ok(hold);
+    }
     let new = delivery.position();
     let is_repeat = stored.is_some_and(|old| {
         (old.interface_id, old.incarnation) == (new.interface_id, new.incarnation)
@@ -49,12 +52,12 @@ fn count_once(delivery: &Delivery) -> Result<()> {
     if !is_repeat && delivery.message().is_some() {
         save(count + 1, new)?; // The effect and the position, in one atomic write.
     }
-    Ok(())
+    Ok(Answer::Ack)
 }
 
 async fn receive(delivery: &Delivery) -> Answer {
     match tokio::task::block_in_place(|| count_once(delivery)) {
-        Ok(()) => Answer::Ack,
+        Ok(answer) => answer,
         Err(_) => Answer::unavailable(Duration::from_secs(1), "cannot update the file `count`"),
     }
 }

@@ -8,6 +8,7 @@ mod access;
 mod answer;
 mod audit;
 mod awaited;
+mod behind;
 mod bodies;
 mod cancel;
 mod chain;

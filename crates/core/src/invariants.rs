@@ -250,7 +250,7 @@ invariants![
         sentence: "a destination whose receiver is ahead is held until an operator decides",
         holds: Predicate::Sum(|i| {
             let mut destinations = i.destinations.iter();
-            destinations.all(|it| it.ahead().is_none() || it.is_held())
+            destinations.all(|it| !it.is_out_of_step() || it.is_held())
         }),
     },
     Invariant {

@@ -300,6 +300,7 @@ fn dead_letters(measured: &mut Measured) {
             messages: sequences().map(resent).collect(),
         }),
         Command::RepairMessages(Box::new(RepairMessages {
+            mends: None,
             interface,
             id: "id".to_owned(),
             preview: String::new(),

@@ -10,6 +10,7 @@ use super::command::{about, hold_with, option};
 use super::held::decide_message;
 use super::restored::{Ahead, RECEIVED_CAVEAT};
 use super::{span, time, word};
+use crate::behind::Behind;
 
 /// A destination: its configuration and its state.
 #[derive(Debug, Serialize, ToSchema)]
@@ -48,6 +49,8 @@ pub struct Destination {
     pub operator_holds: Vec<OperatorHold>,
     /// Set while the destination is held because its receiver is ahead.
     pub ahead: Option<Ahead>,
+    /// Set while the destination is held because its receiver is behind.
+    pub behind: Option<Behind>,
     /// Sequences through this one count as acknowledged once they are released; 0 for none.
     pub received_through: u64,
     /// Number of failed attempts to deliver the next message.
@@ -159,6 +162,7 @@ impl From<proto::DestinationState> for Destination {
             operator_hold: operator_holds.first().cloned(),
             operator_holds,
             ahead: state.ahead.map(Ahead::from),
+            behind: state.behind.map(Behind::from),
             received_through: state.received_through,
             attempts: state.attempts,
             repeats: state.repeats,
@@ -307,6 +311,8 @@ impl Destination {
     fn other_obstacle(&self) -> Option<String> {
         let what = if self.ahead.is_some() {
             "is held because its receiver is ahead".to_owned()
+        } else if let Some(behind) = self.behind {
+            format!("is held because {}", behind.sentence())
         } else if self.held {
             format!(
                 "is held until an operator resolves #{}",
@@ -355,6 +361,12 @@ impl Destination {
                 "{name} is held because {}\nto leave out what the receiver has:\n  {received}\n\
                  to send everything from #{head} on:\n  {resume}\n{RECEIVED_CAVEAT}",
                 ahead.sentence()
+            ));
+        }
+        if self.behind.is_some() {
+            let [resend, resume] = Behind::commands(interface, instance, name, turn);
+            return Some(format!(
+                "to send {name} what it lacks:\n  {resend}\nto go on without those messages:\n  {resume}"
             ));
         }
         let held = self.held.then(|| {

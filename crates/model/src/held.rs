@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 
 use super::restored::{Ahead, Selection, release_command};
 use super::{contents, span, time};
+use crate::behind::Behind;
 
 /// Most interfaces whose dead letters get a row each in a table.
 const DEAD_LETTER_ROWS_MAX: usize = 10;
@@ -50,6 +51,8 @@ pub struct HeldRow {
     pub operator_held: u64,
     /// Set while the destination is held because its receiver is ahead.
     pub ahead: Option<Ahead>,
+    /// Set while the destination is held because its receiver is behind. `command` then sends what it lacks.
+    pub receiver_behind: Option<Behind>,
     /// The command that tries it again, lists the orders or dead letters, releases the interfaces, or leaves out what a
     /// receiver that is ahead has.
     pub command: String,
@@ -81,6 +84,14 @@ impl From<proto::Held> for HeldRow {
                 ahead.commands(&wire.interface, &wire.instance, &wire.destination);
             resume_command = resume;
             received
+        } else if wire.receiver_behind.is_some() {
+            let [resend, _] = Behind::commands(
+                &wire.interface,
+                &wire.instance,
+                &wire.destination,
+                wire.turn,
+            );
+            resend
         } else if wire.expired_orders > 0 {
             format!("ordo order list {} --expired", wire.interface)
         } else if withheld {
@@ -108,6 +119,7 @@ impl From<proto::Held> for HeldRow {
         Self {
             command,
             resume_command,
+            receiver_behind: wire.receiver_behind.map(Behind::from),
             withheld,
             key: key_text(&wire.key),
             interface: wire.interface,
@@ -200,7 +212,7 @@ impl HeldRow {
         if self.operator_held > 0 {
             return format!("interfaces: {}", self.operator_held);
         }
-        if self.ahead.is_some() {
+        if self.ahead.is_some() || self.receiver_behind.is_some() {
             return format!("destination {}", self.destination);
         }
         if self.expired_orders > 0 {

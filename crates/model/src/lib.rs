@@ -6,6 +6,7 @@ pub mod activity;
 pub mod attention;
 pub mod audit;
 pub mod audit_cursor;
+pub mod behind;
 pub mod browse;
 mod calls;
 pub mod changes;

@@ -214,6 +214,27 @@ impl Plan {
         Ok(plan)
     }
 
+    /// Plans what the receivers of one destination have lost, on the interface or prefix of a filter.
+    pub async fn missing(admin: &Admin, scope: &Filter, repair: Repair) -> Result<Self, CallError> {
+        let mut selected = Vec::new();
+        for interface in interfaces_of(admin, scope).await? {
+            let state = interface
+                .destinations
+                .iter()
+                .find(|state| repair.destinations.contains(&state.name));
+            if let Some(behind) = state.and_then(|state| state.behind) {
+                // One too many lets the leader name its limit.
+                let sequences = (behind.from_sequence..=behind.through_sequence)
+                    .take(MESSAGES_MAX as usize + 1);
+                selected.push(Selected::of(&interface, sequences.collect()));
+            } else if repair.plan_id.is_some() {
+                // An earlier run may have repaired it.
+                selected.push(Selected::of(&interface, Vec::new()));
+            }
+        }
+        Self::of(admin, selected, RepairSelection::Missing, repair).await
+    }
+
     /// Plans the rest of the repairs that have begun on the interface or prefix of a filter.
     pub async fn unfinished(admin: &Admin, scope: &Filter) -> Result<Self, CallError> {
         let held = in_scope(admin, scope, |interface| {
@@ -539,17 +560,24 @@ impl Matches {
     }
 }
 
+async fn interfaces_of(
+    admin: &Admin,
+    filter: &Filter,
+) -> Result<Vec<ordo_client::proto::Interface>, CallError> {
+    match filter.interface.as_str() {
+        "" => admin.all_interfaces(&filter.prefix).await,
+        name => Ok(vec![admin.get_interface(name).await?]),
+    }
+}
+
 /// Some of the interfaces that a filter covers, without sequences.
 async fn in_scope(
     admin: &Admin,
     filter: &Filter,
     is_wanted: impl Fn(&ordo_client::proto::Interface) -> bool,
 ) -> Result<Vec<Selected>, CallError> {
-    let interfaces = match filter.interface.as_str() {
-        "" => admin.all_interfaces(&filter.prefix).await?,
-        name => vec![admin.get_interface(name).await?],
-    };
-    Ok(interfaces
+    Ok(interfaces_of(admin, filter)
+        .await?
         .into_iter()
         .filter(is_wanted)
         .map(|it| Selected::of(&it, Vec::new()))

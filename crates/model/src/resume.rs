@@ -31,6 +31,8 @@ pub struct ResumeSelection {
     pub destination: String,
     /// Selects the position holds instead of the other holds and suspensions. It has no effect with a problem.
     pub position_holds: bool,
+    /// The same for the holds of receivers that are behind.
+    pub behind_holds: bool,
 }
 
 /// Why no plan could be made.
@@ -56,9 +58,11 @@ pub struct ResumePlan {
     pub deliveries: Vec<BlockedDelivery>,
     /// Number of destinations that are left out because their receiver is ahead after a restore.
     pub ahead: u64,
+    /// Number of destinations that are left out because their receiver is behind.
+    pub behind: u64,
     /// Number of selected destinations that have an operator hold, which stays.
     pub operator_holds: u64,
-    /// True if the deliveries are under position holds, which the plan ends.
+    /// True if the receivers are ahead or behind, and the plan ends their holds.
     #[serde(skip)]
     pub ends_position_holds: bool,
 }
@@ -123,14 +127,17 @@ pub async fn plan(admin: &Admin, selection: &ResumeSelection) -> Result<ResumePl
     let (prefix, id) = (&selection.prefix, &selection.problem_id);
     if id.is_empty() {
         let interfaces = selected(admin, prefix, selection.names.as_ref()).await?;
-        return ResumePlan::of(interfaces, &selection.destination, selection.position_holds)
-            .map(ResumePlan::identified);
+        return ResumePlan::of(interfaces, selection).map(ResumePlan::identified);
     }
     let Some((problem, interfaces)) = query::of_problem(admin, id, prefix).await? else {
         return Err(PlanError::NotFound(query::no_such_problem(id)));
     };
     check(&problem, &selection.destination)?;
-    let mut plan = ResumePlan::of(interfaces, &problem.destination, false)?;
+    let selection = ResumeSelection {
+        destination: problem.destination.clone(),
+        ..ResumeSelection::default()
+    };
+    let mut plan = ResumePlan::of(interfaces, &selection)?;
     // A destination that has gone from retrying to held since the survey needs another decision.
     let is_about_holds = problem.kind() == ProblemKind::DestinationHeld;
     plan.deliveries.retain(|it| it.held == is_about_holds);
@@ -189,11 +196,11 @@ impl ResumePlan {
     /// The plan for one destination of the interfaces, or for all of them if the name is empty.
     fn of(
         interfaces: Vec<proto::Interface>,
-        destination: &str,
-        ends_position_holds: bool,
+        selection: &ResumeSelection,
     ) -> Result<Self, PlanError> {
+        let destination = selection.destination.as_str();
         let mut plan = Self {
-            ends_position_holds,
+            ends_position_holds: selection.position_holds || selection.behind_holds,
             ..Self::default()
         };
         let mut is_known = destination.is_empty() || interfaces.is_empty();
@@ -203,7 +210,11 @@ impl ResumePlan {
             for state in states.filter(|it| destination.is_empty() || it.name == destination) {
                 is_known = true;
                 plan.operator_holds += u64::from(state.operator_hold.is_some());
-                if state.ahead.is_some() != ends_position_holds {
+                if state.behind.is_some() != selection.behind_holds {
+                    if state.behind.is_some() {
+                        plan.behind += 1;
+                    }
+                } else if state.ahead.is_some() != selection.position_holds {
                     plan.ahead += u64::from(state.ahead.is_some());
                 } else if state.held || state.suspended_ms > 0 {
                     plan.deliveries.push(BlockedDelivery {
@@ -392,7 +403,11 @@ mod tests {
             ..Default::default()
         };
         let planned = |destination| {
-            let plan = ResumePlan::of(vec![interface.clone()], destination, false).ok()?;
+            let selection = ResumeSelection {
+                destination: String::from(destination),
+                ..Default::default()
+            };
+            let plan = ResumePlan::of(vec![interface.clone()], &selection).ok()?;
             assert!(plan.deliveries.iter().all(|it| it.turn == 7));
             let names: Vec<_> = plan
                 .deliveries
@@ -405,7 +420,11 @@ mod tests {
         assert_eq!(planned("down"), Some(("down".to_owned(), 0)));
         assert_eq!(planned("fine"), Some((String::new(), 0)));
         assert_eq!(planned("typo"), None);
-        let position_holds = ResumePlan::of(vec![interface], "", true).unwrap_or_default();
+        let selection = ResumeSelection {
+            position_holds: true,
+            ..Default::default()
+        };
+        let position_holds = ResumePlan::of(vec![interface], &selection).unwrap_or_default();
         let names = position_holds.deliveries.iter().map(|it| &it.destination);
         assert!(names.eq(["ahead"]));
     }

@@ -14,6 +14,7 @@ mod tests;
 
 pub(crate) use activity::{Reading, SAMPLE_EVERY};
 pub(crate) use cause::{ProblemId, Reason};
+pub(crate) use findings::missing_text;
 pub(crate) use problems::{Listed, problems_of, totals_of};
 pub(crate) use query::Query;
 pub(crate) use standstills::{Sampling, Standstills};

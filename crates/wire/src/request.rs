@@ -528,6 +528,11 @@ pub fn answer_of(answer: Option<answer::Answer>) -> Result<AnswerKind, Failure> 
         Some(answer::Answer::Reject(reject)) => AnswerKind::Reject {
             reason: reason_of(reject.reason)?,
         },
+        Some(answer::Answer::Unavailable(crate::v1::AnswerUnavailable {
+            hold: true,
+            stored: Some(stored),
+            ..
+        })) => behind_at(&stored),
         Some(answer::Answer::Unavailable(unavailable)) => AnswerKind::Unavailable {
             after_ms: match unavailable.hold {
                 true => HOLD_MS,
@@ -543,6 +548,13 @@ pub fn answer_of(answer: Option<answer::Answer>) -> Result<AnswerKind, Failure> 
             ));
         }
     })
+}
+
+pub(crate) const fn behind_at(stored: &crate::v1::Position) -> AnswerKind {
+    AnswerKind::Behind {
+        incarnation: Incarnation(stored.incarnation),
+        stored: Sequence(stored.sequence),
+    }
 }
 
 fn pause_of(after_ms: u64) -> Result<u64, Failure> {

@@ -174,14 +174,22 @@ fn delivery() -> impl Strategy<Value = v1::Delivery> {
             dead_letter,
         })
     });
-    (number(), small(), prop_oneof![message, skip], small()).prop_map(
-        |(sequence, attempts, content, repeats)| v1::Delivery {
-            sequence,
-            attempts,
-            content: Some(content),
-            repeats,
-        },
+    (
+        number(),
+        small(),
+        prop_oneof![message, skip],
+        small(),
+        number(),
     )
+        .prop_map(
+            |(sequence, attempts, content, repeats, last_acknowledged)| v1::Delivery {
+                last_acknowledged,
+                sequence,
+                attempts,
+                content: Some(content),
+                repeats,
+            },
+        )
 }
 
 fn write_assignment(of: &v1::WorkAssignment, to: &mut Encoded) {
@@ -242,6 +250,7 @@ fn write_delivery(of: &v1::Delivery, to: &mut Encoded) {
         attempts: of.attempts,
         content,
         repeats: of.repeats,
+        last_acknowledged: of.last_acknowledged,
     }
     .write(to);
 }

@@ -299,6 +299,10 @@ fn deliveries() -> impl Strategy<Value = Command> {
         });
     let kind = prop_oneof![
         Just(AnswerKind::Ack),
+        (any::<u32>(), sequence()).prop_map(|(number, stored)| AnswerKind::Behind {
+            incarnation: Incarnation(number),
+            stored
+        }),
         (any::<u64>(), ".{0,8}")
             .prop_map(|(after_ms, reason)| AnswerKind::Retry { after_ms, reason }),
         ".{0,8}".prop_map(|reason| AnswerKind::Reject { reason }),
@@ -475,6 +479,7 @@ fn decisions() -> impl Strategy<Value = Command> {
                 replaces: vec![(at, 2)],
             };
             Command::RepairMessages(Box::new(RepairMessages {
+                mends: Some(DestinationNumber(0)),
                 interface,
                 id: "id".to_owned(),
                 preview: "digest".to_owned(),

@@ -1,6 +1,7 @@
 //! The `ordo` command, as operators and scripts use it.
 
 mod apply;
+mod behind;
 mod bench;
 mod browse;
 mod decisions;

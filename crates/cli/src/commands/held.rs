@@ -54,9 +54,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     if interfaces.is_empty() && !prefix.is_empty() && args.problem.is_none() {
         output::note(&no_such_prefix(&prefix));
     }
-    let has_holds = held
-        .iter()
-        .any(|held| held.expired_orders == 0 && held.ahead.is_none());
+    let has_holds = held.iter().any(|held| {
+        held.expired_orders == 0 && held.ahead.is_none() && held.receiver_behind.is_none()
+    });
     let restore = HeldRow::of_restore(&prefix, &interfaces);
     let is_held = |it: &&Interface| it.destinations.iter().any(|at| at.operator_hold.is_some());
     let by_operator =

@@ -40,7 +40,7 @@ const STEPS_SHOWN_MAX: usize = 20;
 )]
 pub struct Args {
     /// The interface's name.
-    #[arg(value_parser = args::not_blank, required_unless_present_any = ["prefix", "finish"])]
+    #[arg(value_parser = args::not_blank, required_unless_present_any = ["prefix", "finish", "missing"])]
     interface: Option<String>,
     /// The first sequence to resend.
     #[arg(value_name = "FROM", value_parser = clap::value_parser!(u64).range(1..))]
@@ -74,6 +74,10 @@ pub struct Args {
     /// interfaces that their command had not reached.
     #[arg(long, conflicts_with_all = ["first", "destination", "repeat_later", "plan_id"])]
     finish: bool,
+    /// Send a receiver that is behind the messages that it has lost, move all waiting ones behind them, and end its hold.
+    /// For one destination of the interface, of those with the prefix, or of any.
+    #[arg(long, conflicts_with_all = ["first", "reprocess", "repeat_later", "finish"])]
+    missing: bool,
     #[command(flatten)]
     filters: Filters,
     /// Show what would be sent and what is left out, without changing anything. Not for a plain resend of sequences.
@@ -110,6 +114,12 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         ..args.filters.filter()?
     };
     let plan = match (args.first, args.filters != Filters::default()) {
+        (None, false) if args.missing => {
+            if repair.destinations.is_empty() {
+                repair.destinations.push("default".to_owned());
+            }
+            Plan::missing(&admin, &filter, repair).await?
+        }
         (None, false) if args.finish => Plan::unfinished(&admin, &filter).await?,
         (Some(first), false) if !args.reprocess && !args.repeat_later && !is_edit => {
             return range(&admin, output, &args, interface, first).await;
@@ -135,7 +145,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             }
             Plan::named(&admin, vec![selected], repair).await?
         }
-        (None, true) if !args.finish => {
+        (None, true) if !args.finish && !args.missing => {
             if args.filters.has_relative_start()
                 && let Some((from, _)) = repair.plan_id.as_deref().and_then(time_range_of)
             {
@@ -144,7 +154,8 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             Plan::matching(&admin, filter, repair, usize::MAX).await?
         }
         _ => bail!(UsageError(
-            "give either sequences, or filters such as --newer-than, or --finish".to_owned()
+            "give either sequences, or filters such as --newer-than, or --finish, or --missing"
+                .to_owned()
         )),
     };
     planned(&admin, output, &args, plan).await
@@ -182,6 +193,7 @@ async fn planned(admin: &Admin, output: Output, args: &Args, mut plan: Plan) -> 
     if has_nothing || not_kept > 0 && !args.dry_run && !args.plan.is_given() && args.reprocess {
         plan.findings().iter().for_each(|it| output::note(it));
         bail!(NotFound(match plan.parts.len() {
+            0 if args.missing => "no receiver of this destination is known to be behind; nothing was sent",
             0 => "no message matches; nothing was sent",
             _ if has_nothing => "every selected message was left out; nothing was sent",
             _ => "some originals are not kept, so nothing was sent; to go on without them, confirm a dry run",
@@ -255,6 +267,7 @@ async fn execute(admin: &Admin, args: &Args, plan: &mut Plan) -> Result<()> {
                     if is_interrupted.replace(true) {
                         return Err(anyhow!("interrupted, and some messages may have been sent; to continue, {to_continue}"));
                     }
+                    signals.settled().await;
                     output::note("interrupted: completing the interfaces that are begun; interrupt again to stop at once");
                 }
             }

@@ -12,7 +12,7 @@ use ordo_wire::v1::{
     ReceiverReply, SkipMarker, SkipReason,
 };
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -115,6 +115,8 @@ pub struct Delivery {
     subscription: Arc<SubscriptionState>,
     shared: Arc<ConsumerShared>,
     received: Received,
+    /// The position that [`Delivery::answer_if_behind`] has found to be behind.
+    behind_at: OnceLock<Position>,
 }
 
 /// Names a delivery that was answered with a hold, for [`Consumer::resume`](super::Consumer::resume).
@@ -144,6 +146,7 @@ impl Delivery {
             subscription,
             shared,
             received,
+            behind_at: OnceLock::new(),
         }
     }
 
@@ -190,6 +193,34 @@ impl Delivery {
             incarnation: grant.incarnation,
             sequence: self.sequence(),
         }
+    }
+
+    /// The last message before this delivery that was acknowledged for the destination; 0 if none is known.
+    #[must_use]
+    pub fn last_acknowledged(&self) -> u64 {
+        self.received.wire.last_acknowledged
+    }
+
+    /// For a receiver that stores the position of every message, and of no skip marker: if `stored` shows that it has lost
+    /// acknowledged messages, returns the answer to give in place of processing this one. The destination is then held,
+    /// and the cluster's status names what is missing.
+    #[must_use]
+    pub fn answer_if_behind(&self, stored: Position) -> Option<Answer> {
+        let own = self.position();
+        let last = self.last_acknowledged();
+        let is_behind = last > 0
+            && stored.interface_id == own.interface_id
+            && (stored.incarnation, stored.sequence) < (own.incarnation, last);
+        if !is_behind || self.is_skip() {
+            return None;
+        }
+        self.behind_at.get_or_init(|| stored);
+        Some(Answer::Unavailable {
+            after: Duration::ZERO,
+            sent: false,
+            hold: true,
+            reason: "the receiver is behind".to_owned(),
+        })
     }
 
     /// Number of failed attempts so far.
@@ -423,6 +454,7 @@ impl Delivery {
                 reason: bounded_reason(reason),
                 sent,
                 hold,
+                stored: self.behind_at.get().copied().map(Position::to_wire),
             }),
         };
         let sequence = self.sequence();

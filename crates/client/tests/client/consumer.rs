@@ -93,6 +93,7 @@ fn message(sequence: u64) -> v1::Delivery {
         sequence,
         attempts: 0,
         repeats: 0,
+        last_acknowledged: 0,
         content: Some(Content::Message(message)),
     }
 }
@@ -106,6 +107,7 @@ fn skip(sequence: u64) -> v1::Delivery {
         sequence,
         attempts: 0,
         repeats: 0,
+        last_acknowledged: 0,
         content: Some(Content::Skip(marker)),
     }
 }

@@ -112,6 +112,7 @@ impl InterfaceContext<'_> {
         if moved == checkpoint {
             return;
         }
+        self.note_acknowledged(number, moved);
         self.acknowledge(number, moved, Decider::Receiver, reply.as_deref());
         if let Some(reply) = reply {
             self.keep_reply(number, through, ReplyKind::Accepted, *reply);
@@ -128,6 +129,7 @@ impl InterfaceContext<'_> {
     ) -> Result<(), Refusal> {
         let is_absent = reply.as_ref().is_some_and(|it| it.is_absent);
         let attempt = match kind {
+            AnswerKind::Behind { .. } => None,
             AnswerKind::Unavailable { sent, .. } if is_absent || reply.is_none() => {
                 sent.then_some((true, ReplyKind::None))
             }
@@ -163,6 +165,14 @@ impl InterfaceContext<'_> {
     ) -> Result<(), Refusal> {
         match kind {
             AnswerKind::Ack => Ok(()),
+            AnswerKind::Behind {
+                incarnation,
+                stored,
+            } => {
+                self.check_head(number, sequence)?;
+                self.hold_behind(number, incarnation, stored);
+                Ok(())
+            }
             AnswerKind::Retry { after_ms, reason } => {
                 self.retry_delivery(number, sequence, after_ms, reason)
             }
@@ -201,15 +211,13 @@ impl InterfaceContext<'_> {
     ) {
         self.settle_acknowledged(number, through, by, reply);
         self.note_repeats(number);
-        let destination = self.destination(number);
-        if destination.extension.failures_in_a_row > 0 {
-            // Acknowledging only skip markers says nothing about the receiver.
-            let sequences = destination.checkpoint.0 + 1..=through.0;
-            let slots = sequences.rev().take(SCREENED_AHEAD as usize);
-            let mut slots = slots.filter_map(|at| self.interface.slot(Sequence(at)));
-            if slots.any(|slot| slot.is_message_for(number)) {
-                self.set_failures_in_a_row(number, 0);
-            }
+        // Acknowledging only skip markers says nothing about the receiver.
+        if self.destination(number).extension.failures_in_a_row > 0
+            && self
+                .last_message_through(number, through, SCREENED_AHEAD)
+                .is_some()
+        {
+            self.set_failures_in_a_row(number, 0);
         }
         self.advance(number, through, by);
     }
@@ -304,7 +312,7 @@ impl InterfaceContext<'_> {
     /// Suspends a destination, and voids the deliveries sent before.
     ///
     /// The reason tells a later leader that checkpoint + 1 was tried and must be tried alone, so there is always one.
-    fn postpone(
+    pub(super) fn postpone(
         &mut self,
         number: DestinationNumber,
         after_ms: u64,

@@ -36,6 +36,7 @@ impl CommandContext<'_> {
         context.check_turn(number, command.turn)?;
         let now = context.clock.cluster_time;
         context.end_ahead_hold(number);
+        context.end_behind_hold(number);
         if context.destination(number).suspended_until > now {
             context.deliver_again(number);
         }

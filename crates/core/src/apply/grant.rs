@@ -23,6 +23,7 @@ impl CommandContext<'_> {
             Some((incarnation, sequence)) => {
                 context.check_position(incarnation, sequence)?;
                 if sequence > checkpoint {
+                    context.note_acknowledged(number, sequence);
                     context.acknowledge(number, sequence, Decider::StoredPosition, None);
                 }
             }

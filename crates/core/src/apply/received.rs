@@ -21,9 +21,10 @@ impl CommandContext<'_> {
             return Err(Refusal::UnknownSequence(through, last));
         }
         let mark = Some(through).filter(|through| *through > destination.checkpoint);
-        let changed = mark != destination.received_through() || destination.ahead().is_some();
+        let changed = mark != destination.received_through() || destination.is_out_of_step();
         if changed {
             context.end_ahead_hold(number);
+            context.narrow_missing(number, through);
             // The consumer drops the deliveries that it has not begun.
             context.begin_epoch(number);
             context.set_received_through(number, through, false);

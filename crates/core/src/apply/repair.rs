@@ -90,6 +90,11 @@ impl CommandContext<'_> {
             }
             context.record_repair(&command.part, progress.clone(), began_after);
         });
+        if let Some(number) = command.mends
+            && context.interface.repairs.unfinished.is_none()
+        {
+            context.end_behind_hold(number);
+        }
         context.head_changed();
         Ok(Reply::Repaired {
             progress: Box::new(progress),
@@ -120,6 +125,11 @@ impl InterfaceContext<'_> {
         };
         if is_first || !command.changes.is_empty() {
             interface.check_takes_messages()?;
+        }
+        if let Some(number) = command.mends
+            && self.known_destination(number)?.missing().is_none()
+        {
+            return Err(Refusal::RepairOutdated);
         }
         let is_current = match command.part {
             RepairPart::Whole => command.basis == interface.repair_basis(),

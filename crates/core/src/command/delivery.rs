@@ -93,6 +93,13 @@ pub enum AnswerKind {
         /// The reason.
         reason: String,
     },
+    /// The receiver's stored position is below the last acknowledged message. Since feature level 7.
+    Behind {
+        /// The position's incarnation.
+        incarnation: crate::ids::Incarnation,
+        /// The position's sequence.
+        stored: Sequence,
+    },
     /// The receiver can't be reached; counts no attempt.
     Unavailable {
         /// The pause, in milliseconds, or [`HOLD_MS`](crate::limits::HOLD_MS).

@@ -1,7 +1,7 @@
 //! The command that executes a repair which the leader has planned, or one part of it.
 
 use super::{Edit, ResendMessage};
-use crate::ids::{DeadLetterKey, DestinationSet, InterfaceId, Sequence};
+use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, InterfaceId, Sequence};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -22,6 +22,8 @@ pub struct RepairMessages {
     pub changes: Vec<(Sequence, RepairChange)>,
     /// The withdrawn or moved deliveries that may have reached their receivers, which only the leader knows.
     pub possibly_sent: BTreeSet<DeadLetterKey>,
+    /// The destination whose receiver is behind, and gets all that it lacks. Since feature level 7.
+    pub mends: Option<DestinationNumber>,
 }
 
 impl RepairMessages {

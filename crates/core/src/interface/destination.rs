@@ -1,15 +1,18 @@
 //! A destination: its checkpoint, its grant, and the attempts to deliver its first unacknowledged message.
 //!
 //! The attempts are replicated, so that a new leader neither resets their count nor sends during a pause. What only a
-//! failing destination needs is boxed, which keeps the others at two cache lines.
+//! failing destination needs is boxed, which keeps the others small.
 
 use super::{Contents, DestinationReplies, FailCause, Receiver};
 use crate::ids::{ClusterTime, ConsumerId, DestinationNumber, Epoch, Sequence, Turn, WallTime};
 use crate::limits::{RENUMBERINGS_MAX, TRIES_MAX, TRY_REASON_BYTES_MAX};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::ops::Deref;
+use std::ops::{Deref, RangeInclusive};
 
-const _: () = assert!(size_of::<Destination>() == 128, "two cache lines");
+const _: () = assert!(
+    size_of::<Destination>() == 136,
+    "rare fields belong in its details"
+);
 
 /// State of a destination. New fields must be added at the end of its details: rows stored earlier lack them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +37,9 @@ pub struct Destination {
     pub repeats: u32,
     /// Raised by every answer but an ack and by every decision of an operator; never reset.
     pub turn: Turn,
+    /// The last message that a consumer has acknowledged, or 0 if its receiver need not have any. Since feature level 7.
+    #[serde(skip)]
+    pub last_acknowledged: Sequence,
     /// What most destinations have not. It is read without naming this field.
     #[serde(serialize_with = "put_details", deserialize_with = "read_details")]
     pub details: Option<Box<DestinationDetails>>,
@@ -82,6 +88,9 @@ pub struct DestinationExtension {
     /// Since feature level 5. A row has it only where it is not the default.
     #[serde(skip)]
     pub replies: DestinationReplies,
+    /// The first sequence that the receiver has lost, while it is behind. Since feature level 7.
+    #[serde(skip)]
+    pub missing_from: Option<Sequence>,
 }
 
 /// An operator has stopped the deliveries to a destination.
@@ -123,6 +132,7 @@ static NONE: DestinationDetails = DestinationDetails {
         operator_holds: Vec::new(),
         vacant_since: WallTime(0),
         replies: DestinationReplies::NONE,
+        missing_from: None,
     },
 };
 
@@ -216,6 +226,18 @@ impl Destination {
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.suspended_until == ClusterTime::NEVER
+    }
+
+    /// The sequences whose messages the receiver has acknowledged and lost, until an operator decides.
+    #[must_use]
+    pub fn missing(&self) -> Option<RangeInclusive<u64>> {
+        Some(self.extension.missing_from?.0..=self.last_acknowledged.0)
+    }
+
+    /// True while it is held because its receiver is ahead or behind. A decision about its head does not end that.
+    #[must_use]
+    pub fn is_out_of_step(&self) -> bool {
+        self.ahead().is_some() || self.missing().is_some()
     }
 
     /// The last sequence whose outcome has been counted and reported to watches.

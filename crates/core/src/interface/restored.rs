@@ -100,14 +100,14 @@ impl Destination {
         (through > self.checkpoint).then_some(through)
     }
 
-    /// Sets the time before which nothing is sent. The hold of a receiver that is ahead stays.
+    /// Sets the time before which nothing is sent. The hold of a receiver that is ahead or behind stays.
     pub(crate) fn suspend_until(&mut self, until: ClusterTime) {
-        if self.ahead().is_none() {
+        if !self.is_out_of_step() {
             self.suspended_until = until;
         }
     }
 
-    /// Ends a pause or a hold, except that of a receiver that is ahead.
+    /// Ends a pause or a hold, except that of a receiver that is ahead or behind.
     #[inline]
     pub(crate) fn end_suspension(&mut self, now: ClusterTime) {
         if self.suspended_until > now {

@@ -746,3 +746,18 @@ fn damaged_rows_about_a_restore_are_found_when_the_state_is_loaded() {
         assert_eq!(suspects, [(InterfaceId(id_of("lab")), invariant)]);
     }
 }
+
+#[test]
+fn the_last_acknowledged_message_does_not_cross_a_restore() {
+    let state = |lines: &str| restored(lines).interface().destinations[0].clone();
+    assert_eq!(state("").last_acknowledged.0, 0);
+    // Its position 9 of the old history counts up to the branch point.
+    let behind = state(
+        "release delivery   -> released 1
+         complete 4,5 check -> done
+         grant his          -> epoch 33554433 after 1
+         ack his 4          -> checkpoint 4
+         behind his 5 9     -> checkpoint 4",
+    );
+    assert_eq!(behind.missing(), Some(4..=4));
+}

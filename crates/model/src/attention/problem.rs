@@ -157,6 +157,7 @@ const fn troubleshooting(kind: ProblemKind) -> &'static str {
         ProblemKind::HeadStuck | ProblemKind::DeliveryStuck | ProblemKind::DestinationRetrying => {
             "messages-are-late"
         }
+        ProblemKind::ReceiverBehind => "a-receiver-is-behind",
         ProblemKind::BridgeDown => "a-bridge-is-down",
         ProblemKind::ShadowUnread => "a-shadow-interface-is-not-read",
         ProblemKind::OperatorHold => "operator-hold",

@@ -6,6 +6,7 @@ use utoipa::ToSchema;
 
 use super::Problem;
 use super::sentences::has_similar_reasons;
+use crate::behind::Behind;
 use crate::command::{about, hold_with, option, scope};
 use crate::holds::{HoldAction, HoldSelection};
 use crate::instance;
@@ -43,6 +44,9 @@ pub(super) const fn advice(kind: ProblemKind) -> &'static str {
         }
         ProblemKind::DestinationRetrying => {
             "Check the receiver. Delivery is retried automatically."
+        }
+        ProblemKind::ReceiverBehind => {
+            "Its database or broker may have failed over. Ordo can send again only what is kept."
         }
         ProblemKind::NoConsumer => "Start the consumer or the gateway of this destination.",
         ProblemKind::DeliveryStuck => {
@@ -180,6 +184,7 @@ impl Commands<'_> {
             }
             ProblemKind::OperatorHold => vec![self.end_hold()],
             ProblemKind::OrdersExpired => vec![self.held()],
+            ProblemKind::ReceiverBehind => self.mend_behind(),
             ProblemKind::ReceiverAhead => {
                 let command = format!("ordo held{}", option("prefix", self.prefix));
                 vec![Remedy::new(
@@ -262,6 +267,36 @@ impl Commands<'_> {
             true => Remedy::new(purpose, command),
             false => Remedy::new(&format!("{purpose} (first interface)"), command),
         }
+    }
+
+    fn mend_behind(&self) -> Vec<Remedy> {
+        let destination = &self.problem.destination;
+        let [mut resend, resume] = Behind::commands(
+            &self.first.interface,
+            &self.first.instance,
+            destination,
+            self.first.turn,
+        );
+        let other = if self.is_single {
+            Remedy::new(
+                "Only if the receiver has them by now, or can do without them, go on",
+                resume,
+            )
+        } else {
+            let prefix = option("prefix", self.prefix);
+            resend = format!(
+                "ordo resend --missing{prefix}{}",
+                option("destination", destination)
+            );
+            Remedy::new("See what each receiver lacks", format!("ordo held{prefix}"))
+        };
+        if self.problem.reason.ends_with("whose payloads are not kept") {
+            return vec![other];
+        }
+        vec![
+            Remedy::new("Send the missing messages before the waiting ones", resend),
+            other,
+        ]
     }
 
     fn resume(&self, purpose: &str, turn: &str) -> Remedy {

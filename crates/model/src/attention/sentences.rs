@@ -22,7 +22,9 @@ pub(super) fn sentence(problem: &proto::Problem, now_ms: u64) -> String {
     if reason.is_empty() || is_stated {
         return text;
     }
-    if has_similar_reasons(problem) {
+    if has_similar_reasons(problem)
+        || problem.kind() == ProblemKind::ReceiverBehind && problem.interfaces > 1
+    {
         text += ", with reasons such as";
     }
     match reason.char_indices().nth(REASON_CHARS_MAX) {
@@ -91,6 +93,9 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
         ProblemKind::ReceiverAhead => format!(
             "{who} {wait} for destination {destination}, whose receiver has messages that a restore lost"
         ),
+        ProblemKind::ReceiverBehind => {
+            at_destination("whose receiver has lost acknowledged messages, and which is held")
+        }
         ProblemKind::StageSuspended => in_stage("suspended"),
         ProblemKind::MessageSuspendsStage => {
             let message = match &problem.examples[..] {

@@ -9,8 +9,8 @@ use super::relays::Relay;
 use crate::ids::{DestinationKey, SubscriptionKey};
 use ordo_core::limits::PASSED_AT_ONCE;
 use ordo_core::{
-    ClusterTime, ConsumerId, Destination, DestinationNumber, Epoch, Incarnation, Interface,
-    Sequence, Slot,
+    ClusterTime, ConsumerId, Destination, DestinationNumber, Epoch, FeatureLevel, Incarnation,
+    Interface, Sequence, Slot, Status,
 };
 use ordo_wire::convert::skip_reason;
 use ordo_wire::v1::Reason;
@@ -92,6 +92,8 @@ pub(super) struct Active {
     pub(super) epoch: Epoch,
     /// The highest sequence sent or passed over.
     pub(super) sent: Sequence,
+    /// The last message that was sent under this epoch, from feature level 7 on.
+    last_message: Sequence,
     /// Sequences sent and not acknowledged, with the lengths of their payloads.
     unacknowledged: VecDeque<(Sequence, u32)>,
     /// The sum of those lengths.
@@ -244,6 +246,7 @@ impl DeliveryQueue {
             subscription,
             epoch: destination.epoch,
             sent: destination.checkpoint,
+            last_message: Sequence::ZERO,
             unacknowledged: VecDeque::new(),
             unacknowledged_bytes: 0,
             probe: tried.then_some(destination.checkpoint),
@@ -277,7 +280,12 @@ impl DeliveryQueue {
     }
 
     /// Sends what is released, as far as the subscriber's credits go.
-    pub(super) fn pump(&mut self, interface: &Interface, destination: &Destination) {
+    pub(super) fn pump(
+        &mut self,
+        level: FeatureLevel,
+        interface: &Interface,
+        destination: &Destination,
+    ) {
         let Some(active) = &mut self.active else {
             return;
         };
@@ -343,7 +351,11 @@ impl DeliveryQueue {
                 self.key.destination,
                 sequence,
                 slot,
+                active.last_message,
             ));
+            if level >= FeatureLevel::V7 && slot.status_for(number) == Status::Ready {
+                active.last_message = sequence;
+            }
             if deliveries.len() == PUSH_MAX {
                 let push = active.push(std::mem::take(&mut deliveries));
                 let _ = subscriber.push.send(push);
@@ -434,6 +446,7 @@ fn delivery(
     number: DestinationNumber,
     sequence: Sequence,
     slot: &Slot,
+    last_sent: Sequence,
 ) -> Delivery {
     let (attempts, repeats) = match sequence == destination.checkpoint.next() {
         true => (destination.attempts, destination.repeats),
@@ -473,6 +486,7 @@ fn delivery(
         sequence,
         attempts,
         repeats,
+        last_acknowledged: last_sent.max(destination.last_acknowledged),
         message_id: slot.message_id,
         content,
     }
@@ -518,6 +532,7 @@ mod tests {
             subscription,
             epoch: Epoch(1),
             sent: Sequence(1_000),
+            last_message: Sequence::ZERO,
             unacknowledged: (1..=1_000).map(|n| (Sequence(n), 0)).collect(),
             unacknowledged_bytes: 0,
             probe: None,

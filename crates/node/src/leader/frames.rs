@@ -270,6 +270,8 @@ pub struct Delivery {
     pub attempts: u32,
     /// Times that it may have reached the receiver before.
     pub repeats: u32,
+    /// The last message that is acknowledged once the deliveries before this one are.
+    pub last_acknowledged: Sequence,
     /// Its id.
     pub message_id: MessageId,
     /// The message or its skip marker.

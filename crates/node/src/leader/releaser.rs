@@ -574,7 +574,7 @@ impl Releaser {
                     && interface.sends_to(destination, now.cluster)
                     && interface.quarantined().is_none()
                 {
-                    queue.pump(interface, destination);
+                    queue.pump(state.level(), interface, destination);
                 }
             }
         }

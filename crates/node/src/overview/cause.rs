@@ -104,6 +104,7 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         | ProblemKind::DestinationUnreachable
         | ProblemKind::DestinationHeld
         | ProblemKind::ReceiverAhead
+        | ProblemKind::ReceiverBehind
         | ProblemKind::NoConsumer
         | ProblemKind::StageSuspended
         | ProblemKind::MessageSuspendsStage

@@ -76,6 +76,22 @@ impl Finding {
     }
 }
 
+/// Names what a receiver lacks that is behind, and the payloads that are not kept.
+pub(crate) fn missing_text(interface: &Interface, destination: &Destination) -> Option<String> {
+    let (first, last) = destination.missing()?.into_inner();
+    let forgotten = interface.bodies_forgotten_through.0;
+    let not_kept = if forgotten >= last {
+        ", whose payloads are not kept".to_owned()
+    } else if forgotten >= first {
+        format!(", and the payloads through {forgotten} are not kept")
+    } else {
+        String::new()
+    };
+    Some(format!(
+        "the receiver lacks sequences {first} to {last}{not_kept}"
+    ))
+}
+
 impl Examination<'_> {
     /// All findings, causes before their symptoms.
     pub(super) fn findings(&self) -> Vec<Finding> {
@@ -298,6 +314,8 @@ impl Examination<'_> {
             .map_or(0, |tried| self.view.time_ms(tried.at));
         let finding = if destination.ahead().is_some() {
             Finding::new(ProblemKind::ReceiverAhead, 0, waiting)
+        } else if let Some(missing) = missing_text(interface, destination) {
+            Finding::new(ProblemKind::ReceiverBehind, last_try_ms, waiting).because(&missing)
         } else if waiting == 0 {
             return None;
         } else if destination.is_held() {

@@ -98,6 +98,7 @@ fn is_in(row: &Row, state: InterfaceState) -> bool {
             ProblemKind::HeadHeld,
             ProblemKind::DestinationHeld,
             ProblemKind::ReceiverAhead,
+            ProblemKind::ReceiverBehind,
             ProblemKind::KeysHeld,
             ProblemKind::OrdersExpired,
             ProblemKind::RestoreHold,

@@ -580,6 +580,7 @@ fn encode(to: &mut Encoded, delivery: &Delivery, payload: &[u8], headers: &[Head
         attempts: delivery.attempts,
         content,
         repeats: delivery.repeats,
+        last_acknowledged: delivery.last_acknowledged.0,
     }
     .write(to);
 }
@@ -633,6 +634,7 @@ mod tests {
             sequence: Sequence(1),
             attempts: 2,
             repeats: 3,
+            last_acknowledged: Sequence(4),
             message_id: MessageId(Uuid::from_u128(10)),
             content,
         };
@@ -677,6 +679,7 @@ mod tests {
             attempts: 2,
             content: Some(content),
             repeats: 3,
+            last_acknowledged: 4,
         };
         let sent = vec![
             sent(delivery::Content::Message(message)),

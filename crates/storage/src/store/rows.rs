@@ -70,8 +70,10 @@ const CONFIG_PENDING: u8 = 5;
 const WITH_LEVEL_6: u8 = 9;
 /// Version of a destination that has optional unmatched rejections and its awaited replies behind the fields of version 7.
 const DESTINATION_WITH_AWAITED: u8 = 10;
+/// A destination's last acknowledged message and the first missing sequence, followed by its row in another version.
+const DESTINATION_WITH_ACKNOWLEDGED: u8 = 11;
 /// The highest version of any kind.
-const HIGHEST: u8 = 10;
+const HIGHEST: u8 = 11;
 /// Marks the end of a payload that is followed by a row number. Random bytes, drawn once.
 const MARK: [u8; 16] = [
     0x9f, 0xb4, 0x52, 0xc5, 0x9f, 0xe6, 0xe5, 0x1c, 0x8c, 0xf2, 0x7a, 0xb7, 0xf1, 0x56, 0x60, 0xf7,
@@ -145,6 +147,32 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
         }
     }
     level_6::prepend(row, out);
+    if let Row::Destination(destination) = row
+        && destination.last_acknowledged.0 > 0
+    {
+        let fields = (
+            destination.last_acknowledged,
+            destination.extension.missing_from,
+        );
+        prepend_fields(DESTINATION_WITH_ACKNOWLEDGED, &fields, out);
+    }
+}
+
+fn prepend_fields(version: u8, fields: &impl Serialize, out: &mut Vec<u8>) {
+    let row = std::mem::take(out);
+    encode_fields(fields, out);
+    out[0] = version;
+    out.extend(row);
+}
+
+fn decode_acknowledged(bytes: &[u8]) -> Option<Row> {
+    let ((last, missing_from), rest) = postcard::take_from_bytes(bytes).ok()?;
+    let mut row = decode_destination(rest).ok()?;
+    row.last_acknowledged = last;
+    if let Some(first) = missing_from {
+        row.details.get_or_insert_default().extension.missing_from = Some(first);
+    }
+    (row.last_acknowledged.0 > 0).then(|| Row::Destination(Box::new(row)))
 }
 
 /// Reads the row stored under `key`.
@@ -157,6 +185,9 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
             Key::Config(_) | Key::Slot(..) | Key::DeadLetter(..) | Key::Record(..),
             [WITH_LEVEL_6, rest @ ..],
         ) => level_6::decode(key, rest).ok_or(RowError::Unreadable(bytes.len())),
+        (Key::Destination(..), [DESTINATION_WITH_ACKNOWLEDGED, rest @ ..]) => {
+            decode_acknowledged(rest).ok_or(RowError::Unreadable(bytes.len()))
+        }
         _ => decode_plain(key, bytes),
     }
 }
@@ -492,7 +523,11 @@ fn encode_destination(row: &Destination, out: &mut Vec<u8>) {
         return;
     }
     if *receiver == Receiver::default() {
-        return encode_extended(row, DESTINATION, &row.extension, out);
+        let extension = DestinationExtension {
+            missing_from: None,
+            ..row.extension.clone()
+        };
+        return encode_extended(row, DESTINATION, &extension, out);
     }
     encode_fields(&(row, &row.extension, receiver), out);
     out[0] = DESTINATION_WITH_RECEIVER;

@@ -55,6 +55,7 @@ impl InterfaceModel {
                 (attempts >= max).then_some((FailCause::DeliveryAttempts, reason))
             }
             AnswerKind::Ack => unreachable!("answered above"),
+            AnswerKind::Behind { .. } => unreachable!("the model's receivers lose nothing"),
         };
         if let Some((cause, reason)) = rejected {
             let at = (number, c.sequence.0);

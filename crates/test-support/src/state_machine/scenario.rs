@@ -451,7 +451,7 @@ impl Scenario {
                 interface: self.id(words),
                 forwarding: words.has("back"),
             }),
-            "ack" | "again" | "refused" | "unavailable" => self.answer(words),
+            "ack" | "again" | "refused" | "unavailable" | "behind" => self.answer(words),
             "skip" => Command::SkipDelivery(SkipDelivery {
                 interface: self.id(words),
                 destination: self.destination(words.at(1)),
@@ -610,6 +610,7 @@ impl Scenario {
             .value_number("seen")
             .map_or(basis.last_sequence, Sequence);
         Command::RepairMessages(Box::new(RepairMessages {
+            mends: None,
             interface: interface.id,
             id: words.at(1).to_owned(),
             preview: String::new(),
@@ -790,6 +791,10 @@ impl Scenario {
             sequence: Sequence(words.number(2)),
             kind: match words.at(0) {
                 "ack" => AnswerKind::Ack,
+                "behind" => AnswerKind::Behind {
+                    incarnation: ordo_core::Incarnation::FIRST,
+                    stored: Sequence(words.number(3)),
+                },
                 "again" => AnswerKind::Retry { after_ms, reason },
                 "refused" => AnswerKind::Reject { reason },
                 _ => AnswerKind::Unavailable {

@@ -130,6 +130,7 @@ async fn resume_all(caller: Caller, body: ResumeDeliveries) -> BulkAnswer<Delive
         problem_id: values::condition("problem", body.problem)?,
         destination: values::condition("destination", body.destination)?,
         position_holds: false,
+        behind_holds: false,
     };
     let admin = caller.admin();
     bulk::require_operator(&admin).await?;

@@ -172,7 +172,7 @@ fn buttons(problem: &Problem) -> Vec<Button> {
             vec![button("Dismiss", "/actions/dismiss", &unmatched)]
         }
         ("head_stuck", true) => vec![button("Show message", "/message", &message)],
-        ("orders_expired" | "receiver_ahead", _) => vec![holds()],
+        ("orders_expired" | "receiver_ahead" | "receiver_behind", _) => vec![holds()],
         ("dead_letters", _) if may_redrive => {
             vec![
                 dead_letters(),

@@ -28,6 +28,7 @@ pub struct Delivery<'a> {
     pub attempts: u32,
     pub content: Content<'a>,
     pub repeats: u32,
+    pub last_acknowledged: u64,
 }
 
 /// The content of a [`Delivery`].
@@ -67,6 +68,7 @@ impl Delivery<'_> {
             to.number(tags::delivery::ATTEMPTS, self.attempts);
             self.content.write(to);
             to.number(tags::delivery::REPEATS, self.repeats);
+            to.number(tags::delivery::LAST_ACKNOWLEDGED, self.last_acknowledged);
         });
     }
 }

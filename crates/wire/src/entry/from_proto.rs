@@ -498,6 +498,7 @@ fn answer_from_proto(c: proto::Answer) -> Result<Answer, DecodeError> {
     use proto::answer::Answer as From;
     let kind = match c.answer.ok_or(DecodeError::Field("answer"))? {
         From::Ack(proto::Ack {}) => AnswerKind::Ack,
+        From::Behind(stored) => crate::request::behind_at(&stored),
         From::Retry(p) => AnswerKind::Retry {
             after_ms: p.after_ms,
             reason: p.reason,

@@ -2,7 +2,7 @@
 
 use super::DecodeError;
 use super::from_proto::{
-    dead_letter_key, dead_letter_keys, destination_set, edit_from_proto, interface,
+    dead_letter_key, dead_letter_keys, destination, destination_set, edit_from_proto, interface,
     resend_from_proto,
 };
 use super::to_proto::{dead_letter_to_proto, edit_to_proto, id, resend_to_proto};
@@ -27,6 +27,7 @@ pub(super) fn to_proto(command: &RepairMessages) -> proto::RepairMessages {
             .copied()
             .map(dead_letter_to_proto)
             .collect(),
+        mends: command.mends.map(|number| number.0.into()),
         part: match &command.part {
             RepairPart::Whole => None,
             RepairPart::Begin(request) => Some(Part::Begin(request.clone())),
@@ -82,6 +83,7 @@ pub(super) fn from_proto(command: proto::RepairMessages) -> Result<RepairMessage
         possibly_sent: dead_letter_keys(&command.possibly_sent)?
             .into_iter()
             .collect(),
+        mends: command.mends.map(destination).transpose()?,
         part: match command.part {
             None => RepairPart::Whole,
             Some(Part::Begin(request)) => RepairPart::Begin(request),

@@ -462,6 +462,14 @@ fn answer_to_proto(c: &Answer) -> proto::Answer {
     };
     let answer = match &c.kind {
         AnswerKind::Ack => To::Ack(proto::Ack {}),
+        AnswerKind::Behind {
+            incarnation,
+            stored,
+        } => To::Behind(crate::v1::Position {
+            incarnation: incarnation.0,
+            sequence: stored.0,
+            ..Default::default()
+        }),
         AnswerKind::Retry { after_ms, reason } => To::Retry(postpone(*after_ms, false, reason)),
         AnswerKind::Reject { reason } => To::Reject(reason.clone()),
         AnswerKind::Unavailable {

@@ -4,6 +4,7 @@ use anyhow::{Error, Result, bail};
 use clap::ArgGroup;
 use ordo_client::proto::{DestinationState, FindMessagesRequest, Header};
 use ordo_client::{Admin, CallError};
+use ordo_model::behind::Behind;
 use serde_json::json;
 
 use super::ahead;
@@ -90,6 +91,13 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
 }
 
 fn sentence(interface: &str, state: &DestinationState) -> String {
+    if let Some(behind) = state.behind {
+        return format!(
+            "{interface}: {} stays held, because {}",
+            state.name,
+            Behind::from(behind).sentence()
+        );
+    }
     let through = state.checkpoint.max(state.received_through);
     format!(
         "{interface}: {} counts as having everything through #{through}; the next message it gets is #{}",

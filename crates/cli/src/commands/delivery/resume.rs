@@ -5,6 +5,7 @@ use clap::ArgGroup;
 use ordo_client::Admin;
 use ordo_client::proto::DestinationState;
 use ordo_format::escape::one_line;
+use ordo_model::behind::Behind;
 use ordo_model::controls::{Control, ControlSelection, with_reason};
 use ordo_model::destination::{Destination, OperatorHold};
 use ordo_model::resume::{self, ResumeSelection};
@@ -25,7 +26,7 @@ use crate::views::Interface;
     group(ArgGroup::new("interfaces").required(true).multiple(true).args(["interface", "prefix", "names_from", "all", "problem"])),
     after_help = "With several interfaces, the command resumes each suspended or held destination only if it \
                   is still at the turn that was read, and by default leaves operator holds and receivers that are \
-                  ahead alone. If one fails, the others are still resumed."
+                  ahead or behind alone. If one fails, the others are still resumed."
 )]
 pub struct Args {
     /// The interface's name.
@@ -64,6 +65,10 @@ pub struct Args {
     /// after the checkpoint, including what they already have.
     #[arg(long, conflicts_with_all = ["interface", "problem", "operator_holds", "reason"])]
     ahead: bool,
+    /// With several interfaces: end the holds of receivers that are behind, and nothing else. They do not get the
+    /// messages that they have lost; `ordo resend --missing` sends those.
+    #[arg(long, conflicts_with_all = ["interface", "problem", "operator_holds", "reason", "ahead"])]
+    behind: bool,
     /// With several interfaces: list what would be resumed, without changing anything.
     #[arg(long)]
     dry_run: bool,
@@ -110,6 +115,7 @@ pub async fn run(admin: &Admin, output: Output, mut args: Args) -> Result<()> {
         problem_id: args.problem.unwrap_or_default(),
         destination: args.destination.unwrap_or_default(),
         position_holds: args.ahead,
+        behind_holds: args.behind,
     };
     let plan = resume::plan(admin, &selection).await.map_err(plan_error)?;
     args.plan.check(&plan.plan_id)?;
@@ -117,6 +123,12 @@ pub async fn run(admin: &Admin, output: Output, mut args: Args) -> Result<()> {
         output::note(&format!(
             "left alone: {} whose receiver is ahead after a restore; see `ordo held`",
             counted(plan.ahead, "destination")
+        ));
+    }
+    if plan.behind > 0 {
+        output::note(&format!(
+            "left alone: {} whose receiver is behind; see `ordo held`",
+            counted(plan.behind, "destination")
         ));
     }
     if plan.operator_holds > 0 {
@@ -184,6 +196,13 @@ async fn resume_one(admin: &Admin, output: Output, interface: &str, args: &Args)
     let turn = admin
         .resume_delivery(interface, destination, args.turn)
         .await?;
+    let state = states.iter().find(|state| state.name == destination);
+    if let Some(behind) = state.and_then(|state| state.behind) {
+        output::note(&format!(
+            "warning: {}, and they are not sent again",
+            Behind::from(behind).sentence()
+        ));
+    }
     let sentence = match is_held(destination) {
         true => format!(
             "{interface}: {destination} is resumed, but gets nothing until its operator hold ends"

@@ -77,6 +77,7 @@ classify! {
     }
     Held {
         interface sequence destination since_ms ends_in_ms reason behind turn generation expired_orders ahead instance
+        receiver_behind
         [key]
     }
     StoredItem { payload_bytes [key payload] }
@@ -185,6 +186,7 @@ classify! {
     }
     RemovedStage { name messages first_sequence last_sequence dead_letters dead_letter_sequences }
     Branch { incarnation branch_point last_sequence }
+    ReceiverBehind { from_sequence through_sequence }
     ReceiverAhead { incarnation sequence kept lost through_sequence unrelated }
     DestinationAccount {
         destination delivered failed refused filtered cancelled parked passed undelivered unreleased since_sequence
@@ -196,7 +198,7 @@ classify! {
     DestinationState {
         name checkpoint epoch holder suspended_ms attempts reason delivered skipped in_flight repeats turn tries held
         losses held_keys failures_in_a_row ahead received_through operator_hold operator_holds late_rejections
-        unmatched_rejections owed_replies overdue_replies habits hold_confirmation
+        unmatched_rejections owed_replies overdue_replies habits hold_confirmation behind
     }
     ReceiverHabits { answers_unasked replies_later }
     AwaitingMessages { messages more }

@@ -165,7 +165,11 @@ impl HasReasons for v1::DeadLetterGroup {
 
 impl HasReasons for v1::Held {
     fn hide(&mut self, shown: &Scope) {
-        if !shown.contains(&self.interface) && self.ahead.is_none() && self.expired_orders == 0 {
+        if !shown.contains(&self.interface)
+            && self.ahead.is_none()
+            && self.receiver_behind.is_none()
+            && self.expired_orders == 0
+        {
             self.reason.hide(shown);
         }
     }
@@ -176,7 +180,11 @@ impl HasReasons for v1::Problem {
         use ProblemKind::{OperatorHold, Quarantined, RejectedLate, RestoreHold, SenderRefused};
         match self.kind() {
             _ if shown.contains(&self.common_prefix) || !is_reported(self.cause()) => {}
-            OperatorHold | Quarantined | RestoreHold | SenderRefused => {}
+            OperatorHold
+            | Quarantined
+            | RestoreHold
+            | SenderRefused
+            | ProblemKind::ReceiverBehind => {}
             RejectedLate | ProblemKind::RejectionUnmatched => hide_note("", &mut self.reason),
             _ => self.reason.hide(shown),
         }

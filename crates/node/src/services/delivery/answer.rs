@@ -185,6 +185,11 @@ fn command_of(
         }
         granted.checkpoint = granted.checkpoint.max(sequence);
     }
+    if level < FeatureLevel::V7
+        && let Some(v1::answer::Answer::Unavailable(unavailable)) = &mut answer.answer
+    {
+        unavailable.stored = None;
+    }
     let kind = answer_of(answer.answer)?;
     let name = match kind {
         AnswerKind::Ack => "ack",
@@ -192,7 +197,8 @@ fn command_of(
         AnswerKind::Reject { .. } => "reject",
         AnswerKind::Unavailable {
             after_ms: HOLD_MS, ..
-        } => "held",
+        }
+        | AnswerKind::Behind { .. } => "held",
         AnswerKind::Unavailable { sent: false, .. } => "unavailable",
         AnswerKind::Unavailable { sent: true, .. } => "unavailable_sent",
     };

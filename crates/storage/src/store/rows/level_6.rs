@@ -1,11 +1,10 @@
 //! The fields that stand before a row of version [`WITH_LEVEL_6`].
 
-use super::{WITH_LEVEL_6, decode_plain, encode_fields};
+use super::{WITH_LEVEL_6, decode_plain, prepend_fields};
 use ordo_core::{ConfigHistory, InterfaceConfig, Key, Row};
 use ordo_wire::convert::{interface_config_from_entry, interface_config_to_proto};
 use ordo_wire::v1;
 use prost::Message as _;
-use serde::Serialize;
 
 /// Puts them before an encoded row, if it has any.
 pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
@@ -17,7 +16,7 @@ pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
             };
             let stages = interface_config_to_proto(&numbered).stages;
             let stages = Vec::from_iter(stages.iter().map(v1::StageConfig::encode_to_vec));
-            return prepend_fields(&(row.history, &row.stage_lists, stages), out);
+            return prepend_fields(WITH_LEVEL_6, &(row.history, &row.stage_lists, stages), out);
         }
         Row::Slot(row) => &row.details,
         Row::DeadLetter(row) => &row.details,
@@ -25,15 +24,8 @@ pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
         _ => return,
     };
     if let Some(details) = details.as_ref().filter(|it| it.stage_list > 0) {
-        prepend_fields(&details.stage_list, out);
+        prepend_fields(WITH_LEVEL_6, &details.stage_list, out);
     }
-}
-
-fn prepend_fields(fields: &impl Serialize, out: &mut Vec<u8>) {
-    let row = std::mem::take(out);
-    encode_fields(fields, out);
-    out[0] = WITH_LEVEL_6;
-    out.extend(row);
 }
 
 /// Reads what follows the version.

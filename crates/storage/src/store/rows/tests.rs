@@ -377,6 +377,7 @@ fn destination() -> impl Strategy<Value = (Key, Row)> {
                     delivered: wide[3],
                     skipped: wide[4],
                     repeats: narrow[1],
+                    last_acknowledged: Sequence::ZERO,
                     turn: Turn(narrow[2]),
                     details: DestinationDetails {
                         tries,
@@ -840,6 +841,13 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
             is_decided: true,
         }),
     };
+    let mut behind = with_receiver.clone();
+    behind.last_acknowledged = Sequence(8);
+    behind
+        .details
+        .get_or_insert_default()
+        .extension
+        .missing_from = Some(Sequence(6));
     let destination_key = || Key::Destination(ID, DestinationNumber(0));
     let fields = format!("{} 02 00 00 00 00", "00".repeat(14));
     for (key, row, hex) in [
@@ -906,6 +914,11 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
             destination_key(),
             Row::Destination(Box::new(with_receiver)),
             format!("05 {fields} 04 01 01 09 01010305 01"),
+        ),
+        (
+            destination_key(),
+            Row::Destination(Box::new(behind)),
+            format!("0b 08 0106 05 {fields} 04 01 01 09 01010305 01"),
         ),
     ] {
         let bytes = from_hex(&hex);
@@ -1071,6 +1084,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                 delivered: 5,
                 skipped: 4,
                 repeats: 3,
+                last_acknowledged: Sequence::ZERO,
                 turn: Turn(2),
                 details: DestinationDetails {
                     tries: vec![Try {

@@ -3,6 +3,7 @@
 use axum::http::{StatusCode, Uri};
 use ordo_client::proto::{DestinationState, Interface, Role};
 use ordo_format::values::shell_word;
+use ordo_model::behind::Behind;
 use ordo_model::command::{about, option};
 use ordo_model::instance;
 use ordo_model::reasons;
@@ -93,7 +94,15 @@ pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action,
             ahead.sentence()
         ));
     }
-    let is_ahead = there.ahead.is_some();
+    if let Some(behind) = there.behind.map(Behind::from) {
+        let [resend, _] = Behind::commands(&name, &instance, &destination, turn);
+        preview.danger = true;
+        preview.warnings.push(format!(
+            "Resuming goes on although {}. To send those first, run instead: {resend}",
+            behind.sentence()
+        ));
+    }
+    let is_out_of_step = there.ahead.is_some() || there.behind.is_some();
     let done = match there.operator_hold {
         Some(_) => format!(
             "The delivery from {name} to {destination} resumes when its operator hold ends."
@@ -101,13 +110,12 @@ pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action,
         None => format!("The delivery from {name} to {destination} was resumed."),
     };
     Ok(Action::new(preview, move |admin| async move {
-        let result = match is_ahead {
-            true => admin.resume_delivery(&name, &destination, Some(turn)).await,
-            false => {
-                admin
-                    .resume_delivery_unless_ahead(&name, &destination, turn)
-                    .await
-            }
+        let result = if is_out_of_step {
+            admin.resume_delivery(&name, &destination, Some(turn)).await
+        } else {
+            admin
+                .resume_delivery_unless_ahead(&name, &destination, turn)
+                .await
         };
         Outcome::of(result.map(|_| done))
     }))
@@ -216,6 +224,12 @@ fn preview_of(plan: &ResumePlan) -> Preview {
         preview.warnings.push(format!(
             "Left out: {} whose receiver is ahead since a restore. Decide about each under Holds.",
             counted(plan.ahead, "interface")
+        ));
+    }
+    if plan.behind > 0 {
+        preview.warnings.push(format!(
+            "Left out: {} whose receiver is behind. Decide about each under Holds.",
+            counted(plan.behind, "interface")
         ));
     }
     if plan.operator_holds > 0 {

@@ -2,6 +2,7 @@
 
 use super::Operator;
 use crate::leader::LeaderView;
+use crate::overview::missing_text;
 use crate::services::admin::arguments::{sequence_of, turn_of};
 use crate::services::admin::convert::interfaces::{ahead_text, destination_to_proto};
 use ordo_core::access::Role;
@@ -47,7 +48,7 @@ impl Operator {
             .reader
             .place(&request.interface, &request.destination)
             .await?;
-        self.check_ahead(&request, destination).await?;
+        self.check_in_step(&request, destination).await?;
         let turn = self
             .decide(Command::ResumeDelivery(ResumeDelivery {
                 interface,
@@ -58,27 +59,35 @@ impl Operator {
         Ok(v1::ResumeDeliveryResponse { turn: turn.0 })
     }
 
-    /// Lets only an operator end the hold of a receiver that is ahead. Consumers resume destinations by themselves, and
+    /// Lets only an operator end the hold of a receiver that is ahead or behind. Consumers resume destinations by themselves, and
     /// those of version 0.1 may mean a hold from before the restore.
-    async fn check_ahead(
+    async fn check_in_step(
         &self,
         request: &v1::ResumeDeliveryRequest,
         number: DestinationNumber,
     ) -> Result<(), Failure> {
-        let look =
-            move |there: &Interface, _: &LeaderView<'_>| ahead_text(there.destination(number)?);
-        let ahead = self.reader.read_interface(&request.interface, true, look);
-        match ahead.await? {
+        let look = move |interface: &Interface, _: &LeaderView<'_>| {
+            let destination = interface.destination(number)?;
+            if let Some(ahead) = ahead_text(destination) {
+                return Some(format!(
+                    "the destination is held since a restore: {ahead}, of version 0.2 or later"
+                ));
+            }
+            let missing = missing_text(interface, destination)?;
+            Some(format!(
+                "the destination is held: {missing}; see `ordo status`"
+            ))
+        };
+        match self
+            .reader
+            .read_interface(&request.interface, true, look)
+            .await?
+        {
             None => Ok(()),
             Some(_) if request.even_if_ahead => {
                 self.caller.require(Role::Operator, &request.interface, "")
             }
-            Some(ahead) => {
-                let text = format!(
-                    "the destination is held since a restore: {ahead}, of version 0.2 or later"
-                );
-                Err(Failure::new(Reason::Held, text))
-            }
+            Some(text) => Err(Failure::new(Reason::Held, text)),
         }
     }
 

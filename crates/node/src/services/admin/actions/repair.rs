@@ -4,6 +4,7 @@
 //! repair has come, and each call plans the rest again. That is also how a new leader continues.
 
 mod families;
+mod missing;
 mod plan;
 mod standing;
 
@@ -16,8 +17,8 @@ use crate::services::admin::change::unexpected;
 use ordo_core::access::Role;
 use ordo_core::limits::{DESTINATIONS_MAX, REPAIR_ID_BYTES_MAX, REPAIR_SEQUENCES_MAX};
 use ordo_core::{
-    Command, Edit, FeatureLevel, Refusal, RepairChange, RepairMessages, RepairPart, RepairProgress,
-    Reply, Sequence,
+    Command, DestinationNumber, Edit, FeatureLevel, Refusal, RepairChange, RepairMessages,
+    RepairPart, RepairProgress, Reply, Sequence,
 };
 use ordo_wire::request::{check_bytes, edit_of};
 use ordo_wire::status::Failure;
@@ -42,6 +43,8 @@ struct Repair<'a> {
     edit: Option<Edit>,
     snapshot: Snapshot,
     progress: RepairProgress,
+    /// The destination whose receiver is behind, and gets all that it lacks by the current plan.
+    mends: Option<DestinationNumber>,
 }
 
 impl Operator {
@@ -103,6 +106,7 @@ impl Operator {
             edit,
             snapshot,
             progress: RepairProgress::default(),
+            mends: None,
         };
         let response = repair.run().await?;
         Ok(v1::RepairMessagesResponse {
@@ -139,6 +143,11 @@ impl Repair<'_> {
                 None => false,
             };
             let mut plan = self.plan().await?;
+            self.mends = match missing::mended(&self.snapshot, &self.request, &plan) {
+                // The repair must be finished, but the destination stays held.
+                Err(_) if has_begun => None,
+                mended => mended?,
+            };
             let is_stale = self.request.only_as_previewed
                 && self.progress.messages == 0
                 && plan.response.preview != self.request.preview;
@@ -150,6 +159,7 @@ impl Repair<'_> {
             }
             if is_stale && !self.request.dry_run {
                 if has_begun {
+                    self.mends = None;
                     self.propose(
                         RepairPart::End {
                             moves_arrivals: false,
@@ -161,7 +171,7 @@ impl Repair<'_> {
                 let text = "the messages have changed since the dry run, so nothing was appended; repeat the dry run";
                 return Err(Failure::new(Reason::Stale, text));
             }
-            response.is_finished = plan.origins.is_empty() && !has_begun;
+            response.is_finished = plan.origins.is_empty() && !has_begun && self.mends.is_none();
             if self.request.dry_run || response.is_finished {
                 break;
             }
@@ -311,6 +321,7 @@ impl Repair<'_> {
             part,
             changes,
             possibly_sent,
+            mends: self.mends,
         };
         match self
             .operator
@@ -430,6 +441,13 @@ fn check(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
         invalid(
             "selection",
             format!("is {}, which this node does not know", request.selection),
+        )
+    } else if request.selection() == RepairSelection::Missing
+        && (kind != RepairKind::Resend || request.repeat_later || request.destinations.len() != 1)
+    {
+        invalid(
+            "selection",
+            "is missing, which needs a resend to one destination, without repeat_later".to_owned(),
         )
     } else if request.id.is_empty() && !request.dry_run {
         invalid(

@@ -133,6 +133,7 @@ pub(crate) fn destination_to_proto(
         held_keys: interface.holds(Some(number)).len() as u64,
         losses: destination.extension.losses,
         ahead: ahead_to_proto(destination),
+        behind: behind_to_proto(destination),
         received_through: destination.received_through().unwrap_or_default().0,
         operator_hold: destination.operator_hold().map(operator_hold_to_proto),
         operator_holds: destination
@@ -187,6 +188,15 @@ pub(crate) fn ahead_to_proto(destination: &Destination) -> Option<v1::ReceiverAh
             .max(destination.checkpoint)
             .0,
         unrelated: ahead.branch.is_none(),
+    })
+}
+
+/// What a destination's receiver lacks, if it is behind.
+pub(crate) fn behind_to_proto(destination: &Destination) -> Option<v1::ReceiverBehind> {
+    let (from_sequence, through_sequence) = destination.missing()?.into_inner();
+    Some(v1::ReceiverBehind {
+        from_sequence,
+        through_sequence,
     })
 }
 

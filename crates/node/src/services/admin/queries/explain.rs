@@ -2,6 +2,7 @@
 
 use super::Reader;
 use crate::leader::{DestinationKey, LeaderView};
+use crate::overview::missing_text;
 use crate::services::admin::convert::interfaces::{ahead_text, interface_to_proto, silent_for_ms};
 use crate::services::admin::convert::messages::unfinished;
 use crate::services::admin::reasons::hidden;
@@ -523,8 +524,8 @@ fn destination_sentence(
     view: &LeaderView<'_>,
 ) -> String {
     let name = interface.destination_name(number);
-    if let Some(ahead) = ahead_text(destination) {
-        return format!("destination {name} is held: {ahead}");
+    if let Some(cause) = ahead_text(destination).or_else(|| missing_text(interface, destination)) {
+        return format!("destination {name} is held: {cause}");
     }
     if let Some(through) = destination.received_through() {
         return format!(

@@ -3,8 +3,11 @@
 
 use super::Reader;
 use crate::leader::LeaderView;
+use crate::overview::missing_text;
 use crate::services::admin::arguments::limit_of;
-use crate::services::admin::convert::interfaces::{ahead_text, ahead_to_proto, instance_of};
+use crate::services::admin::convert::interfaces::{
+    ahead_text, ahead_to_proto, behind_to_proto, instance_of,
+};
 use crate::services::admin::scope::Scope;
 use crate::services::leadership::stopped;
 use crate::services::response_size::ResponseSize;
@@ -299,7 +302,7 @@ fn held_destinations<'a>(
 ) -> impl Iterator<Item = v1::Held> + 'a {
     let destinations = (0u8..).zip(&interface.destinations);
     let held = destinations.filter(|(_, destination)| {
-        destination.ahead().is_some()
+        destination.is_out_of_step()
             || destination.is_held() && destination.checkpoint < interface.watermark
     });
     held.map(|(number, destination)| {
@@ -316,9 +319,12 @@ fn held_destinations<'a>(
             destination: interface.destination_name(number).to_owned(),
             since_ms: destination.tries.last().map_or(0, |tried| tried.at.0),
             ends_in_ms: until_ms.map_or(0, |until_ms| until_ms.saturating_sub(time_ms).max(1)),
-            reason: ahead_text(destination).unwrap_or_else(|| destination.reason.clone()),
+            reason: ahead_text(destination)
+                .or_else(|| missing_text(interface, destination))
+                .unwrap_or_else(|| destination.reason.clone()),
             behind: interface.watermark.0.saturating_sub(head.0),
             ahead: ahead_to_proto(destination),
+            receiver_behind: behind_to_proto(destination),
             turn: destination.turn.0,
             instance: instance_of(interface),
             ..v1::Held::default()

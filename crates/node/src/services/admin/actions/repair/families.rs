@@ -10,7 +10,7 @@ use ordo_core::{
 };
 use ordo_storage::StateStore;
 use ordo_wire::status::Failure;
-use ordo_wire::v1::{self, RepairKind};
+use ordo_wire::v1::{self, RepairKind, RepairSelection};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -187,6 +187,12 @@ impl Families {
         snapshot: &Snapshot,
         request: &v1::RepairMessagesRequest,
     ) -> Result<BTreeSet<Sequence>, Failure> {
+        let last = snapshot.basis.last_sequence;
+        let limit = examined_max(snapshot);
+        if request.selection() == RepairSelection::Missing {
+            let unfinished = snapshot.finished_through.0 + 1..=last.0;
+            return Ok(unfinished.map(Sequence).take(limit + 1).collect());
+        }
         let mut earliest = BTreeMap::new();
         let mut all_after = snapshot.basis.last_sequence;
         for (origin, family) in &self.by_origin {
@@ -201,8 +207,7 @@ impl Families {
                 all_after = all_after.min(snapshot.finished_through.max(*origin));
             }
         }
-        let (id, last) = (snapshot.id, snapshot.basis.last_sequence);
-        let limit = examined_max(snapshot);
+        let id = snapshot.id;
         reader
             .read_store(move |store| {
                 let mut later =

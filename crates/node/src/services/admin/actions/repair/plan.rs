@@ -76,6 +76,13 @@ impl Plan {
                 planner.digest.update(format!("{} ", stage.name));
             }
         }
+        if request.selection() == RepairSelection::Missing {
+            // All waiting messages move, whatever their keys.
+            for number in planner.named.numbers() {
+                planner.affected[usize::from(number.0)].has_keyless = true;
+            }
+            planner.plan.moves_arrivals = true;
+        }
         for sequence in &families.missing {
             let reason = if *sequence > snapshot.basis.last_sequence {
                 RepairReason::NotDelivered
@@ -162,6 +169,8 @@ impl Planner<'_> {
         self.plan.response.messages += u64::from(!copies.is_empty());
         let mut changes = Vec::from_iter(copies.into_iter().map(RepairChange::Append));
         let mut possibly_sent = Vec::new();
+        // A receiver that is behind has neither the selected messages nor any that was sent after them.
+        let is_behind = self.request.selection() == RepairSelection::Missing;
         for (index, standing) in standings.iter().enumerate() {
             let (number, affected) = (standing.target.number, &self.affected[index]);
             let counts = &mut self.plan.response.destinations[index];
@@ -169,9 +178,10 @@ impl Planner<'_> {
             let has_key = family.keys().any(|key| affected.keys.contains(key));
             let is_later = has_key || affected.has_keyless;
             let replaces = is_sent && self.request.kind() != RepairKind::Resend;
+            let has_message = standing.was_delivered() && !is_behind;
             if is_sent {
                 count(&mut counts.messages, &mut counts.origins, origin);
-                counts.already_delivered += u64::from(standing.was_delivered());
+                counts.already_delivered += u64::from(has_message);
                 counts.withdrawn += u64::from(replaces && !standing.waiting.is_empty());
             }
 
@@ -191,7 +201,7 @@ impl Planner<'_> {
             {
                 if copy.place == WaitingPlace::Released {
                     self.plan.withdraws_from.insert(number);
-                    if standing.may_have_been_sent(copy) {
+                    if !is_behind && standing.may_have_been_sent(copy) {
                         counts.possibly_delivered += 1;
                         possibly_sent.push(copy.at);
                     }
@@ -209,7 +219,7 @@ impl Planner<'_> {
             }
 
             let is_passed = has_key || is_later && self.request.repeat_later;
-            if standing.was_delivered() && (is_sent || is_passed) {
+            if has_message && (is_sent || is_passed) {
                 self.digest
                     .update(format!("{:?}", (origin, number, follows)));
                 counts.overtaken_by_key += u64::from(has_key);

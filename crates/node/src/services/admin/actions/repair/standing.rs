@@ -229,6 +229,9 @@ impl<'a> Standing<'a> {
         &self,
         request: &v1::RepairMessagesRequest,
     ) -> Result<Approval<'a>, RepairReason> {
+        if request.selection() == RepairSelection::Missing {
+            return self.judge_missing();
+        }
         let is_named = request.selection() == RepairSelection::Named;
         let is_newest = |it: &Member| it.message.body == self.newest.message.body;
         let mut selected = self.copies.iter().filter(|it| it.is_selected).peekable();
@@ -241,11 +244,7 @@ impl<'a> Standing<'a> {
         let replaced = is_replaced.then_some(RepairReason::Replaced);
         let (source, warning) = match request.kind() {
             RepairKind::Resend if is_named => {
-                let named = self
-                    .delivered
-                    .iter()
-                    .rfind(|it| it.is_selected)
-                    .ok_or(RepairReason::NotDelivered)?;
+                let named = self.last_selected_delivery()?;
                 (
                     self.kept(named)?,
                     self.withdrawal()
@@ -305,6 +304,27 @@ impl<'a> Standing<'a> {
         })
     }
 
+    /// A receiver that is behind gets the last version that it has lost, unless another copy is on its way.
+    fn judge_missing(&self) -> Result<Approval<'a>, RepairReason> {
+        let lost = self.last_selected_delivery()?;
+        if self
+            .waiting
+            .iter()
+            .any(|(copy, _)| copy.place != WaitingPlace::Failed)
+        {
+            return Err(RepairReason::SentAgain);
+        }
+        Ok(Approval {
+            source: self.kept(lost)?,
+            warning: None,
+        })
+    }
+
+    fn last_selected_delivery(&self) -> Result<&'a Member, RepairReason> {
+        let last = self.delivered.iter().rfind(|member| member.is_selected);
+        last.copied().ok_or(RepairReason::NotDelivered)
+    }
+
     fn check_contents(&self, kind: RepairKind) -> Result<(), RepairReason> {
         let family = self.family;
         match kind {
@@ -330,7 +350,9 @@ impl<'a> Standing<'a> {
                 .map_or(Attempts::default(), |it| it.attempts)
         };
         match selection {
-            RepairSelection::Unspecified | RepairSelection::Named => true,
+            RepairSelection::Unspecified | RepairSelection::Named | RepairSelection::Missing => {
+                true
+            }
             RepairSelection::NotAccepted => self.state != State::Delivered,
             RepairSelection::Rejected => self.state == State::Rejected || attempts.is_refused(),
             RepairSelection::Unacknowledged => {

@@ -106,6 +106,8 @@ public record Problem(
     REPLY_OVERDUE,
     /** One message keeps suspending a stage, while others pass. */
     MESSAGE_SUSPENDS_STAGE,
+    /** A receiver has lost messages that it had acknowledged. */
+    RECEIVER_BEHIND,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
   }

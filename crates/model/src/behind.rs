@@ -1,0 +1,50 @@
+//! A receiver that has lost messages which it had acknowledged.
+
+use ordo_client::proto;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::command::{about, option};
+use crate::resume::KEEP_OPERATOR_HOLD;
+
+/// The range in which a receiver lacks the messages that it was sent.
+#[derive(Clone, Copy, Debug, Serialize, ToSchema)]
+pub struct Behind {
+    /// The first sequence.
+    pub from_sequence: u64,
+    /// The last sequence.
+    pub through_sequence: u64,
+}
+
+impl From<proto::ReceiverBehind> for Behind {
+    fn from(wire: proto::ReceiverBehind) -> Self {
+        Self {
+            from_sequence: wire.from_sequence,
+            through_sequence: wire.through_sequence,
+        }
+    }
+}
+
+impl Behind {
+    /// Describes it for people.
+    pub fn sentence(self) -> String {
+        format!(
+            "the receiver lacks sequences {} to {}",
+            self.from_sequence, self.through_sequence
+        )
+    }
+
+    /// The command that sends what is missing, and the one that goes on without it.
+    pub fn commands(interface: &str, instance: &str, destination: &str, turn: u32) -> [String; 2] {
+        let place = option("destination", destination) + &crate::instance::option(instance);
+        [
+            about("resend", interface, "", &format!(" --missing{place}")),
+            about(
+                "delivery resume",
+                interface,
+                "",
+                &format!("{place} --turn {turn}{KEEP_OPERATOR_HOLD}"),
+            ),
+        ]
+    }
+}

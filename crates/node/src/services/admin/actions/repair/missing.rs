@@ -1,0 +1,51 @@
+//! Decides whether a repair gives a receiver that is behind all that it lacks.
+
+use super::families::Snapshot;
+use super::plan::Plan;
+use ordo_core::DestinationNumber;
+use ordo_wire::status::Failure;
+use ordo_wire::v1::{Reason, RepairMessagesRequest, RepairReason, RepairSelection};
+
+/// The destination whose hold the plan ends, or `None` for any other kind of repair.
+pub(super) fn mended(
+    snapshot: &Snapshot,
+    request: &RepairMessagesRequest,
+    plan: &Plan,
+) -> Result<Option<DestinationNumber>, Failure> {
+    if request.selection() != RepairSelection::Missing {
+        return Ok(None);
+    }
+    let target = snapshot.targets.iter().find(|target| {
+        request.destinations.contains(&target.name)
+            && target
+                .state
+                .missing()
+                .is_some_and(|missing| missing.eq(request.sequences.iter().copied()))
+    });
+    let Some(target) = target else {
+        let text = "these are not the sequences that the receiver lacks now, so nothing was appended; see `ordo held`";
+        return Err(Failure::new(Reason::Stale, text));
+    };
+    let not_kept = plan
+        .response
+        .left_out
+        .iter()
+        .filter(|finding| {
+            matches!(
+                finding.reason(),
+                RepairReason::NotKept | RepairReason::EditNotKept
+            )
+        })
+        .flat_map(|finding| &finding.sequences)
+        .max();
+    if let Some(sequence) = not_kept
+        && !request.dry_run
+    {
+        let text = format!(
+            "sequence {sequence} is not kept, so nothing was appended; give the receiver everything through it in \
+             another way, and record that with `ordo delivery received --through {sequence}`"
+        );
+        return Err(Failure::new(Reason::Trimmed, text));
+    }
+    Ok(Some(target.number))
+}
