@@ -19,13 +19,16 @@ consumer = ordo.Client().consumer()
 
 
 @consumer.on("orders", position=stored())
-def store(delivery: ordo.Delivery) -> None:
+def store(delivery: ordo.Delivery) -> ordo.Answer:
     with db:
         db.execute("BEGIN IMMEDIATE")  # Locks out a standby that shares the database.
         position = stored()
+        if hold := delivery.answer_if_behind(position):
+            return hold
         if position is None or not position.covers(delivery.position):
             db.execute("INSERT INTO orders VALUES (?)", [delivery.payload])
             db.execute("REPLACE INTO progress VALUES (1, ?)", [str(delivery.position)])
+    return ordo.Answer.ack()
 
 
 ordo.run(consumer)

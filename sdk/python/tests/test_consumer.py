@@ -1,6 +1,7 @@
 import asyncio
 import threading
 
+import psycopg
 import pytest
 
 import ordo
@@ -60,7 +61,7 @@ class Fatal(BaseException):
     pass
 
 
-@pytest.mark.parametrize("failure", [KeyError(SECRET), Fatal(SECRET), SECRET])
+@pytest.mark.parametrize("failure", [KeyError(SECRET), Fatal(SECRET), False])
 async def test_a_failed_delivery_is_repeated_before_the_next(client, caplog, monkeypatch, failure):
     monkeypatch.setattr(_subscription, "_BACKOFF_MAX", 0.01)
     await client.admin.create_interface("a")
@@ -71,7 +72,7 @@ async def test_a_failed_delivery_is_repeated_before_the_next(client, caplog, mon
     async def handle(delivery):
         calls.append(delivery.sequence)
         if delivery.sequence == 2 and delivery.attempts == 0:
-            if isinstance(failure, str):
+            if failure is False:
                 return failure
             raise failure
 
@@ -258,3 +259,49 @@ async def test_closing_the_client_raises_an_error_that_nobody_saw(client):
     await until(lambda: not consumer.running)
     with pytest.raises(ordo.RefusedError, match="missing"):
         await client.close()
+
+
+@pytest.mark.parametrize("result", [0, 1, True, SECRET])
+async def test_an_unexpected_result_holds_the_destination_after_one_call(client, result):
+    await client.admin.create_interface("a")
+    await send(client, "a", "12")
+    consumer, calls = client.consumer(), []
+    consumer.subscribe("a", lambda delivery: calls.append(delivery.text) or result)
+
+    async def hold():
+        state = (await client.admin.get_interface("a")).destinations[0]
+        return state.held and state.reason
+
+    async with consumer:
+        reason = await until(hold)
+    assert calls == ["1"]
+    assert "None to acknowledge" in reason
+    assert SECRET not in reason
+
+
+async def test_a_user_can_replace_the_rule_for_outages(client, monkeypatch):
+    monkeypatch.setattr(_subscription, "_BACKOFF_MAX", 0.01)
+    await client.admin.create_interface("a")
+    await send(client, "a", "1")
+    consumer, attempts = client.consumer(is_outage=lambda error: isinstance(error, KeyError)), []
+    errors = [ConnectionRefusedError(), KeyError()]
+
+    @consumer.on("a")
+    async def handle(delivery):
+        attempts.append(delivery.attempts)
+        if errors:
+            raise errors.pop()
+
+    async with consumer:
+        await checkpoint_reaches(client, "a", 1)
+    assert attempts == [0, 0, 1]
+
+
+def test_only_what_any_message_would_get_is_an_outage(tmp_path):
+    with pytest.raises(psycopg.Error) as refused:
+        psycopg.connect(host=str(tmp_path))
+    errors = psycopg.errors
+    for error in (refused.value, errors.UndefinedTable(), errors.QueryCanceled(), TimeoutError("timed out")):
+        assert ordo.is_outage(error)
+    for error in (errors.UniqueViolation(), errors.ProgramLimitExceeded(), TimeoutError(), FileNotFoundError()):
+        assert not ordo.is_outage(error)

@@ -14,7 +14,7 @@ import pytest
 
 import ordo.testing
 
-from support import PATIENCE, checkpoint_reaches, receive, send
+from support import PATIENCE, checkpoint_reaches, receive, send, until
 
 ROOT = Path(__file__).parents[1]
 
@@ -101,6 +101,14 @@ async def test_a_stored_position_prevents_duplicates(start, client, tmp_path):
         """)
         process = start("exactly_once")
         await checkpoint_reaches(client, "orders", 3)
+        # The database loses its last position.
+        db.executescript(f"UPDATE progress SET position = '{interface.interface_id}/1/2'")
+        await send(client, "orders", "4")
+
+        async def is_held():
+            return (await client.admin.get_interface("orders")).destinations[0].held
+
+        await until(is_held)
         finish(process, signal.SIGTERM)
         assert db.execute("SELECT payload FROM orders").fetchall() == [(b"1",), (b"2",), (b"3",)]
 

@@ -5,6 +5,8 @@ import itertools
 import json
 import os
 import queue
+import socket
+import sqlite3
 import sys
 import threading
 import time
@@ -20,6 +22,17 @@ Json = dict[str, Any]
 # A thread writes the lines. A full pipe would otherwise block the event loop, and with it the heartbeats.
 output: queue.SimpleQueue[Json] = queue.SimpleQueue()
 write = output.put
+
+
+def outage(kind: str, text: str) -> Exception:
+    wrapped = RuntimeError(text)
+    wrapped.__cause__ = ConnectionRefusedError(text)
+    return {
+        "refused": ConnectionRefusedError(text),
+        "unknown_host": socket.gaierror(text),
+        "database_locked": sqlite3.OperationalError(f"database is locked: {text}"),
+        "wrapped": wrapped,
+    }[kind]
 
 
 def print_output() -> None:
@@ -86,6 +99,8 @@ class Driver:
             del self.calls[call]
         if decision["outcome"] == "throw":
             raise RuntimeError(decision["reason"])
+        if decision["outcome"] == "throw_outage":
+            raise outage(decision["kind"], decision["reason"])
         return decision
 
     async def connect(self, c: Json) -> None:

@@ -45,6 +45,7 @@ from ._model import (
     WatchEvent,
 )
 from ._orders import Orders
+from ._outages import is_outage
 from ._producer import Producer
 from ._send_queues import Accepted
 from ._subscription import Subscription
@@ -116,5 +117,6 @@ __all__ = [
     "WorkerStats",
     "blocking",
     "encode_hl7",
+    "is_outage",
     "run",
 ]

@@ -16,6 +16,7 @@ from ._cluster import Cluster
 from ._consumer import Consumer, ErrorHandler
 from ._credentials import Credentials, variable
 from ._orders import Orders
+from ._outages import is_outage
 from ._producer import FLUSH_AFTER_ERROR, Producer
 from ._tasks import catch_exit
 from ._values import Duration
@@ -153,6 +154,7 @@ class Client:
         close_max: Duration = 10.0,
         exception_text: bool = False,
         on_error: ErrorHandler | None = None,
+        is_outage: Callable[[BaseException], bool] = is_outage,
     ) -> Consumer:
         """Creates a consumer. Add handlers with `@consumer.on(INTERFACE)` or `subscribe`, then run it.
 
@@ -163,6 +165,7 @@ class Client:
             exception_text: Report and log the text of a handler's exception, which may hold patient data.
             on_error: Called on the event loop when the cluster ends one subscription, for example for an unknown
                 interface. The others continue. Without it, the consumer stops and raises the error.
+            is_outage: Says whether a handler's exception is an outage, which counts no attempt.
         """
         return Consumer(
             self._cluster,
@@ -171,6 +174,7 @@ class Client:
             close_max=close_max,
             exception_text=exception_text,
             on_error=on_error,
+            is_outage=is_outage,
         )
 
     def watch(self, prefix: str = "", *, cursor: str = "") -> Watch:

@@ -22,6 +22,7 @@ from ._delivery import Answer, Delivery, Position, SkipMarker
 from ._enums import Reason
 from ._errors import ClosedError, Failure, OrdoError, RefusedError
 from ._handlers import Handler, Threads
+from ._outages import is_outage
 from ._session import Service, Session
 from ._subscription import Subscription
 from ._tasks import Signal, cancel
@@ -68,6 +69,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         close_max: Duration,
         exception_text: bool,
         on_error: ErrorHandler | None,
+        is_outage: Callable[[BaseException], bool] = is_outage,
     ) -> None:
         super().__init__(cluster, "DeliveryService/Deliver", pb.DeliverResponse, _SILENCE_MAX)
         self._name = values.to_name("name", name, 0)
@@ -77,6 +79,9 @@ class Consumer(Session[pb.DeliverResponse], Service):
         if on_error is not None and (not callable(on_error) or inspect.iscoroutinefunction(on_error)):
             raise TypeError("on_error: expected a plain function that takes the subscription and the error")
         self._on_error = on_error
+        if not callable(is_outage) or inspect.iscoroutinefunction(is_outage):
+            raise TypeError("is_outage: expected a plain function that takes the exception")
+        self._is_outage = is_outage
         self._error: OrdoError | None = None
         self._lease = _lease.Lease()
         self._progress = Signal()

@@ -104,6 +104,28 @@ class _Received:
         """Earlier tries that may have reached the receiver."""
         return self._wire.repeats
 
+    @property
+    def last_acknowledged(self) -> int | None:
+        """The last message before this delivery that was acknowledged for the destination, if one is known."""
+        return self._wire.last_acknowledged or None
+
+    def answer_if_behind(self, stored: Position | None) -> Answer | None:
+        """The answer to return in place of processing this delivery, if the receiver has lost acknowledged messages.
+
+        Only for a receiver that stores the position of every message. The destination is then held, and the cluster's
+        status names what is missing.
+        """
+        own = self.position
+        last = self.last_acknowledged
+        if stored is None or last is None or stored.interface_id != own.interface_id:
+            return None
+        if (stored.incarnation, stored.sequence) >= (own.incarnation, last):
+            return None
+        wire = pb.Position(
+            interface_id=own.interface_id.bytes, incarnation=stored.incarnation, sequence=stored.sequence
+        )
+        return Answer("unavailable", pb.AnswerUnavailable(reason="the receiver is behind", hold=True, stored=wire))
+
     def may_begin(self) -> bool:
         """True while the handler may start to send to the receiver.
 

@@ -29,6 +29,10 @@ _SKIP_PAUSE_MIN = 0.01
 _NOT_STARTED = object()
 
 
+def _backoff(failures: int) -> float:
+    return min(2.0 ** min(failures, 10), _BACKOFF_MAX)
+
+
 class Subscription:
     """A subscription to one destination of an interface. Its handler gets one delivery at a time, in order."""
 
@@ -57,6 +61,7 @@ class Subscription:
         self._number = number
         self._handler = handler
         self._on_skip = on_skip
+        self._outages = 0
         self._credits = values.to_int("credits", credits, 0, values.UINT32_MAX)
         self._credit_bytes = values.to_int("credit_bytes", credit_bytes, 0, values.UINT32_MAX)
         self._has_own_position = position is not None
@@ -230,19 +235,34 @@ class Subscription:
             if delivery.revoked or not self._consumer.running:
                 return None
             reason = describe_failure(error, delivery, self._consumer._exception_text)
+            if self._is_outage(error):
+                self._outages += 1
+                return Answer.unavailable(reason, after=_backoff(self._outages - 1))
         elif result is None:
             return ACK
         elif isinstance(result, Answer):
             return result
+        elif result is False:
+            reason = "the handler returned False"
         else:
-            reason = describe_invalid(result, delivery, "None or ordo.Answer")
-        failures = delivery.attempts + self._skip_failures
-        return Answer.retry(reason, after=min(2 ** min(failures, 10), _BACKOFF_MAX))
+            # The handler has probably done its work, and each retry would do it again.
+            reason = describe_invalid(result, delivery, "None to acknowledge, False to retry, or an ordo.Answer")
+            return Answer.unavailable(reason, sent=True, hold=True)
+        return Answer.retry(reason, after=_backoff(delivery.attempts + self._skip_failures))
+
+    def _is_outage(self, error: BaseException) -> bool:
+        try:
+            return isinstance(error, Exception) and self._consumer._is_outage(error)
+        except Exception as failure:
+            # A rule that fails has not shown that the message is at fault.
+            log.warning("is_outage raised %s", type(failure).__name__)
+            return True
 
     def _settle(self, delivery: Delivery | SkipMarker, answer: Answer | None) -> bool:
         """Records the answer. Returns true if the next delivery can follow."""
         sequence, is_skip = delivery.sequence, isinstance(delivery, SkipMarker)
         if answer is not None and (answer._kind == "ack" or (is_skip and answer._kind == "reject")):
+            self._outages = 0
             self._skip_failures = 0
             # This counts after the grant has ended, too: the receiver has the message.
             if delivery._grant.history == self._history and sequence > self._handled:
@@ -251,6 +271,8 @@ class Subscription:
                     self._queue.popleft()
                 self._consumer._list_answers(self)
             return True
+        if answer is not None and getattr(answer._wire, "hold", False):
+            is_skip = False  # The cluster can hold a destination at a skip marker too.
         if answer is not None and is_skip:
             # The cluster does not send a skip marker again on request.
             self._skip_failures += 1
