@@ -77,6 +77,13 @@ public final class Answer {
     return of(suspension(Duration.ofSeconds(1), reason).setSent(sent).setHold(true));
   }
 
+  static Answer behind(Position stored) {
+    return of(
+        suspension(Duration.ZERO, "the receiver is behind")
+            .setHold(true)
+            .setStored(stored.toWire()));
+  }
+
   private static AnswerUnavailable.Builder suspension(Duration pause, String reason) {
     return AnswerUnavailable.newBuilder()
         .setAfterMs(Wire.pauseMillis(pause))

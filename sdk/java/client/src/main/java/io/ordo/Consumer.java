@@ -31,6 +31,7 @@ public final class Consumer implements AutoCloseable {
   private static final long POLL_SLICE = TimeUnit.MILLISECONDS.toNanos(100);
 
   private final ConsumerLoop loop;
+  private final Admin admin;
   private final CompletableFuture<Void> ended;
   private final Object lock = new Object();
   private final AtomicBoolean failurePolled = new AtomicBoolean();
@@ -39,6 +40,7 @@ public final class Consumer implements AutoCloseable {
 
   private Consumer(Builder settings) {
     loop = new ConsumerLoop(settings.client.cluster(), settings);
+    admin = settings.client.admin();
     ended = loop.outcome.copy();
   }
 
@@ -49,7 +51,8 @@ public final class Consumer implements AutoCloseable {
 
   /**
    * Subscribes with a handler that acknowledges by returning. After an exception, the message comes
-   * again in 1 s, 2 s, 4 s and so on, up to the destination's {@code max_attempts}.
+   * again in 1 s, 2 s, 4 s and so on, up to the destination's {@code max_attempts}. An {@linkplain
+   * Builder#outageRule outage} counts no attempt.
    */
   public Subscription subscribe(SubscribeTo to, MessageHandler handler) {
     requireNonNull(handler, "handler");
@@ -69,6 +72,23 @@ public final class Consumer implements AutoCloseable {
   /** Subscribes with a handler that chooses its answer. */
   public Subscription subscribeAnswering(SubscribeTo to, DeliveryHandler handler) {
     return add(to, requireNonNull(handler, "handler"));
+  }
+
+  /**
+   * Calls {@code subscriber} for each interface with this prefix and destination that the consumer
+   * has no subscription to, now and every 5 s. It should subscribe to its argument, whose failure
+   * shows only in {@link #health}.
+   */
+  public void subscribePrefix(
+      String prefix, String destination, java.util.function.Consumer<SubscribeTo> subscriber) {
+    checkOpen();
+    new Discovery(loop, admin, prefix, destination, requireNonNull(subscriber, "subscriber"))
+        .start();
+  }
+
+  /** Returns the rule that tells outages from other exceptions of handlers. */
+  public OutageRule outageRule() {
+    return loop.dispatcher.outageRule;
   }
 
   /**
@@ -100,9 +120,11 @@ public final class Consumer implements AutoCloseable {
    */
   public Health health() {
     OrdoException failure = loop.unhandledFailure;
-    return failure == null || closed
-        ? loop.health()
-        : new Health(Health.State.FAILED, Optional.of(failure));
+    if (failure != null && !closed) {
+      return new Health(Health.State.FAILED, Optional.of(failure));
+    }
+    Health connection = loop.health();
+    return connection.isHealthy() ? loop.troubles.health().orElse(connection) : connection;
   }
 
   /** Returns a future that ends as {@link #await} does. */
@@ -171,6 +193,7 @@ public final class Consumer implements AutoCloseable {
     int concurrency = 64;
     long closeTimeout = TimeUnit.SECONDS.toNanos(10);
     boolean sendExceptionText;
+    OutageRule outageRule = OutageRule.standard();
     private LongSupplier nanos = System::nanoTime;
     private LongSupplier wallMillis = System::currentTimeMillis;
 
@@ -208,6 +231,15 @@ public final class Consumer implements AutoCloseable {
      */
     public Builder sendExceptionText(boolean send) {
       sendExceptionText = send;
+      return this;
+    }
+
+    /**
+     * Sets which exceptions of handlers are outages, and count no attempt. Default: {@link
+     * OutageRule#standard}.
+     */
+    public Builder outageRule(OutageRule rule) {
+      outageRule = requireNonNull(rule, "rule");
       return this;
     }
 

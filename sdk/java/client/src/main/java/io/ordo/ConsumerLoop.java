@@ -65,6 +65,9 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
 
     boolean readingPosition;
 
+    /** The delivery for which it gave way, until the receiver works again. */
+    Position stuckAt;
+
     /** It had the grant when a stream ended, and no later stream has said what became of it. */
     boolean interrupted;
 
@@ -89,6 +92,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   final Map<List<String>, Subscription> open = new ConcurrentHashMap<>();
 
   volatile OrdoException unhandledFailure;
+  final Troubles troubles = new Troubles();
 
   private final ByteString consumerId = Wire.bytes(UUID.randomUUID());
   private final String name;
@@ -128,10 +132,10 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     name = settings.name;
     closeTimeout = settings.closeTimeout;
     lease = settings.lease();
-    dispatcher = new Dispatcher(settings.concurrency, settings.sendExceptionText, cluster);
+    dispatcher = new Dispatcher(settings, cluster);
   }
 
-  // Any thread may call the next three methods.
+  // Any thread may call the next four methods.
 
   void subscribe(Subscription subscription) {
     post(
@@ -152,6 +156,26 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
           Slot slot = slots.get(subscription.number);
           if (slot != null) {
             leaveIfClosed(slot);
+          }
+        });
+  }
+
+  /** Sends a subscription's answers, returns its grant, and lines it up again. */
+  void giveWay(Subscription subscription, Position stuckAt, String reason) {
+    post(
+        () -> {
+          Slot slot = slots.get(subscription.number);
+          if (slot == null) {
+            return;
+          }
+          troubles.report(subscription, subscription.to + " gave up its grant: " + reason);
+          if (slot.stuckAt == null) {
+            after(ASK_AGAIN_AFTER, () -> checkRecovery(slot));
+          }
+          slot.stuckAt = stuckAt;
+          if (slot.phase == Phase.CONFIRMED) {
+            slot.phase = Phase.LEAVING;
+            toUnsubscribe.add(slot);
           }
         });
   }
@@ -194,38 +218,87 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     if (!isAskable(slot) || slot.readingPosition) {
       return;
     }
+    if (slot.stuckAt != null && slot.subscription.isBusy()) {
+      after(ASK_AGAIN_AFTER, () -> ask(slot));
+      return;
+    }
     PositionSource source = slot.subscription.to.positionSource;
     if (source == null || slot.subscription.isClosed()) {
       toSubscribe.add(slot);
       return;
     }
     slot.readingPosition = true;
+    readPosition(
+        slot,
+        stored -> {
+          slot.readingPosition = false;
+          slot.stored = stored;
+          toSubscribe.add(slot);
+        },
+        () -> {
+          slot.readingPosition = false;
+          ask(slot);
+        });
+  }
+
+  /**
+   * Runs one of the two on the loop: the first with the position or null, the second a while after
+   * a failure.
+   */
+  private void readPosition(
+      Slot slot, java.util.function.Consumer<Position> onRead, Runnable onFailure) {
+    SubscribeTo to = slot.subscription.to;
     dispatcher.callbacks.execute(
         () -> {
           try {
-            Position stored = source.read().orElse(null);
+            Position stored =
+                to.positionSource == null ? null : to.positionSource.read().orElse(null);
             post(
                 () -> {
-                  slot.readingPosition = false;
-                  slot.stored = stored;
-                  toSubscribe.add(slot);
+                  troubles.end(slot.subscription);
+                  onRead.accept(stored);
                 });
           } catch (Throwable e) {
             warnings.warn(
-                "the position for "
-                    + slot.subscription.to
-                    + " will be read again after "
-                    + Log.withoutText(e));
+                "the position for " + to + " will be read again after " + Log.withoutText(e));
             post(
-                () ->
-                    after(
-                        ASK_AGAIN_AFTER,
-                        () -> {
-                          slot.readingPosition = false;
-                          ask(slot);
-                        }));
+                () -> {
+                  if (slots.containsKey(slot.subscription.number)) {
+                    troubles.report(
+                        slot.subscription,
+                        "cannot read the position for " + to + ": " + e.getClass().getName());
+                    after(ASK_AGAIN_AFTER, onFailure);
+                  }
+                });
           }
         });
+  }
+
+  /**
+   * Subscribes without reading the position, so that the cluster keeps hearing why the receiver
+   * fails.
+   */
+  private void lineUpAgain(Slot slot) {
+    if (slot.subscription.isBusy()) {
+      after(ASK_AGAIN_AFTER, () -> lineUpAgain(slot));
+    } else if (isAskable(slot) && !slot.readingPosition) {
+      toSubscribe.add(slot);
+    }
+  }
+
+  /** A receiver works again once it is past its delivery, or as a standby can read its position. */
+  private void checkRecovery(Slot slot) {
+    Position handled = slot.subscription.position(null);
+    boolean isPast =
+        handled != null && (!handled.sameHistory(slot.stuckAt) || handled.includes(slot.stuckAt));
+    if (isPast || slot.subscription.isClosed()) {
+      slot.stuckAt = null;
+      troubles.end(slot.subscription);
+    } else if (slot.subscription.state() == Subscription.State.WAITING) {
+      readPosition(slot, unused -> slot.stuckAt = null, () -> checkRecovery(slot));
+    } else {
+      after(ASK_AGAIN_AFTER, () -> checkRecovery(slot));
+    }
   }
 
   /**
@@ -249,6 +322,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     Subscription subscription = slot.subscription;
     slots.remove(subscription.number);
     toSubscribe.remove(slot);
+    troubles.end(subscription);
     complete(subscription);
     Queue<Subscription> line = lines.get(subscription.to.key());
     line.remove();
@@ -369,7 +443,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
         && frame.getUnsubscribeCount() < Wire.FRAME_SUBSCRIPTIONS_MAX) {
       Subscription leaving = toUnsubscribe.remove().subscription;
       leaving.takeAnswers(frame);
-      leaving.revoked(Subscription.State.ENDED);
+      leaving.revoked(Subscription.State.CONNECTING);
       frame.addUnsubscribe(leaving.number);
     }
     while (!toAnswer.isEmpty() && frame.getAnswersCount() <= answersMax) {
@@ -397,11 +471,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
             .setCreditBytes(subscription.to.creditBytes);
     Position position = subscription.position(slot.stored);
     if (position != null) {
-      request.setPosition(
-          DeliveryOuterClass.Position.newBuilder()
-              .setInterfaceId(Wire.bytes(position.interfaceId()))
-              .setIncarnation(position.incarnation())
-              .setSequence(position.sequence()));
+      request.setPosition(position.toWire());
     }
     return request;
   }
@@ -465,10 +535,13 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   private void onEnded(Slot slot, SubscriptionEnded ended) {
     Subscription subscription = slot.subscription;
     Refusal refusal = Refusal.ofItem(ended.getReasonValue(), ended.getText());
+    boolean hasLeft = slot.phase == Phase.LEAVING;
     slot.phase = Phase.ABSENT;
     subscription.revoked(Subscription.State.CONNECTING);
     if (subscription.isClosed()) {
       leaveIfClosed(slot);
+    } else if (hasLeft) {
+      after(ASK_AGAIN_AFTER, () -> lineUpAgain(slot));
     } else if (refusal.reason == Reason.POSITION && subscription.forgetPosition()) {
       // The interface may have been created again. If the receiver's own position is wrong too, the
       // next try fails.

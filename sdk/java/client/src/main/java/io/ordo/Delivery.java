@@ -65,6 +65,43 @@ public final class Delivery implements Contents {
     return epoch.checkpoint().at(sequence());
   }
 
+  /**
+   * Returns the last message before this delivery that was acknowledged for the destination, or 0
+   * if none is known.
+   */
+  public long lastAcknowledged() {
+    return wire.getLastAcknowledged();
+  }
+
+  /**
+   * For a receiver that stores the position of every message: if {@code stored} shows that it has
+   * lost acknowledged messages, returns the answer to give in place of processing this delivery.
+   * The destination is then held, and the cluster's status names what is missing.
+   */
+  public Optional<Answer> answerIfBehind(Position stored) {
+    Position last = position().at(lastAcknowledged());
+    boolean behind =
+        last.sequence() > 0
+            && stored.interfaceId().equals(last.interfaceId())
+            && stored.incarnation() <= last.incarnation()
+            && !stored.includes(last);
+    return behind ? Optional.of(Answer.behind(stored)) : Optional.empty();
+  }
+
+  /**
+   * Answers for a handler that is stuck, from any thread. It aborts the handler, and lets a standby
+   * take the grant at once, so use it only with a receiver that fences. The consumer is not
+   * {@linkplain Consumer#health healthy} until the receiver works again.
+   *
+   * @param unavailable an {@link Answer#unavailable} or {@link Answer#unavailableSent}
+   */
+  public void giveWay(Answer unavailable) {
+    if (!unavailable.wire.hasUnavailable()) {
+      throw new IllegalArgumentException("the answer is " + unavailable + "; allowed: unavailable");
+    }
+    subscription.giveWay(this, unavailable);
+  }
+
   /** Returns the id that the producer chose, also for a skip marker. */
   public UUID messageId() {
     return Wire.uuid(isSkip() ? wire.getSkip().getMessageId() : wire.getMessage().getMessageId());

@@ -1,5 +1,6 @@
 package io.ordo;
 
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -17,15 +18,18 @@ final class Dispatcher {
 
   final Pool aborts;
   final Pool callbacks;
+  final OutageRule outageRule;
   private final Pool handlers;
   private final boolean sendExceptionText;
   private final Cluster cluster;
   private final BlockingDeque<Subscription> pollable = new LinkedBlockingDeque<>();
   private final Log failures = new Log();
 
-  Dispatcher(int concurrency, boolean sendExceptionText, Cluster cluster) {
+  Dispatcher(Consumer.Builder settings, Cluster cluster) {
+    int concurrency = settings.concurrency;
+    outageRule = settings.outageRule;
     this.cluster = cluster;
-    this.sendExceptionText = sendExceptionText;
+    sendExceptionText = settings.sendExceptionText;
     handlers = new Pool("ordo-consumer", concurrency);
     callbacks = new Pool("ordo-consumer-callback", Math.max(concurrency, 8));
     aborts = new Pool("ordo-consumer-abort", Math.max(concurrency, 64));
@@ -130,13 +134,28 @@ final class Dispatcher {
       return null;
     } else {
       reason = failures.handlerFailed(delivery.toString(), thrown, sendExceptionText);
+      if (isOutage(thrown)) {
+        return Answer.unavailable(backOff(delivery.subscription().outages()), reason);
+      }
     }
     return retry(delivery, reason);
   }
 
   private static Answer retry(Delivery delivery, String reason) {
-    return Answer.retry(
-        Duration.ofSeconds(Math.min(1L << Math.min(delivery.attempts(), 6), BACK_OFF_SECONDS_MAX)),
-        reason);
+    return Answer.retry(backOff(delivery.attempts()), reason);
+  }
+
+  private static Duration backOff(int failures) {
+    return Duration.ofSeconds(Math.min(1L << Math.min(failures, 6), BACK_OFF_SECONDS_MAX));
+  }
+
+  /** A rule that fails has not shown that the message is at fault. */
+  private boolean isOutage(Throwable thrown) {
+    try {
+      return outageRule.isOutage(thrown);
+    } catch (RuntimeException e) {
+      Log.LOGGER.log(Level.WARNING, "the outage rule threw " + Log.withoutText(e));
+      return true;
+    }
   }
 }

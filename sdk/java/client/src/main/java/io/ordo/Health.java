@@ -12,7 +12,7 @@ public record Health(State state, Optional<OrdoException> cause) {
   public enum State {
     /** There is nothing to send or to subscribe to, and no stream. */
     IDLE,
-    /** It is looking for the leader. */
+    /** It is looking for the leader, or is a consumer that cannot use its receiver. */
     CONNECTING,
     /** It has a stream to the leader. */
     CONNECTED,

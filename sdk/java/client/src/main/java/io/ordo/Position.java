@@ -3,6 +3,7 @@ package io.ordo;
 import static java.util.Objects.requireNonNull;
 
 import java.util.UUID;
+import ordo.v1.DeliveryOuterClass;
 
 /**
  * Names one delivery permanently. A receiver that stores it with its own data can discard repeats.
@@ -28,6 +29,13 @@ public record Position(UUID interfaceId, int incarnation, long sequence) {
 
   boolean sameHistory(Position other) {
     return incarnation == other.incarnation && interfaceId.equals(other.interfaceId);
+  }
+
+  DeliveryOuterClass.Position.Builder toWire() {
+    return DeliveryOuterClass.Position.newBuilder()
+        .setInterfaceId(Wire.bytes(interfaceId))
+        .setIncarnation(incarnation)
+        .setSequence(sequence);
   }
 
   Position at(long other) {

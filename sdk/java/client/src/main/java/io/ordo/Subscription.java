@@ -51,6 +51,7 @@ public final class Subscription implements AutoCloseable {
   private boolean scheduled;
   private boolean listed;
   private boolean paused;
+  private int outages;
 
   Subscription(ConsumerLoop loop, int number, SubscribeTo to, DeliveryHandler handler) {
     this.loop = loop;
@@ -176,12 +177,13 @@ public final class Subscription implements AutoCloseable {
 
   void answer(Delivery delivery, Answer answer) {
     synchronized (lock) {
+      outages = answer.wire.hasUnavailable() ? outages + 1 : 0;
       if (!answer.wire.hasAck()) {
         deliveries.requireFirst(delivery.epoch, delivery.sequence());
       }
       if (answer.wire.hasAck() || (delivery.isSkip() && answer.wire.hasReject())) {
         deliveries.ack(delivery.epoch, delivery.sequence());
-      } else if (delivery.isSkip()) {
+      } else if (delivery.isSkip() && !answer.wire.getUnavailable().hasStored()) {
         // The cluster cannot be asked to send a skip marker again.
         paused = true;
         long pause =
@@ -191,6 +193,30 @@ public final class Subscription implements AutoCloseable {
         deliveries.fail(delivery.epoch, delivery.sequence(), answer);
       }
       listAnswers();
+    }
+  }
+
+  /** Returns how many of the last answers in a row were {@code unavailable}. */
+  int outages() {
+    synchronized (lock) {
+      return outages;
+    }
+  }
+
+  void giveWay(Delivery delivery, Answer unavailable) {
+    synchronized (lock) {
+      if (delivery.signal.abort()) {
+        deliveries.requireFirst(delivery.epoch, delivery.sequence());
+        deliveries.fail(delivery.epoch, delivery.sequence(), unavailable);
+        loop.giveWay(this, delivery.position(), unavailable.wire.getUnavailable().getReason());
+      }
+    }
+  }
+
+  /** Returns true while a handler or a batch has one of its deliveries. */
+  boolean isBusy() {
+    synchronized (lock) {
+      return inFlight != null;
     }
   }
 

@@ -13,15 +13,20 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.UnaryOperator;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 
 /** Runs an {@link OrdoConsumer} method in its own consumer, with a subscription per interface. */
 final class ConsumerEndpoint implements Endpoint {
+  /** What the annotation selects: either names, or a prefix that is not empty. */
+  record Targets(
+      List<String> names, String prefix, String destination, UnaryOperator<SubscribeTo> settings) {}
+
   private static final Log log = LogFactory.getLog(ConsumerEndpoint.class);
 
   private final String name;
-  private final List<SubscribeTo> targets;
+  private final Targets targets;
   private final HandlerMethod method;
   private final boolean answers;
   private final Consumer.Builder builder;
@@ -29,8 +34,7 @@ final class ConsumerEndpoint implements Endpoint {
   private final AtomicBoolean failureLogged = new AtomicBoolean();
   private volatile Consumer consumer;
 
-  ConsumerEndpoint(
-      String name, List<SubscribeTo> targets, HandlerMethod method, Consumer.Builder builder) {
+  ConsumerEndpoint(String name, Targets targets, HandlerMethod method, Consumer.Builder builder) {
     Class<?> result = method.returnType().toClass();
     if (result != void.class && result != Answer.class) {
       throw new IllegalArgumentException(
@@ -55,8 +59,15 @@ final class ConsumerEndpoint implements Endpoint {
   @Override
   public void start() {
     failureLogged.set(false);
-    consumer = builder.start();
-    targets.forEach(this::subscribe);
+    Consumer started = builder.start();
+    consumer = started;
+    targets.names().forEach(this::subscribe);
+    if (!targets.prefix().isEmpty()) {
+      started.subscribePrefix(
+          targets.prefix(),
+          targets.destination(),
+          to -> started.subscribeAnswering(targets.settings().apply(to), this::handle));
+    }
   }
 
   @Override
@@ -67,8 +78,8 @@ final class ConsumerEndpoint implements Endpoint {
       return;
     }
     failureLogged.set(false);
-    for (SubscribeTo target : targets) {
-      if (subscriptions.get(target.interfaceName()).state() == Subscription.State.ENDED) {
+    for (String target : targets.names()) {
+      if (subscriptions.get(target).state() == Subscription.State.ENDED) {
         subscribe(target);
       }
     }
@@ -102,7 +113,9 @@ final class ConsumerEndpoint implements Endpoint {
         : new Health(Health.State.CONNECTING, Optional.empty());
   }
 
-  private void subscribe(SubscribeTo target) {
+  private void subscribe(String interfaceName) {
+    SubscribeTo target =
+        targets.settings().apply(SubscribeTo.of(interfaceName).destination(targets.destination()));
     subscriptions.put(
         target.interfaceName(),
         consumer.subscribeAnswering(target.onFailure(e -> logFailure(target, e)), this::handle));

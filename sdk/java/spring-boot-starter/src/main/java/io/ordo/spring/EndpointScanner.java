@@ -3,7 +3,9 @@ package io.ordo.spring;
 import io.ordo.Assignment;
 import io.ordo.Delivery;
 import io.ordo.OrdoClient;
+import io.ordo.OutageRule;
 import io.ordo.SubscribeTo;
+import io.ordo.spring.ConsumerEndpoint.Targets;
 import java.lang.annotation.Annotation;
 import java.lang.reflect.Method;
 import java.util.ArrayList;
@@ -11,6 +13,7 @@ import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.TreeMap;
 import java.util.regex.Pattern;
 import org.springframework.aop.framework.AopProxyUtils;
@@ -34,7 +37,11 @@ final class EndpointScanner {
 
   private record Stage(String name, String prefix, String owner) {}
 
-  private record Destination(String interfaceName, String name) {}
+  private record Destination(String interfaceName, String name) {
+    boolean isWithin(Destination prefix) {
+      return name.equals(prefix.name) && interfaceName.startsWith(prefix.interfaceName);
+    }
+  }
 
   private static final Pattern NAME = Pattern.compile("[A-Za-z0-9._/-]{1,255}");
 
@@ -46,6 +53,7 @@ final class EndpointScanner {
   private final List<Stage> stages = new ArrayList<>();
   private final Map<String, WorkerEndpoint> sharedByPrefix = new HashMap<>();
   private final Map<Destination, String> destinationOwners = new HashMap<>();
+  private final List<Destination> prefixes = new ArrayList<>();
 
   EndpointScanner(
       ConfigurableListableBeanFactory beans, OrdoClient client, OrdoProperties properties) {
@@ -175,37 +183,64 @@ final class EndpointScanner {
             .name(clientName(name))
             .concurrency(concurrency(annotation.concurrency(), settings.concurrency()))
             .closeTimeout(settings.closeTimeout())
+            .outageRule(
+                beans.getBeanProvider(OutageRule.class).getIfAvailable(OutageRule::standard))
             .sendExceptionText(properties.sendExceptionText()));
   }
 
-  private List<SubscribeTo> targets(String owner, OrdoConsumer annotation) {
+  private Targets targets(String owner, OrdoConsumer annotation) {
     List<String> interfaces =
         Arrays.stream(annotation.interfaces())
             .flatMap(names -> Arrays.stream(resolve(names).split(",", -1)))
             .map(name -> checkName("interfaces", name.strip()))
             .toList();
-    if (interfaces.isEmpty()) {
-      throw new IllegalArgumentException("interfaces is empty; name at least one");
+    String prefix = resolve(annotation.interfacePrefix());
+    if (interfaces.isEmpty() && prefix.isEmpty()) {
+      throw new IllegalArgumentException(
+          "interfaces is empty; name at least one, or an interfacePrefix");
+    }
+    if (!interfaces.isEmpty() && !prefix.isEmpty()) {
+      throw new IllegalArgumentException("give either interfaces or interfacePrefix");
     }
     String destination = checkName("destination", resolve(annotation.destination()));
     PositionLookup positions =
         annotation.positions().isEmpty()
             ? null
             : beans.getBean(resolve(annotation.positions()), PositionLookup.class);
-    List<SubscribeTo> targets = new ArrayList<>();
-    for (String name : interfaces) {
-      String other = destinationOwners.put(new Destination(name, destination), owner);
-      if (other != null) {
-        throw new IllegalArgumentException(
-            "%s already consumes the destination \"%s\" of \"%s\"; give each method its own"
-                .formatted(other, destination, name));
-      }
-      SubscribeTo target =
-          SubscribeTo.of(name).destination(destination).skipMarkers(annotation.skipMarkers());
-      targets.add(
-          positions == null ? target : target.position(() -> positions.read(name, destination)));
+    interfaces.forEach(name -> claim(owner, new Destination(name, destination), false));
+    if (!prefix.isEmpty()) {
+      claim(owner, new Destination(checkName("interfacePrefix", prefix), destination), true);
     }
-    return targets;
+    return new Targets(
+        interfaces,
+        prefix,
+        destination,
+        to -> {
+          SubscribeTo target = to.skipMarkers(annotation.skipMarkers());
+          return positions == null
+              ? target
+              : target.position(() -> positions.read(to.interfaceName(), destination));
+        });
+  }
+
+  /** Two methods for one destination would each get only a part of its messages. */
+  private void claim(String owner, Destination wanted, boolean isPrefix) {
+    Optional<Destination> taken = prefixes.stream().filter(wanted::isWithin).findAny();
+    if (isPrefix) {
+      taken =
+          taken.or(
+              () ->
+                  destinationOwners.keySet().stream()
+                      .filter(other -> other.isWithin(wanted))
+                      .findAny());
+      prefixes.add(wanted);
+    }
+    String other = destinationOwners.put(taken.orElse(wanted), owner);
+    if (other != null) {
+      throw new IllegalArgumentException(
+          "%s already consumes the destination \"%s\" of \"%s\"; give each method its own"
+              .formatted(other, wanted.name(), wanted.interfaceName()));
+    }
   }
 
   /** The name that operators see, in the characters and length that the cluster allows. */

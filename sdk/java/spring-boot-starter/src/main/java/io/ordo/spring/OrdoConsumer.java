@@ -17,7 +17,8 @@ import org.springframework.core.annotation.AliasFor;
  * is rejected without a call. {@link OrdoText} sets another charset.
  *
  * <p>It returns {@code void} to acknowledge the message, or an {@link io.ordo.Answer}. An exception
- * or a null result counts as a failed attempt.
+ * or a null result counts as a failed attempt, unless the {@link io.ordo.OutageRule} bean, or else
+ * the standard rule, takes the exception for an outage.
  *
  * <p>Text attributes may contain {@code ${...}} placeholders and <code>#{...}</code> expressions.
  */
@@ -32,6 +33,11 @@ public @interface OrdoConsumer {
   /** The names of the interfaces. Each element may be a comma-separated list. */
   @AliasFor("value")
   String[] interfaces() default {};
+
+  /**
+   * In place of names: all interfaces with this prefix that have the destination, also later ones.
+   */
+  String interfacePrefix() default "";
 
   /** The name of the destination, on each of the interfaces. */
   String destination() default "default";

@@ -6,9 +6,11 @@ import static org.assertj.core.api.Assertions.assertThat;
 
 import io.ordo.Admin;
 import io.ordo.Consumer;
+import io.ordo.Delivery;
 import io.ordo.Health;
 import io.ordo.Message;
 import io.ordo.OrdoClient;
+import io.ordo.OutageRule;
 import io.ordo.Outcome;
 import io.ordo.Producer;
 import io.ordo.Worker;
@@ -295,6 +297,43 @@ class LifecycleTest {
     @OrdoConsumer("${names}")
     public void receive(String text) {
       received.add(text);
+    }
+  }
+
+  @Test
+  void aPrefixFindsNewInterfacesAndABeanDecidesWhatIsAnOutage() {
+    application()
+        .withBean("wards", Wards.class)
+        .withBean(OutageRule.class, () -> IllegalStateException.class::isInstance)
+        .run(
+            context -> {
+              List<String> calls = context.getBean(Wards.class).calls;
+              for (String name : List.of("found/a", "found/b")) {
+                context.getBean(Admin.class).createInterface(name);
+                context.getBean(Producer.class).send(name, Message.of("x"));
+                eventually()
+                    .until(
+                        () ->
+                            context
+                                    .getBean(Admin.class)
+                                    .getInterface(name)
+                                    .destination("default")
+                                    .checkpoint()
+                                == 1);
+              }
+              assertThat(calls).containsExactly("found/a 0", "found/a 0", "found/b 0");
+            });
+  }
+
+  static class Wards {
+    final List<String> calls = new CopyOnWriteArrayList<>();
+
+    @OrdoConsumer(interfacePrefix = "found/")
+    public void receive(Delivery delivery) {
+      calls.add(delivery.interfaceName() + " " + delivery.attempts());
+      if (calls.size() == 1) {
+        throw new IllegalStateException();
+      }
     }
   }
 
