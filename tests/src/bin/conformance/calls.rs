@@ -53,7 +53,9 @@ impl Handled for Work {
                 state: Digest::of(state.as_bytes()),
             },
             Outcome::Unavailable { .. } => ReportKind::Unavailable,
-            Outcome::Ack => unreachable!("workers do not acknowledge"),
+            Outcome::Ack | Outcome::ThrowOutage { .. } => {
+                unreachable!("workers have no such outcome")
+            }
         };
         actor.log.record(EventBody::Report {
             call: actor.log.next_call(),
@@ -73,7 +75,7 @@ impl Handled for Delivery {
             Outcome::Ack => AnswerKind::Ack,
             Outcome::Retry { .. } | Outcome::Throw { .. } => AnswerKind::Retry,
             Outcome::Reject { .. } => AnswerKind::Reject,
-            Outcome::Unavailable { .. } => AnswerKind::Unavailable,
+            Outcome::ThrowOutage { .. } | Outcome::Unavailable { .. } => AnswerKind::Unavailable,
             _ => unreachable!("consumers have no such answer"),
         };
         actor.log.record(EventBody::Answer {

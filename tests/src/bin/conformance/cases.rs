@@ -56,6 +56,7 @@ pub const ALL: &[Definition] = cases![
     Shared: chains::chains,
     Shared: chains::slow_chain,
     Shared: consumer::consumer_answers,
+    Shared: consumer::consumer_outages,
     Shared: consumer::position,
     Shared: consumer::slow_consumer,
     Shared: consumer::drain_consumer,

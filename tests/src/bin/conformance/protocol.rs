@@ -208,6 +208,10 @@ pub enum Outcome {
     Throw {
         reason: String,
     },
+    ThrowOutage {
+        kind: String,
+        reason: String,
+    },
 }
 
 impl Outcome {

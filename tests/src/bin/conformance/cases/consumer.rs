@@ -62,6 +62,41 @@ pub async fn consumer_answers(case: &Case) -> Result<()> {
     Ok(())
 }
 
+/// An exception that any message would get counts no attempt, unlike one that says nothing. Its text stays private.
+pub async fn consumer_outages(case: &Case) -> Result<()> {
+    let interface = case.declare("0", with_stages(&[])).await?;
+    let kinds = [
+        Some("refused"),
+        Some("unknown_host"),
+        Some("database_locked"),
+        Some("wrapped"),
+        None,
+    ];
+    all_accepted(case.client.producer().await?.send_many(&interface, 5)).await?;
+    let mut consumer = case.client.consumer(&[&interface]).await?;
+    for (sequence, kind) in (1..).zip(kinds) {
+        let reason = "PRIVATE".to_owned();
+        let (outcome, attempts) = match kind.map(str::to_owned) {
+            Some(kind) => (Outcome::ThrowOutage { kind, reason }, 0),
+            None => (Outcome::Throw { reason }, 1),
+        };
+        let first = consumer.next().await?;
+        consumer.answer(&first, outcome);
+        let again = consumer.next().await?;
+        let state = &case.interface(&interface).await?.destinations[0];
+        require!(
+            again.position.sequence == sequence
+                && again.attempts == attempts
+                && !state.reason.contains("PRIVATE"),
+            "outages_count_no_attempts",
+            "after an exception of the kind {kind:?}: {state:?}"
+        );
+        consumer.answer(&again, Outcome::Ack);
+    }
+    case.acknowledged(&interface, 5).await?;
+    Ok(())
+}
+
 /// Delivery starts after the position that the receiver has stored.
 pub async fn position(case: &Case) -> Result<()> {
     let interface = case.create("0", with_stages(&[])).await?;

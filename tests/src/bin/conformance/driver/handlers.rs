@@ -188,7 +188,9 @@ impl Handlers {
             Wanted::Throw { reason } if self.breaks(Break::LeakException) => Outcome::retry(reason),
             // Unlike `panic!`, this does not run the program's hook, which would print the text.
             Wanted::Throw { reason } => std::panic::resume_unwind(Box::new(reason)),
-            Wanted::Ack => Outcome::reject("workers do not acknowledge"),
+            Wanted::Ack | Wanted::ThrowOutage { .. } => {
+                Outcome::reject("workers have no such outcome")
+            }
         }
     }
 
@@ -212,6 +214,7 @@ impl Handlers {
             }
             // A consumer's handler in Rust has no exceptions, and maps its errors to answers itself.
             Wanted::Throw { .. } => Answer::retry(Duration::ZERO, "the handler failed"),
+            Wanted::ThrowOutage { kind, .. } => Answer::unavailable(Duration::ZERO, kind),
             _ => Answer::reject("consumers have no such answer"),
         }
     }

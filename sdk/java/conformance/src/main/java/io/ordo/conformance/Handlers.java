@@ -8,6 +8,9 @@ import io.ordo.Contents;
 import io.ordo.Delivery;
 import io.ordo.Outcome;
 import io.ordo.Position;
+import java.net.ConnectException;
+import java.net.UnknownHostException;
+import java.sql.SQLException;
 import java.util.Map;
 import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
@@ -59,7 +62,7 @@ final class Handlers {
     };
   }
 
-  Answer deliver(String name, Delivery delivery) throws InterruptedException {
+  Answer deliver(String name, Delivery delivery) throws Exception {
     Position position = delivery.position();
     Fields event =
         delivery
@@ -92,6 +95,7 @@ final class Handlers {
             .with("attempts", delivery.attempts());
     Fields result = ask(name, event);
     return switch (result.text("outcome")) {
+      case "throw_outage" -> throw outage(result.text("kind"), result.text("reason"));
       case "ack" -> Answer.ack();
       case "retry" -> Answer.retry(result.after(), result.text("reason"));
       case "reject" -> Answer.reject(result.text("reason"));
@@ -110,6 +114,15 @@ final class Handlers {
     outcome = outcome.withKey(result.optional("key").orElse("")).withHeaders(result.headers());
     var destinations = result.texts("destinations");
     return destinations.isEmpty() ? outcome : outcome.forDestinations(destinations);
+  }
+
+  private static Exception outage(String kind, String text) {
+    return switch (kind) {
+      case "refused" -> new ConnectException(text);
+      case "unknown_host" -> new UnknownHostException(text);
+      case "database_locked" -> new SQLException(text, "55P03");
+      default -> new IllegalStateException(text, new ConnectException(text));
+    };
   }
 
   private Fields ask(String name, Fields event) throws InterruptedException {
