@@ -6,6 +6,7 @@ import io.ordo.Position;
 import io.ordo.SubscribeTo;
 import io.ordo.Subscription;
 import java.sql.SQLException;
+import java.time.Duration;
 import java.util.Objects;
 import java.util.Optional;
 import javax.sql.DataSource;
@@ -30,6 +31,7 @@ import javax.sql.DataSource;
  *       stored epoch is refused.
  *   <li>A handler's exception counts as an attempt. A database outage, a deadlock or a commit whose
  *       outcome is unknown does not: the destination is suspended and tried again.
+ *   <li>If the database has lost commits, as in a failover, the destination is held.
  *   <li>After a restore of the cluster, a position beyond the branch point holds the destination
  *       until an operator decides.
  * </ul>
@@ -38,11 +40,13 @@ import javax.sql.DataSource;
  * thread-safe, and one can serve any number of subscriptions.
  */
 public final class JdbcReceiver {
-  private final DataSource dataSource;
+  private static final Duration TIMEOUT_DEFAULT = Duration.ofSeconds(30);
+
+  private final Database database;
   private final PositionTable table;
 
-  private JdbcReceiver(DataSource dataSource, PositionTable table) {
-    this.dataSource = Objects.requireNonNull(dataSource, "dataSource");
+  private JdbcReceiver(Database database, PositionTable table) {
+    this.database = database;
     this.table = table;
   }
 
@@ -53,7 +57,8 @@ public final class JdbcReceiver {
 
   /**
    * Returns a receiver that stores positions in {@code table}, and creates the table unless it
-   * exists. Use one table for each cluster. Without the privilege to create it, have it created as:
+   * exists. If the database is down, that happens at its first use. Use one table for each cluster.
+   * Without the privilege to create it, have it created as:
    *
    * <pre>{@code
    * CREATE TABLE ordo_positions (
@@ -66,9 +71,46 @@ public final class JdbcReceiver {
    * @param table an unquoted name, optionally with a schema
    */
   public static JdbcReceiver create(DataSource dataSource, String table) throws SQLException {
-    JdbcReceiver receiver = new JdbcReceiver(dataSource, new PositionTable(table));
-    receiver.table.createUnlessPresent(dataSource);
-    return receiver;
+    var database =
+        new Database(
+            Objects.requireNonNull(dataSource, "dataSource"), TIMEOUT_DEFAULT, Optional.empty());
+    var positions = new PositionTable(table);
+    try {
+      positions.prepare(database);
+    } catch (SQLException e) {
+      if (!PositionTable.isPassing(e)) {
+        throw e;
+      }
+    }
+    return new JdbcReceiver(database, positions);
+  }
+
+  /**
+   * Returns a copy with another limit for each of its own statements. It gives up its grant if a
+   * connection, statement or commit takes half as long again. Default: 30 s.
+   */
+  public JdbcReceiver withTimeout(Duration timeout) {
+    return new JdbcReceiver(
+        new Database(database.source(), checked(timeout), database.handlerTimeout()), table);
+  }
+
+  /**
+   * Returns a copy that rolls back and gives up its grant when a handler takes this long, without
+   * counting an attempt. Default: no limit.
+   */
+  public JdbcReceiver withHandlerTimeout(Duration timeout) {
+    return new JdbcReceiver(
+        new Database(database.source(), database.timeout(), Optional.of(checked(timeout))), table);
+  }
+
+  /**
+   * Subscribes to a destination of all interfaces with a prefix, as {@link
+   * Consumer#subscribePrefix} finds them.
+   */
+  public void subscribePrefix(
+      Consumer consumer, String prefix, String destination, JdbcHandler handler) {
+    Objects.requireNonNull(handler, "handler");
+    consumer.subscribePrefix(prefix, destination, to -> subscribe(consumer, to, handler));
   }
 
   /** Subscribes to the default destination of an interface. */
@@ -91,13 +133,20 @@ public final class JdbcReceiver {
   /** Like {@link #subscribe(Consumer, SubscribeTo, JdbcHandler)}; the handler may also reject. */
   public Subscription subscribeAnswering(
       Consumer consumer, SubscribeTo to, JdbcDeliveryHandler handler) {
-    TransactionalHandler transactional = transactional(to, handler);
+    var key = new PositionTable.Key(to.interfaceName(), to.destination());
+    var transactional =
+        new TransactionalHandler(
+            database,
+            table,
+            key,
+            Objects.requireNonNull(handler, "handler"),
+            consumer.outageRule());
     return consumer.subscribeAnswering(to.position(transactional::present), transactional);
   }
 
   /** Returns the position of the last delivery that was applied for a destination. */
   public Optional<Position> position(String interfaceName, String destination) throws SQLException {
-    return table.position(dataSource, new PositionTable.Key(interfaceName, destination));
+    return table.position(database, new PositionTable.Key(interfaceName, destination));
   }
 
   /**
@@ -106,12 +155,13 @@ public final class JdbcReceiver {
    * io.ordo.Reason#POSITION}.
    */
   public boolean forget(String interfaceName, String destination) throws SQLException {
-    return table.delete(dataSource, new PositionTable.Key(interfaceName, destination));
+    return table.delete(database, new PositionTable.Key(interfaceName, destination));
   }
 
-  TransactionalHandler transactional(SubscribeTo to, JdbcDeliveryHandler handler) {
-    var key = new PositionTable.Key(to.interfaceName(), to.destination());
-    return new TransactionalHandler(
-        dataSource, table, key, Objects.requireNonNull(handler, "handler"));
+  private static Duration checked(Duration timeout) {
+    if (timeout.toSeconds() < 1 || timeout.compareTo(Duration.ofDays(1)) > 0) {
+      throw new IllegalArgumentException("timeout is " + timeout + "; allowed: 1 s to 24 h");
+    }
+    return timeout;
   }
 }

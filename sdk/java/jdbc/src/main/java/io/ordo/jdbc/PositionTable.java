@@ -1,22 +1,21 @@
 package io.ordo.jdbc;
 
+import io.ordo.OutageRule;
 import io.ordo.Position;
-import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.regex.Pattern;
-import javax.sql.DataSource;
 
-/** The table of positions, with one row for each destination. It uses only standard SQL. */
+/** The table of positions, with one row for each destination. */
 final class PositionTable {
   private static final Pattern NAME = Pattern.compile("[A-Za-z_]\\w*(\\.[A-Za-z_]\\w*){0,2}");
   private static final String WHERE = " WHERE interface_name = ? AND destination = ?";
 
-  /** Ends the wait for a row that a frozen consumer has locked, so that it can be reported. */
-  private static final int STATEMENT_SECONDS_MAX = 30;
+  /** SQLSTATEs of a wrong login, database, schema or table. */
+  private static final Pattern MISTAKE = Pattern.compile("(28|3D|3F|42).*");
 
   record Key(String interfaceName, String destination) {
     Key {
@@ -27,6 +26,8 @@ final class PositionTable {
   record Row(Position position, long epoch) {}
 
   private final String name;
+  private volatile boolean prepared;
+  private volatile boolean isPostgres;
 
   PositionTable(String name) {
     if (!NAME.matcher(name).matches()) {
@@ -38,8 +39,26 @@ final class PositionTable {
     this.name = name;
   }
 
-  void createUnlessPresent(DataSource dataSource) throws SQLException {
-    if (isReadable(dataSource)) {
+  /** Returns true for an error that waiting may mend, unlike a mistake in the configuration. */
+  static boolean isPassing(SQLException error) {
+    return OutageRule.standard().isOutage(error)
+        && !MISTAKE.matcher(String.valueOf(error.getSQLState())).matches();
+  }
+
+  /** Examines the database and creates the table, until that has succeeded once. */
+  void prepare(Database database) throws SQLException {
+    if (prepared) {
+      return;
+    }
+    try (Transaction transaction = new Transaction(database)) {
+      isPostgres = PostgresSessions.areSupported(transaction);
+    }
+    createUnlessPresent(database);
+    prepared = true;
+  }
+
+  private void createUnlessPresent(Database database) throws SQLException {
+    if (isReadable(database)) {
       return;
     }
     String sql =
@@ -50,28 +69,30 @@ final class PositionTable {
           last_sequence NUMERIC(19) NOT NULL, epoch NUMERIC(19) NOT NULL,
           PRIMARY KEY (interface_name, destination))
         """;
-    try (Transaction transaction = new Transaction(dataSource)) {
-      update(transaction.connection(), sql.formatted(name));
+    try (Transaction transaction = new Transaction(database)) {
+      transaction.execute(sql.formatted(name));
       transaction.commit();
     } catch (SQLException e) {
       // Another process may have created it at the same time.
-      if (!isReadable(dataSource)) {
+      if (!isReadable(database)) {
         throw new SQLException(
             "cannot read or create the table " + name + ": " + e.getMessage(), e.getSQLState(), e);
       }
     }
   }
 
-  Optional<Position> position(DataSource dataSource, Key key) throws SQLException {
-    try (Transaction transaction = new Transaction(dataSource)) {
-      return read(transaction.connection(), key).map(Row::position);
+  Optional<Position> position(Database database, Key key) throws SQLException {
+    prepare(database);
+    try (Transaction transaction = new Transaction(database)) {
+      return read(transaction, key).map(Row::position);
     }
   }
 
-  boolean delete(DataSource dataSource, Key key) throws SQLException {
-    try (Transaction transaction = new Transaction(dataSource)) {
+  boolean delete(Database database, Key key) throws SQLException {
+    prepare(database);
+    try (Transaction transaction = new Transaction(database)) {
       String sql = "DELETE FROM " + name + WHERE;
-      int rows = update(transaction.connection(), sql, key.interfaceName(), key.destination());
+      int rows = transaction.execute(sql, key.interfaceName(), key.destination());
       transaction.commit();
       return rows > 0;
     }
@@ -81,47 +102,68 @@ final class PositionTable {
    * Locks a row until the end of the transaction, and returns it. If there is none, it inserts
    * {@code initial}; the primary key then refuses a concurrent transaction.
    */
-  Row lock(Connection connection, Key key, Row initial) throws SQLException {
+  Row lock(Transaction transaction, Key key, Row initial) throws SQLException {
+    if (isPostgres) {
+      PostgresSessions.begin(transaction, markOf(key, initial.position()));
+    }
     // Not every database has SELECT FOR UPDATE.
     String lock = "UPDATE " + name + " SET epoch = epoch" + WHERE;
-    if (update(connection, lock, key.interfaceName(), key.destination()) > 0) {
-      return read(connection, key).orElseThrow();
+    if (transaction.execute(lock, key.interfaceName(), key.destination()) > 0) {
+      return read(transaction, key).orElseThrow();
     }
     String columns = "interface_id, incarnation, last_sequence, epoch, interface_name, destination";
     String insert = "INSERT INTO " + name + " (" + columns + ") VALUES (?, ?, ?, ?, ?, ?)";
-    update(connection, insert, values(key, initial));
+    transaction.execute(insert, values(key, initial));
     return initial;
   }
 
+  /** After a wait for a row's lock, ends the transactions of earlier consumers that have it. */
+  void unlock(Transaction transaction, Key key, Position position) throws SQLException {
+    if (isPostgres && transaction.rollBack()) {
+      PostgresSessions.endOthers(transaction, markOf(key, position));
+    }
+  }
+
+  private long markOf(Key key, Position position) {
+    return PostgresSessions.markOf(name, position.interfaceId(), key.destination());
+  }
+
   /** Replaces a row that this transaction has locked. */
-  void write(Connection connection, Key key, Row row) throws SQLException {
+  void write(Transaction transaction, Key key, Row row) throws SQLException {
+    if (isPostgres) {
+      PostgresSessions.limitIdleTime(transaction);
+    }
     String set = " SET interface_id = ?, incarnation = ?, last_sequence = ?, epoch = ?";
-    if (update(connection, "UPDATE " + name + set + WHERE, values(key, row)) != 1) {
+    if (transaction.execute("UPDATE " + name + set + WHERE, values(key, row)) != 1) {
       throw new SQLException("the locked row of " + name + " has disappeared");
     }
   }
 
-  private boolean isReadable(DataSource dataSource) {
-    try {
-      position(dataSource, new Key("-", "-"));
+  private boolean isReadable(Database database) throws SQLException {
+    try (Transaction transaction = new Transaction(database)) {
+      read(transaction, new Key("-", "-"));
       return true;
     } catch (SQLException e) {
+      if (isPassing(e)) {
+        throw e;
+      }
       return false;
     }
   }
 
-  private Optional<Row> read(Connection connection, Key key) throws SQLException {
+  private Optional<Row> read(Transaction transaction, Key key) throws SQLException {
     String sql = "SELECT interface_id, incarnation, last_sequence, epoch FROM " + name + WHERE;
-    try (PreparedStatement statement = connection.prepareStatement(sql)) {
-      bind(statement, key.interfaceName(), key.destination());
-      try (ResultSet rows = statement.executeQuery()) {
-        if (!rows.next()) {
-          return Optional.empty();
-        }
-        UUID id = UUID.fromString(rows.getString(1));
-        return Optional.of(
-            new Row(new Position(id, rows.getInt(2), rows.getLong(3)), rows.getLong(4)));
+    return transaction.run(sql, PositionTable::rowOf, key.interfaceName(), key.destination());
+  }
+
+  private static Optional<Row> rowOf(PreparedStatement query) throws SQLException {
+    try (ResultSet rows = query.getResultSet()) {
+      if (!rows.next()) {
+        return Optional.empty();
       }
+      UUID id = UUID.fromString(rows.getString(1));
+      return Optional.of(
+          new Row(new Position(id, rows.getInt(2), rows.getLong(3)), rows.getLong(4)));
     }
   }
 
@@ -135,20 +177,5 @@ final class PositionTable {
       key.interfaceName(),
       key.destination()
     };
-  }
-
-  private static int update(Connection connection, String sql, Object... values)
-      throws SQLException {
-    try (PreparedStatement statement = connection.prepareStatement(sql)) {
-      bind(statement, values);
-      return statement.executeUpdate();
-    }
-  }
-
-  private static void bind(PreparedStatement statement, Object... values) throws SQLException {
-    statement.setQueryTimeout(STATEMENT_SECONDS_MAX);
-    for (int i = 0; i < values.length; i++) {
-      statement.setObject(i + 1, values[i]);
-    }
   }
 }

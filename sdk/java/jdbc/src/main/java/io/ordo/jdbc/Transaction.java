@@ -1,25 +1,44 @@
 package io.ordo.jdbc;
 
+import io.ordo.Answer;
+import io.ordo.Delivery;
 import java.lang.System.Logger.Level;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
+import java.sql.PreparedStatement;
 import java.sql.SQLException;
-import javax.sql.DataSource;
+import java.time.Duration;
+import java.util.concurrent.Future;
 
 /** A connection that is borrowed for one transaction. Closing rolls back unless it committed. */
 final class Transaction implements AutoCloseable {
+  interface Reader<T> {
+    T read(PreparedStatement executed) throws SQLException;
+  }
+
   private static final System.Logger LOG = System.getLogger(JdbcReceiver.class.getName());
   private static final int VALIDATION_SECONDS_MAX = 10;
 
   private final Connection connection;
   private final boolean autoCommit;
+  private final Database database;
+  private final Runnable onStuck;
+  private Future<?> deadline;
   private boolean ended;
   private volatile boolean returned;
 
-  Transaction(DataSource dataSource) throws SQLException {
-    connection = dataSource.getConnection();
+  Transaction(Database database) throws SQLException {
+    this(database, () -> {});
+  }
+
+  /** When a time limit passes, it runs {@code onStuck} and breaks the connection. */
+  Transaction(Database database, Runnable onStuck) throws SQLException {
+    this.database = database;
+    this.onStuck = onStuck;
+    connection = Watchdog.connect(database.source(), database.silenceMax());
+    limit(database.silenceMax());
     try {
       autoCommit = connection.getAutoCommit();
       connection.setAutoCommit(false);
@@ -29,18 +48,52 @@ final class Transaction implements AutoCloseable {
     }
   }
 
-  Connection connection() {
-    return connection;
+  String productName() throws SQLException {
+    return connection.getMetaData().getDatabaseProductName();
   }
 
-  /** Returns the connection for a handler, which cannot end the transaction with it. */
-  Connection guarded() {
-    return (Connection)
-        Proxy.newProxyInstance(
-            Transaction.class.getClassLoader(), new Class<?>[] {Connection.class}, this::invoke);
+  int timeoutSeconds() {
+    return (int) database.timeout().toSeconds();
+  }
+
+  /** Runs one of the receiver's own statements, and returns the number of changed rows. */
+  int execute(String sql, Object... values) throws SQLException {
+    return run(sql, PreparedStatement::getUpdateCount, values);
+  }
+
+  <T> T run(String sql, Reader<T> reader, Object... values) throws SQLException {
+    limit(database.silenceMax());
+    try (PreparedStatement statement = connection.prepareStatement(sql)) {
+      statement.setQueryTimeout(timeoutSeconds());
+      for (int i = 0; i < values.length; i++) {
+        statement.setObject(i + 1, values[i]);
+      }
+      statement.execute();
+      return reader.read(statement);
+    }
+  }
+
+  /**
+   * Runs a handler under its own limit, with a connection on which it cannot end the transaction.
+   */
+  Answer handle(JdbcDeliveryHandler handler, Delivery delivery) throws Exception {
+    deadline.cancel(false);
+    database.handlerTimeout().ifPresent(this::limit);
+    try {
+      return handler.handle(
+          (Connection)
+              Proxy.newProxyInstance(
+                  Transaction.class.getClassLoader(),
+                  new Class<?>[] {Connection.class},
+                  this::invoke),
+          delivery);
+    } finally {
+      limit(database.silenceMax());
+    }
   }
 
   void commit() throws SQLException {
+    limit(database.silenceMax());
     connection.commit();
     ended = true;
   }
@@ -49,7 +102,6 @@ final class Transaction implements AutoCloseable {
   boolean rollBack() {
     try {
       connection.rollback();
-      ended = true;
       return connection.isValid(VALIDATION_SECONDS_MAX);
     } catch (SQLException e) {
       return false;
@@ -83,7 +135,21 @@ final class Transaction implements AutoCloseable {
     }
   }
 
+  private void limit(Duration time) {
+    if (deadline != null) {
+      deadline.cancel(false);
+    }
+    deadline =
+        Watchdog.after(
+            time,
+            () -> {
+              onStuck.run();
+              abort();
+            });
+  }
+
   private void release() {
+    deadline.cancel(false);
     synchronized (this) {
       returned = true;
     }

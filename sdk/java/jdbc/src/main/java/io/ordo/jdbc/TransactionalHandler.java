@@ -3,14 +3,13 @@ package io.ordo.jdbc;
 import io.ordo.Answer;
 import io.ordo.Delivery;
 import io.ordo.DeliveryHandler;
+import io.ordo.OutageRule;
 import io.ordo.Position;
 import io.ordo.jdbc.PositionTable.Row;
 import java.sql.SQLException;
 import java.time.Duration;
-import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
-import javax.sql.DataSource;
 
 /** Runs each delivery of one subscription in a transaction that also stores its position. */
 final class TransactionalHandler implements DeliveryHandler {
@@ -18,26 +17,27 @@ final class TransactionalHandler implements DeliveryHandler {
   private static final Duration PAUSE_MAX = Duration.ofMinutes(1);
   private static final int CAUSES_MAX = 16;
 
-  /**
-   * SQLSTATEs that say nothing about the message: a broken connection, a deadlock or serialization
-   * failure, a lack of resources, a shutdown, and a read-only standby.
-   */
-  private static final List<String> OUTAGES =
-      List.of("08", "40001", "40003", "40P01", "53", "57P", "25006");
-
-  private final DataSource dataSource;
+  private final Database database;
   private final PositionTable table;
   private final PositionTable.Key key;
   private final JdbcDeliveryHandler handler;
+  private final OutageRule outageRule;
   private volatile Optional<Position> presented = Optional.empty();
   private volatile Duration pause = PAUSE_MIN;
 
+  /**
+   * Just before the first delivery that it has applied, in case the database loses the whole row.
+   */
+  private volatile Optional<Position> beganAfter = Optional.empty();
+
   TransactionalHandler(
-      DataSource dataSource,
+      Database database,
       PositionTable table,
       PositionTable.Key key,
-      JdbcDeliveryHandler handler) {
-    this.dataSource = dataSource;
+      JdbcDeliveryHandler handler,
+      OutageRule outageRule) {
+    this.outageRule = outageRule;
+    this.database = database;
     this.table = table;
     this.key = key;
     this.handler = handler;
@@ -45,7 +45,7 @@ final class TransactionalHandler implements DeliveryHandler {
 
   /** Reads the position for a subscribe request. */
   Optional<Position> present() throws SQLException {
-    Optional<Position> position = table.position(dataSource, key);
+    Optional<Position> position = table.position(database, key);
     presented = position;
     return position;
   }
@@ -54,9 +54,18 @@ final class TransactionalHandler implements DeliveryHandler {
   public Answer handle(Delivery delivery) throws Exception {
     Transaction transaction;
     try {
-      transaction = new Transaction(dataSource);
+      transaction =
+          new Transaction(
+              database,
+              () ->
+                  delivery.giveWay(
+                      Answer.unavailableSent(
+                          nextPause(), "the database or the handler exceeded its time limit")));
     } catch (SQLException | RuntimeException e) {
-      return unavailable("cannot connect to the database" + describe(e));
+      Answer answer = unavailable("cannot connect to the database" + describe(e));
+      // A standby may reach it.
+      delivery.giveWay(answer);
+      return answer;
     }
     try (transaction) {
       delivery.onAbort(transaction::abort);
@@ -64,12 +73,27 @@ final class TransactionalHandler implements DeliveryHandler {
       Row stored;
       try {
         Position start = new Position(position.interfaceId(), position.incarnation(), 0);
-        stored = table.lock(transaction.connection(), key, new Row(start, 0));
+        stored = table.lock(transaction, key, new Row(start, 0));
       } catch (SQLException | RuntimeException e) {
-        return unavailable("cannot lock the position in the database" + describe(e));
+        return unavailable(
+            "cannot lock the position in the database"
+                + describe(e)
+                + unlock(transaction, delivery));
       }
       Optional<Answer> answer = check(stored, delivery);
       return answer.isPresent() ? answer.get() : apply(transaction, delivery);
+    }
+  }
+
+  /** Returns what to add to the reason. */
+  private String unlock(Transaction transaction, Delivery delivery) {
+    try {
+      if (delivery.mayBegin()) {
+        table.unlock(transaction, key, delivery.position());
+      }
+      return "";
+    } catch (SQLException e) {
+      return ", or end the session that has it" + describe(e);
     }
   }
 
@@ -82,6 +106,11 @@ final class TransactionalHandler implements DeliveryHandler {
     }
     if (stored.epoch() > delivery.epoch() || last.incarnation() > next.incarnation()) {
       return Optional.of(unavailable("the database has seen a consumer with a higher epoch"));
+    }
+    Optional<Position> known = last.sequence() > 0 ? Optional.of(last) : beganAfter;
+    Optional<Answer> behind = known.flatMap(delivery::answerIfBehind);
+    if (behind.isPresent()) {
+      return behind;
     }
     if (last.incarnation() == next.incarnation()) {
       return next.sequence() <= last.sequence() ? Optional.of(ack()) : Optional.empty();
@@ -99,21 +128,27 @@ final class TransactionalHandler implements DeliveryHandler {
   private Answer apply(Transaction transaction, Delivery delivery) throws Exception {
     boolean committing = false;
     try {
-      Answer answer = handler.handle(transaction.guarded(), delivery);
+      Answer answer = transaction.handle(handler, delivery);
       if (!Objects.requireNonNull(answer, "answer").equals(Answer.ack())) {
         return answer;
       }
       // Written last: if the handler has swallowed an error that ended the transaction, this
       // fails, whereas PostgreSQL's commit would silently roll back.
-      table.write(transaction.connection(), key, new Row(delivery.position(), delivery.epoch()));
+      table.write(transaction, key, new Row(delivery.position(), delivery.epoch()));
       if (delivery.isAborted()) {
         return unavailable("the grant ended before the commit");
       }
       committing = true;
       transaction.commit();
+      if (beganAfter.isEmpty()) {
+        Position first = delivery.position();
+        beganAfter =
+            Optional.of(
+                new Position(first.interfaceId(), first.incarnation(), first.sequence() - 1));
+      }
       return ack();
     } catch (Exception e) {
-      if (transaction.rollBack() && !isOutage(e)) {
+      if (transaction.rollBack() && !outageRule.isOutage(e)) {
         throw e;
       }
       // When it comes again, the stored position tells whether the commit took effect.
@@ -137,12 +172,6 @@ final class TransactionalHandler implements DeliveryHandler {
     Duration doubled = current.multipliedBy(2);
     pause = doubled.compareTo(PAUSE_MAX) < 0 ? doubled : PAUSE_MAX;
     return current;
-  }
-
-  private static boolean isOutage(Exception error) {
-    return sqlState(error)
-        .filter(state -> OUTAGES.stream().anyMatch(state::startsWith))
-        .isPresent();
   }
 
   /** Leaves out the text, in which drivers quote values. */

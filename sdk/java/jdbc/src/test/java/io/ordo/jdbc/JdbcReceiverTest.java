@@ -31,7 +31,10 @@ import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
+import java.util.Random;
 import java.util.UUID;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -374,6 +377,150 @@ class JdbcReceiverTest {
     assertThatThrownBy(() -> JdbcReceiver.create(source, "results"))
         .hasMessageContaining("cannot read or create the table results");
     assertThat(JdbcReceiver.create(source, "public.other").position(name, "default")).isEmpty();
+  }
+
+  @Test
+  void randomFaultsLoseAndDoubleNothing() throws Exception {
+    Random random = new Random(Long.getLong("seed", 79));
+    List<String> faults =
+        new ArrayList<>(
+            List.of(
+                "client_encoding",
+                "epoch = epoch",
+                "INTO results",
+                "SET interface_id",
+                "COMMIT",
+                "COMMIT",
+                "rename",
+                "lock",
+                "failover",
+                "failover"));
+    Collections.shuffle(faults, random);
+    ordo.server().run("interface", "update", name, "--keep-payload=1h");
+    List<String> sent = new ArrayList<>();
+    try (var proxy = new FaultProxy(postgres)) {
+      Duration limit = Duration.ofSeconds(1);
+      JdbcReceiver limited =
+          JdbcReceiver.create(proxy.dataSource()).withTimeout(limit).withHandlerTimeout(limit);
+      for (Consumer each : List.of(consumer, client.consumer().start())) {
+        limited.subscribe(
+            each,
+            name,
+            (connection, delivery) -> {
+              Postgres.execute(connection, "SET LOCAL lock_timeout = 20");
+              insert(connection, delivery);
+            });
+      }
+      Runnable sendMore =
+          () -> {
+            for (int left = 1 + random.nextInt(3); left > 0; left--) {
+              sent.add("order " + sent.size());
+              send(sent.get(sent.size() - 1));
+            }
+          };
+      sendMore.run();
+      for (String fault : faults) {
+        awaitDelivery();
+        switch (fault) {
+          case "rename" -> {
+            postgres.execute("ALTER TABLE results RENAME TO renamed");
+            sendMore.run();
+            awaitReason("42P01");
+            postgres.execute("ALTER TABLE renamed RENAME TO results");
+          }
+          case "lock" -> {
+            try (Connection other = postgres.dataSource().getConnection()) {
+              Postgres.execute(other, "BEGIN; LOCK results");
+              sendMore.run();
+              awaitReason("55P03");
+            }
+          }
+          case "failover" -> {
+            failOver(sendMore);
+            sendMore.run();
+            mend();
+          }
+          default -> {
+            proxy.trap.set(new FaultProxy.Trap(fault, random.nextBoolean()));
+            sendMore.run();
+            await().until(() -> proxy.trap.get() == null);
+          }
+        }
+      }
+      awaitDelivery();
+      assertThat(results()).isEqualTo(sent);
+    }
+  }
+
+  @Test
+  void aSkipMarkerDoesNotHideThatEvenTheFirstCommitIsLost() throws Exception {
+    ordo.server().run("interface", "update", name, "--keep-payload=1h");
+    receiver.subscribe(
+        consumer,
+        SubscribeTo.of(name).skipMarkers(true),
+        (connection, delivery) -> {
+          if (!delivery.isSkip()) {
+            insert(connection, delivery);
+          }
+        });
+    failOver(() -> send("a", "b"));
+    ordo.server().run("delivery", "hold", name);
+    send("canceled", "c");
+    ordo.server().run("cancel", name, "3", "--destination=default");
+    ordo.server().run("delivery", "resume", name);
+    mend();
+    awaitDelivery();
+    assertThat(results()).containsExactly("a", "b", "c");
+  }
+
+  @Test
+  void aReceiverWithoutItsDatabaseStartsSaysSoAndGivesWay() throws Exception {
+    try (var proxy = new FaultProxy(postgres)) {
+      proxy.refusing = true;
+      JdbcReceiver.create(proxy.dataSource(), "created_later")
+          .subscribePrefix(consumer, name, "default", this::insert);
+      await().until(() -> consumer.health().toString().contains("cannot read the position"));
+      proxy.refusing = false;
+      send("a");
+      awaitCheckpoint(1);
+
+      JdbcReceiver.create(postgres.dataSource(), "created_later")
+          .subscribe(client.consumer().start(), name, this::insert);
+      proxy.refusing = true;
+      send("b");
+      awaitCheckpoint(2);
+      assertThat(consumer.health().isHealthy()).isFalse();
+      proxy.refusing = false;
+      await().until(() -> consumer.health().isHealthy());
+      assertThat(results()).containsExactly("a", "b");
+    }
+  }
+
+  /** Lets the database forget the commits of the messages that {@code lost} sends. */
+  private void failOver(Runnable lost) throws SQLException {
+    postgres.execute(
+        "CREATE TABLE results_before AS TABLE results; CREATE TABLE positions_before AS TABLE ordo_positions");
+    lost.run();
+    awaitDelivery();
+    postgres.execute(
+        """
+        DELETE FROM results; INSERT INTO results TABLE results_before;
+        DELETE FROM ordo_positions; INSERT INTO ordo_positions TABLE positions_before;
+        DROP TABLE results_before, positions_before
+        """);
+  }
+
+  private void mend() throws Exception {
+    await().until(() -> destination().held());
+    ordo.server().run("resend", name, "--missing");
+  }
+
+  private void awaitDelivery() {
+    awaitCheckpoint(admin.getInterface(name).lastSequence());
+  }
+
+  private void awaitReason(String text) {
+    await().until(this::destination, state -> state.reason().contains(text));
   }
 
   private void connect(OrdoServer server) {

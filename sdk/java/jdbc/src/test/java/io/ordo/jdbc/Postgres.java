@@ -56,6 +56,10 @@ final class Postgres implements AutoCloseable {
     throw new IllegalStateException("PostgreSQL did not start: " + output());
   }
 
+  int port() {
+    return dataSource.getPortNumbers()[0];
+  }
+
   DataSource dataSource() {
     return dataSource;
   }
