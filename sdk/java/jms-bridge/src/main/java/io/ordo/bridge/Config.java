@@ -104,6 +104,7 @@ record Config(
       Body body,
       Charset charset,
       int batch,
+      int batchBytes,
       Duration discover,
       boolean groupId)
       implements Route {

@@ -201,7 +201,7 @@ final class ConfigReader {
   private static Send send(ConfigTable table) {
     table.allow(
         "name lock client_id interface destination queue state_queue skip_markers body charset"
-            + " batch discover_ms fence_queue group_id");
+            + " batch batch_bytes discover_ms fence_queue group_id");
     String interfaces = table.required("interface");
     if (!interfaces.equals("*")) {
       checkName(table, "interface", interfaces.replaceFirst("\\*$", ""));
@@ -217,6 +217,7 @@ final class ConfigReader {
         table.choice("body", Body.AUTO),
         charset(table),
         table.integer("batch", 500, 1, BATCH_MAX),
+        table.integer("batch_bytes", 512 << 10, 1, 16 << 20),
         table.duration("discover_ms", 5_000, 100, 60 * MINUTE_MS),
         table.flag("group_id", true));
   }

@@ -14,6 +14,7 @@ import io.ordo.bridge.RouteStatus.Counter;
 import jakarta.jms.Connection;
 import jakarta.jms.InvalidClientIDException;
 import jakarta.jms.JMSException;
+import jakarta.jms.Session;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
@@ -37,6 +38,7 @@ final class RouteRunner {
   private final RouteStatus status;
   private final PendingForwards forwards;
   private final ErrorReports reports;
+  private final SendBudget budget;
   private final Thread thread;
   private final CountDownLatch stopping = new CountDownLatch(1);
   private volatile Activation current;
@@ -55,6 +57,7 @@ final class RouteRunner {
             : null;
     this.reports =
         route instanceof Config.Receive receive ? new ErrorReports(receive, client) : null;
+    this.budget = route instanceof Config.Send send ? new SendBudget(send.batchBytes()) : null;
     this.status = new RouteStatus(route.name(), forwards != null);
     this.thread = new Thread(this::run, "ordo-bridge-" + route.name());
     thread.setContextClassLoader(broker.loader());
@@ -154,17 +157,46 @@ final class RouteRunner {
     }
   }
 
-  /** A route that cannot reach the broker leaves its lock free, which the cluster reports. */
+  /**
+   * A route that could not run leaves its lock free, which the cluster reports. While another
+   * bridge has the lock, the client id and the fence's token are rightly in use.
+   */
   private void tryBroker() throws RouteException {
-    Connection connection = connect(null);
+    boolean isNext = isLockFree();
+    if (isNext) {
+      newWork().prepare();
+    }
+    Connection connection = connect(isNext ? route.lock().clientId() : null);
     try {
       // Some providers log in only now.
       connection.start();
+      if (isNext && route.lock().fenceQueue() != null) {
+        new Fence(broker, connection, route).take();
+      }
+      if (isNext && route instanceof Config.Receive receive) {
+        Session session = connection.createSession(true, Session.SESSION_TRANSACTED);
+        session.createConsumer(broker.queue(session, receive.queue()), "OrdoProbe = 'no message'");
+      }
       brokerInDoubt = false;
     } catch (JMSException | RuntimeException e) {
       throw cannotConnect(e);
     } finally {
       broker.close(connection);
+    }
+  }
+
+  private boolean isLockFree() {
+    try {
+      return client
+          .admin()
+          .timeout(GRACE)
+          .getInterface(route.lock().interfaceName())
+          .destination("default")
+          .holder()
+          .isEmpty();
+    } catch (OrdoException e) {
+      // Subscribing to the lock reports the cause.
+      return false;
     }
   }
 
@@ -276,7 +308,7 @@ final class RouteRunner {
       return new ReceiveRoute(config, receive, client, status, reports, forwards);
     }
     if (route instanceof Config.Send send) {
-      return new SendRoute(config, send, client, status);
+      return new SendRoute(config, send, client, status, budget);
     }
     return new StageRoute(config, (Config.Stage) route, client, status);
   }

@@ -1,5 +1,6 @@
 package io.ordo.bridge;
 
+import io.ordo.Answer;
 import io.ordo.Batch;
 import io.ordo.Consumer;
 import io.ordo.Delivery;
@@ -18,17 +19,22 @@ import jakarta.jms.Session;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.concurrent.Executors;
+import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.TimeUnit;
 
 /**
  * Destination to queue: sends deliveries and their positions in one local transaction, and then
  * acknowledges them.
  *
- * <p>The only answer is an acknowledgment. On a failure the route unsubscribes, which costs no
- * attempts, and the next activation learns from the state queue whether the last commit happened.
+ * <p>The only other answer is the hold for a broker that has lost commits. On a failure the route
+ * unsubscribes, which costs no attempts, and the next activation learns from the state queue
+ * whether the last commit happened.
  */
 final class SendRoute implements RouteWork {
   private static final int REPLY_DESTINATIONS_MAX = 1_000;
@@ -40,13 +46,15 @@ final class SendRoute implements RouteWork {
   private final Send route;
   private final OrdoClient client;
   private final RouteStatus status;
+  private final SendBudget budget;
   private Activation activation;
   private Session session;
   private MessageProducer producer;
   private StateQueue state;
   private int incarnation;
 
-  SendRoute(Config config, Send route, OrdoClient client, RouteStatus status) {
+  SendRoute(Config config, Send route, OrdoClient client, RouteStatus status, SendBudget budget) {
+    this.budget = budget;
     this.config = config;
     this.route = route;
     this.client = client;
@@ -61,6 +69,9 @@ final class SendRoute implements RouteWork {
     state.load();
     producer = session.createProducer(activation.queue(session, route.queue()));
     producer.setDeliveryMode(DeliveryMode.PERSISTENT);
+    ScheduledExecutorService timer = Executors.newSingleThreadScheduledExecutor();
+    var unused =
+        timer.scheduleWithFixedDelay(() -> budget.check(activation), 1, 1, TimeUnit.SECONDS);
     try (Consumer consumer = client.consumer().name("jms-bridge " + route.name()).start();
         Subscriptions subscriptions =
             new Subscriptions(config, route, client, consumer, state::position)) {
@@ -69,15 +80,48 @@ final class SendRoute implements RouteWork {
         activation.awaitMayBegin();
         subscriptions.problem().ifPresentOrElse(status::setBlocked, status::setActive);
         try (Batch batch = consumer.poll(route.batch(), Duration.ofMillis(Activation.POLL_MS))) {
-          if (!batch.deliveries().isEmpty() && batch.mayBegin()) {
+          List<Delivery> left = withoutBehind(batch);
+          while (!left.isEmpty() && batch.mayBegin() && !activation.isStopping()) {
+            List<Delivery> part = left.subList(0, budget.fitting(left));
             // A broker blocks the sender without an error while the queue is full.
             status.setBackPressure();
-            transfer(batch.deliveries(), subscriptions.names());
-            batch.ackAll();
+            transfer(part, subscriptions.names());
+            budget.transactionEnded();
+            part.forEach(batch::ack);
+            left = left.subList(part.size(), left.size());
           }
         }
       }
+    } finally {
+      timer.shutdownNow();
+      budget.transactionEnded();
     }
+  }
+
+  /**
+   * Holds the interfaces of which the broker has lost commits, and returns the others' deliveries.
+   */
+  private List<Delivery> withoutBehind(Batch batch) {
+    Set<String> compared = new HashSet<>();
+    Set<String> behind = new HashSet<>();
+    for (Delivery delivery : batch.deliveries()) {
+      String name = delivery.interfaceName();
+      if (!compared.add(name)) {
+        continue;
+      }
+      Optional<Answer> hold =
+          Optional.ofNullable(state.position(name)).flatMap(delivery::answerIfBehind);
+      if (hold.isPresent()) {
+        Log.warn(
+            "route %s: the broker has lost messages of %s; see ordo status"
+                .formatted(route.name(), name));
+        batch.answer(delivery, hold.get());
+        behind.add(name);
+      }
+    }
+    return batch.deliveries().stream()
+        .filter(delivery -> !behind.contains(delivery.interfaceName()))
+        .toList();
   }
 
   private void transfer(List<Delivery> deliveries, Set<String> existing)
@@ -131,6 +175,7 @@ final class SendRoute implements RouteWork {
 
   private void send(Delivery delivery) throws RouteException {
     try {
+      budget.sending(delivery);
       producer.send(toMessage(delivery));
     } catch (JMSException | RuntimeException e) {
       throw activation.fail(

@@ -15,6 +15,8 @@ import io.ordo.bridge.tests.support.Spy.Point;
 import java.nio.file.Files;
 import java.util.List;
 import java.util.UUID;
+import javax.jms.Connection;
+import org.junit.jupiter.api.Test;
 
 /** What a bridge does while it cannot use the broker or the cluster. */
 class OutageIT {
@@ -57,10 +59,7 @@ class OutageIT {
       rig.workspace.until("the bridge is not ready", () -> !bridge.isReady());
       // The lock stays free, so that the cluster can report the route.
       bridge.awaitState("out", "waiting: cannot connect to the broker.*");
-      long epoch = rig.cluster.destination("jms-bridge/out").required("epoch").asLong();
-      bridge.awaitMetric("out", "failures_total", bridge.metric("out", "failures_total") + 2);
-      assertThat(rig.cluster.destination("jms-bridge/out").required("epoch").asLong())
-          .isEqualTo(epoch);
+      assertLockStaysFree(rig, bridge);
 
       rig.broker.restart();
       try (var service = new Responder(rig.broker, "check")) {
@@ -73,6 +72,33 @@ class OutageIT {
       bridge.process().stop();
       assertThat(rig.broker.drain("out.state")).hasSize(1);
     }
+  }
+
+  @Test
+  void aStandbyThatTheBrokerRefusesLeavesTheLockFree() throws Exception {
+    try (var rig = new Rig(Provider.ARTEMIS, 1)) {
+      rig.cluster.apply("interface = [{ name = 'out' }]");
+      rig.configure(ReceiveIT.route("out", "interface = 'out'\nclient_id = 'taken'"));
+      rig.command("init").succeed();
+      try (Connection frozen = rig.broker.connectAs("taken")) {
+        Bridge standby = rig.startBridge();
+        standby.awaitState("out", "waiting: .*client id.*");
+        assertLockStaysFree(rig, standby);
+      }
+      rig.broker.send("out", List.of("order"));
+      assertThat(rig.cluster.consumePayloads("out", 1)).containsExactly("order");
+    }
+  }
+
+  private static void assertLockStaysFree(Rig rig, Bridge bridge) throws Exception {
+    rig.workspace.until(
+        "the lock is free",
+        () -> rig.cluster.destination("jms-bridge/out").required("holder").asText().isEmpty());
+    bridge.awaitMetric("out", "failures_total", bridge.metric("out", "failures_total") + 2);
+    long epoch = rig.cluster.destination("jms-bridge/out").required("epoch").asLong();
+    bridge.awaitMetric("out", "failures_total", bridge.metric("out", "failures_total") + 2);
+    assertThat(rig.cluster.destination("jms-bridge/out").required("epoch").asLong())
+        .isEqualTo(epoch);
   }
 
   @EachProvider(byDefault = Provider.CLASSIC)

@@ -26,6 +26,9 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 class SendIT {
   @RegisterExtension static final SharedBridge SHARED = new SharedBridge();
 
+  private static final List<String> LARGER_THAN_THE_QUEUE =
+      numbers(1, 150).stream().map(number -> number + "x".repeat(3_000)).toList();
+
   /** Creates the interfaces of these tests, and returns their routes. */
   static String prepare(Rig rig) throws Exception {
     rig.cluster.apply(
@@ -37,6 +40,8 @@ class SendIT {
           { name = 'large' },
           { name = 'doubt' },
           { name = 'lost' },
+          { name = 'small' },
+          { name = 'behind', keep_payload = '1h' },
           { name = 'skips', destinations = ['omitted', 'marked'] },
           { name = 'ward/a' },
         ]
@@ -44,6 +49,7 @@ class SendIT {
     rig.cluster.produce("skips", numbers(1, 3));
     rig.cluster.run("cancel", "skips", "2", "--destination=omitted");
     rig.cluster.run("cancel", "skips", "2", "--destination=marked");
+    rig.cluster.produce("small", LARGER_THAN_THE_QUEUE);
     return route("properties", "interface = 'properties'")
         + ReceiveIT.route("entry", "interface = 'through'")
         + route("exit", "interface = 'through'")
@@ -52,6 +58,8 @@ class SendIT {
         + route("ungrouped", "interface = 'fields'\ndestination = 'plain'\ngroup_id = false")
         + route("large", "interface = 'large'")
         + route("doubt", "interface = 'doubt'")
+        + route("small", "interface = 'small'\nbatch_bytes = 1000000")
+        + route("behind", "interface = 'behind'")
         + route("lost", "interface = 'lost'")
         + route("omitted", "interface = 'skips'\ndestination = 'omitted'")
         + route("marked", "interface = 'skips'\ndestination = 'marked'\nskip_markers = 'send'")
@@ -193,6 +201,37 @@ class SendIT {
     assertThat(rig.command("init", "--route", "lost").status()).isEqualTo(1);
     rig.cluster.produce("lost", numbers(4, 4));
     assertThat(texts(rig.broker.receive("lost", 1))).containsExactly("4");
+  }
+
+  @EachProvider
+  void aBacklogPassesAQueueThatIsSmallerThanATransaction(Provider provider) throws Exception {
+    Rig rig = SHARED.rig(provider);
+    try (Connection connection = rig.broker.connect()) {
+      Session session = connection.createSession(false, Session.AUTO_ACKNOWLEDGE);
+      var consumer = session.createConsumer(session.createQueue("small"));
+      for (String text : LARGER_THAN_THE_QUEUE) {
+        assertThat(texts(List.of(rig.broker.next(consumer, "the next order"))))
+            .containsExactly(text);
+      }
+    }
+  }
+
+  @EachProvider
+  void aCommitThatTheBrokerHasLostIsNoticedAndMended(Provider provider) throws Exception {
+    Rig rig = SHARED.rig(provider);
+    rig.cluster.produce("behind", numbers(1, 2));
+    rig.cluster.awaitCheckpoint("behind", 2);
+    // As after a failover, Ordo has acknowledgments for which the broker has neither messages nor a
+    // position.
+    rig.spy("behind").loseCommit();
+    rig.cluster.produce("behind", numbers(3, 3));
+    rig.cluster.awaitCheckpoint("behind", 3);
+    rig.cluster.produce("behind", numbers(4, 5));
+    rig.workspace.until("a hold", () -> rig.cluster.destination("behind").hasNonNull("behind"));
+
+    rig.cluster.run("resend", "behind", "--missing");
+    rig.cluster.awaitCheckpoint("behind", 8);
+    assertThat(texts(rig.broker.drain("behind"))).isEqualTo(numbers(1, 5));
   }
 
   @EachProvider

@@ -13,6 +13,7 @@ import org.apache.activemq.artemis.core.server.JournalType;
 import org.apache.activemq.artemis.core.server.ServerConsumer;
 import org.apache.activemq.artemis.core.server.ServerSession;
 import org.apache.activemq.artemis.core.server.embedded.EmbeddedActiveMQ;
+import org.apache.activemq.artemis.core.settings.impl.AddressFullMessagePolicy;
 import org.apache.activemq.artemis.core.settings.impl.AddressSettings;
 import org.apache.activemq.artemis.spi.core.security.ActiveMQSecurityManager;
 
@@ -33,6 +34,11 @@ public final class ArtemisMain {
     config.addAddressSetting(
         "#", new AddressSettings().setMaxDeliveryAttempts(-1).setAutoDeleteQueues(false));
     config.addAddressSetting("expiring", new AddressSettings().setExpiryDelay(3_600_000L));
+    config.addAddressSetting(
+        "small",
+        new AddressSettings()
+            .setMaxSizeBytes(200_000)
+            .setAddressFullMessagePolicy(AddressFullMessagePolicy.BLOCK));
     var broker = new EmbeddedActiveMQ().setConfiguration(config);
     broker.setSecurityManager(new OneUser(args[2], args[3])).start();
     if (!broker.getActiveMQServer().isActive()) {

@@ -74,6 +74,12 @@ public final class Broker {
     return connection;
   }
 
+  public Connection connectAs(String clientId) throws JMSException {
+    Connection connection = factory.createConnection(USER, PASSWORD);
+    connection.setClientID(clientId);
+    return connection;
+  }
+
   public static Session transacted(Connection connection) throws JMSException {
     return connection.createSession(true, Session.SESSION_TRANSACTED);
   }

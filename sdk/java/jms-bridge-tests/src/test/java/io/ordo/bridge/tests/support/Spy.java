@@ -53,6 +53,11 @@ public final class Spy {
     return new Fault(point, "fail");
   }
 
+  /** Rolls the next transaction back, and tells the bridge that it is committed. */
+  public void loseCommit() throws IOException {
+    workspace.write(clientId + ".lose", "");
+  }
+
   /** A fault that happens once. */
   public final class Fault {
     private final Path reached;

@@ -64,6 +64,10 @@ public final class SpyContextFactory implements InitialContextFactory {
         case "Connection.close", "MessageConsumer.close" -> closeConsumer();
         default -> {}
       }
+      if (call.equals("Session.commit")
+          && Files.deleteIfExists(Path.of(connection.clientId + ".lose"))) {
+        return type.getMethod("rollback").invoke(real);
+      }
       Object result;
       try {
         result = method.invoke(real, args);

@@ -1,0 +1,78 @@
+package io.ordo.bridge;
+
+import io.ordo.Delivery;
+import java.util.List;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * Bounds the bytes in a send route's transactions, across its activations.
+ *
+ * <p>Uncommitted messages count toward a queue's size limit, and nobody can read them. A
+ * transaction that is larger than the limit therefore waits for itself, until it is rolled back.
+ */
+final class SendBudget {
+  /** An allowance for a message's properties, and for what the broker keeps about it. */
+  private static final int MESSAGE_BYTES = 1_024;
+
+  private static final long BLOCKED_AFTER = TimeUnit.SECONDS.toNanos(5);
+  private static final long DOUBLES_AFTER = TimeUnit.MINUTES.toNanos(1);
+
+  private final long bytesMax;
+  private long bytes;
+  private long changedAt = System.nanoTime();
+  private int openMessages;
+  private long openBytes;
+  private long lastSendAt;
+
+  SendBudget(long bytesMax) {
+    this.bytesMax = bytesMax;
+    bytes = bytesMax;
+  }
+
+  /** How many of the first deliveries fit one transaction; at least one. */
+  synchronized int fitting(List<Delivery> deliveries) {
+    if (System.nanoTime() - changedAt > DOUBLES_AFTER) {
+      resize(Math.min(2 * bytes, bytesMax));
+    }
+    long left = bytes;
+    int count = 0;
+    for (Delivery delivery : deliveries) {
+      left -= sizeOf(delivery);
+      if (left < 0 && count > 0) {
+        break;
+      }
+      count++;
+    }
+    return count;
+  }
+
+  synchronized void sending(Delivery delivery) {
+    openMessages++;
+    openBytes += sizeOf(delivery);
+    lastSendAt = System.nanoTime();
+  }
+
+  synchronized void transactionEnded() {
+    openMessages = 0;
+    openBytes = 0;
+  }
+
+  /** Ends the activation if its transaction may be waiting for itself. */
+  synchronized void check(Activation activation) {
+    if (openMessages > 1 && System.nanoTime() - lastSendAt > BLOCKED_AFTER) {
+      resize(openBytes / 4);
+      activation.end(
+          "the broker has blocked a transaction of %d messages; going on with at most %d bytes in each"
+              .formatted(openMessages, bytes));
+    }
+  }
+
+  private void resize(long newBytes) {
+    bytes = newBytes;
+    changedAt = System.nanoTime();
+  }
+
+  private static long sizeOf(Delivery delivery) {
+    return delivery.isSkip() ? MESSAGE_BYTES : (long) MESSAGE_BYTES + delivery.payloadSize();
+  }
+}
