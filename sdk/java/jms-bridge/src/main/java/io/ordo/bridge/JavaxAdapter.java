@@ -38,14 +38,22 @@ final class JavaxAdapter {
     return type.isInstance(adapted) ? type.cast(adapted) : null;
   }
 
+  /** Returns the object behind one of these proxies, and any other as it is. */
+  static Object unwrap(Object value) {
+    return Proxy.isProxyClass(value.getClass())
+            && Proxy.getInvocationHandler(value) instanceof Forwarder forwarder
+        ? forwarder.target
+        : value;
+  }
+
   /** Takes an argument or a result from one API to the other. */
   private Object convert(Object value) {
     if (value == null || value instanceof String || value instanceof Number) {
       return value;
     }
-    if (Proxy.isProxyClass(value.getClass())
-        && Proxy.getInvocationHandler(value) instanceof Forwarder forwarder) {
-      return forwarder.target;
+    Object unwrapped = unwrap(value);
+    if (unwrapped != value) {
+      return unwrapped;
     }
     if (value instanceof Exception exception) {
       return convertException(exception);

@@ -24,6 +24,9 @@ final class SendBudget {
   private long openBytes;
   private long lastSendAt;
 
+  /** The largest transaction that the queue has taken since it last blocked one. */
+  private long provenBytes;
+
   SendBudget(long bytesMax) {
     this.bytesMax = bytesMax;
     bytes = bytesMax;
@@ -52,18 +55,31 @@ final class SendBudget {
     lastSendAt = System.nanoTime();
   }
 
+  /** Whether the open transaction may be too large for the queue. */
+  synchronized boolean isUnproven() {
+    return openBytes > provenBytes;
+  }
+
+  synchronized void committed() {
+    provenBytes = Math.max(provenBytes, openBytes);
+    transactionEnded();
+  }
+
   synchronized void transactionEnded() {
     openMessages = 0;
     openBytes = 0;
   }
 
   /** Ends the activation if its transaction may be waiting for itself. */
-  synchronized void check(Activation activation) {
+  synchronized void check(Activation activation, RouteStatus status) {
     if (openMessages > 1 && System.nanoTime() - lastSendAt > BLOCKED_AFTER) {
       resize(openBytes / 4);
-      activation.end(
+      provenBytes = 0;
+      String why =
           "the broker has blocked a transaction of %d messages; going on with at most %d bytes in each"
-              .formatted(openMessages, bytes));
+              .formatted(openMessages, bytes);
+      status.setBlocked(why);
+      activation.end(why);
     }
   }
 

@@ -52,6 +52,7 @@ final class SendRoute implements RouteWork {
   private MessageProducer producer;
   private StateQueue state;
   private int incarnation;
+  private boolean confirming;
 
   SendRoute(Config config, Send route, OrdoClient client, RouteStatus status, SendBudget budget) {
     this.budget = budget;
@@ -71,7 +72,8 @@ final class SendRoute implements RouteWork {
     producer.setDeliveryMode(DeliveryMode.PERSISTENT);
     ScheduledExecutorService timer = Executors.newSingleThreadScheduledExecutor();
     var unused =
-        timer.scheduleWithFixedDelay(() -> budget.check(activation), 1, 1, TimeUnit.SECONDS);
+        timer.scheduleWithFixedDelay(
+            () -> budget.check(activation, status), 1, 1, TimeUnit.SECONDS);
     try (Consumer consumer = client.consumer().name("jms-bridge " + route.name()).start();
         Subscriptions subscriptions =
             new Subscriptions(config, route, client, consumer, state::position)) {
@@ -86,7 +88,7 @@ final class SendRoute implements RouteWork {
             // A broker blocks the sender without an error while the queue is full.
             status.setBackPressure();
             transfer(part, subscriptions.names());
-            budget.transactionEnded();
+            budget.committed();
             part.forEach(batch::ack);
             left = left.subList(part.size(), left.size());
           }
@@ -176,12 +178,34 @@ final class SendRoute implements RouteWork {
   private void send(Delivery delivery) throws RouteException {
     try {
       budget.sending(delivery);
+      confirmSends(budget.isUnproven());
       producer.send(toMessage(delivery));
     } catch (JMSException | RuntimeException e) {
       throw activation.fail(
           "cannot send sequence %d of %s to %s"
               .formatted(delivery.sequence(), delivery.interfaceName(), route.queue()),
           e);
+    }
+  }
+
+  /**
+   * ActiveMQ Classic stops reading a connection whose unconfirmed send meets a full queue, so that
+   * it can never be rolled back. A send with a timeout is confirmed, and blocks only its caller.
+   */
+  private void confirmSends(boolean wanted) {
+    if (confirming == wanted) {
+      return;
+    }
+    confirming = wanted;
+    Object real = JavaxAdapter.unwrap(producer);
+    if (real.getClass().getName().equals("org.apache.activemq.ActiveMQMessageProducer")) {
+      try {
+        real.getClass()
+            .getMethod("setSendTimeout", int.class)
+            .invoke(real, wanted ? Integer.MAX_VALUE : 0);
+      } catch (ReflectiveOperationException e) {
+        throw new IllegalStateException("cannot set the provider's send timeout", e);
+      }
     }
   }
 

@@ -26,9 +26,6 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 class SendIT {
   @RegisterExtension static final SharedBridge SHARED = new SharedBridge();
 
-  private static final List<String> LARGER_THAN_THE_QUEUE =
-      numbers(1, 150).stream().map(number -> number + "x".repeat(3_000)).toList();
-
   /** Creates the interfaces of these tests, and returns their routes. */
   static String prepare(Rig rig) throws Exception {
     rig.cluster.apply(
@@ -40,7 +37,6 @@ class SendIT {
           { name = 'large' },
           { name = 'doubt' },
           { name = 'lost' },
-          { name = 'small' },
           { name = 'behind', keep_payload = '1h' },
           { name = 'skips', destinations = ['omitted', 'marked'] },
           { name = 'ward/a' },
@@ -49,7 +45,6 @@ class SendIT {
     rig.cluster.produce("skips", numbers(1, 3));
     rig.cluster.run("cancel", "skips", "2", "--destination=omitted");
     rig.cluster.run("cancel", "skips", "2", "--destination=marked");
-    rig.cluster.produce("small", LARGER_THAN_THE_QUEUE);
     return route("properties", "interface = 'properties'")
         + ReceiveIT.route("entry", "interface = 'through'")
         + route("exit", "interface = 'through'")
@@ -58,7 +53,6 @@ class SendIT {
         + route("ungrouped", "interface = 'fields'\ndestination = 'plain'\ngroup_id = false")
         + route("large", "interface = 'large'")
         + route("doubt", "interface = 'doubt'")
-        + route("small", "interface = 'small'\nbatch_bytes = 1000000")
         + route("behind", "interface = 'behind'")
         + route("lost", "interface = 'lost'")
         + route("omitted", "interface = 'skips'\ndestination = 'omitted'")
@@ -205,11 +199,19 @@ class SendIT {
 
   @EachProvider
   void aBacklogPassesAQueueThatIsSmallerThanATransaction(Provider provider) throws Exception {
-    Rig rig = SHARED.rig(provider);
-    try (Connection connection = rig.broker.connect()) {
+    List<String> orders =
+        numbers(1, 150).stream().map(number -> number + "x".repeat(3_000)).toList();
+    try (var rig = new Rig(provider, 1);
+        Connection connection = rig.broker.connect()) {
+      rig.withoutSpy();
+      rig.cluster.apply("interface = [{ name = 'small' }]");
+      rig.cluster.produce("small", orders);
+      rig.configure(route("small", "interface = 'small'\nbatch_bytes = 1000000"));
+      rig.command("init").succeed();
+      rig.startBridge();
       Session session = connection.createSession(false, Session.AUTO_ACKNOWLEDGE);
       var consumer = session.createConsumer(session.createQueue("small"));
-      for (String text : LARGER_THAN_THE_QUEUE) {
+      for (String text : orders) {
         assertThat(texts(List.of(rig.broker.next(consumer, "the next order"))))
             .containsExactly(text);
       }

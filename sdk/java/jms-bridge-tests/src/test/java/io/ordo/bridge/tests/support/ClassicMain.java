@@ -5,6 +5,9 @@ import org.apache.activemq.broker.BrokerPlugin;
 import org.apache.activemq.broker.BrokerPluginSupport;
 import org.apache.activemq.broker.BrokerService;
 import org.apache.activemq.broker.ProducerBrokerExchange;
+import org.apache.activemq.broker.region.policy.PolicyEntry;
+import org.apache.activemq.broker.region.policy.PolicyMap;
+import org.apache.activemq.command.ActiveMQQueue;
 import org.apache.activemq.command.Message;
 import org.apache.activemq.security.AuthenticationUser;
 import org.apache.activemq.security.SimpleAuthenticationPlugin;
@@ -19,6 +22,11 @@ public final class ClassicMain {
     broker.addConnector("tcp://" + args[0]);
     broker.setDataDirectory(args[1]);
     broker.setUseJmx(false);
+    var small = new PolicyEntry();
+    small.setMemoryLimit(200_000);
+    var policies = new PolicyMap();
+    policies.put(new ActiveMQQueue("small"), small);
+    broker.setDestinationPolicy(policies);
     var user = new AuthenticationUser(args[2], args[3], "users");
     var expiry =
         new BrokerPluginSupport() {
