@@ -1,6 +1,9 @@
 import asyncio
+import ssl
 import threading
+from http.client import IncompleteRead
 
+import grpc
 import psycopg
 import pytest
 
@@ -300,6 +303,10 @@ async def test_a_user_can_replace_the_rule_for_outages(client, monkeypatch):
 def test_only_what_any_message_would_get_is_an_outage(tmp_path):
     with pytest.raises(psycopg.Error) as refused:
         psycopg.connect(host=str(tmp_path))
+    with grpc.insecure_channel(f"unix:{tmp_path}/none") as channel, pytest.raises(grpc.RpcError) as unavailable:
+        channel.unary_unary("/a/b")(b"")
+    for error in (unavailable.value, ssl.SSLEOFError(), IncompleteRead(b""), asyncio.IncompleteReadError(b"", 1)):
+        assert ordo.is_outage(error)
     errors = psycopg.errors
     for error in (refused.value, errors.UndefinedTable(), errors.QueryCanceled(), TimeoutError("timed out")):
         assert ordo.is_outage(error)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import socket
 
+import grpc
+
 _CAUSES_MAX = 16
 _ERRNOS = {
     errno.EHOSTDOWN,
@@ -17,9 +19,11 @@ _ERRNOS = {
 }
 # By package, so that none of them has to be imported.
 _TYPES = {
-    "aiohttp": {"ClientConnectionError"},
+    "aiohttp": {"ClientConnectionError", "ClientPayloadError"},
+    "asyncio": {"IncompleteReadError"},
     "botocore": {"ConnectionError"},
-    "httpx": {"NetworkError", "TimeoutException"},
+    "http": {"IncompleteRead"},
+    "httpx": {"NetworkError", "RemoteProtocolError", "TimeoutException"},
     "psycopg": {"OperationalError"},
     "psycopg2": {"OperationalError", "PoolError"},
     "pymongo": {"ConnectionFailure"},
@@ -27,7 +31,7 @@ _TYPES = {
     "requests": {"ConnectionError", "Timeout"},
     "smtplib": {"SMTPConnectError", "SMTPServerDisconnected"},
     "sqlalchemy": {"DisconnectionError", "TimeoutError"},
-    "ssl": {"SSLCertVerificationError"},
+    "ssl": {"SSLCertVerificationError", "SSLEOFError", "SSLZeroReturnError"},
     "urllib3": {"EmptyPoolError", "TimeoutError"},
 }
 # These packages use one type for outages and for other errors.
@@ -85,6 +89,8 @@ def _says_outage(error: BaseException) -> bool:
     # A socket says so, unlike the time limit of some computation.
     if isinstance(error, TimeoutError) and str(error).endswith("timed out"):
         return True
+    if isinstance(error, (grpc.Call, grpc.aio.AioRpcError)):
+        return error.code() is grpc.StatusCode.UNAVAILABLE
     for kind in type(error).__mro__:
         package = kind.__module__.partition(".")[0]
         if kind.__name__ in _TYPES.get(package, ()) or (package in _TEXTS and str(error).startswith(_TEXTS[package])):
