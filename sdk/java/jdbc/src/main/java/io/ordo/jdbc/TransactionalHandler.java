@@ -62,10 +62,7 @@ final class TransactionalHandler implements DeliveryHandler {
                       Answer.unavailableSent(
                           nextPause(), "the database or the handler exceeded its time limit")));
     } catch (SQLException | RuntimeException e) {
-      Answer answer = unavailable("cannot connect to the database" + describe(e));
-      // A standby may reach it.
-      delivery.giveWay(answer);
-      return answer;
+      return giveWay(delivery, "cannot connect to the database" + describe(e));
     }
     try (transaction) {
       delivery.onAbort(transaction::abort);
@@ -75,7 +72,8 @@ final class TransactionalHandler implements DeliveryHandler {
         Position start = new Position(position.interfaceId(), position.incarnation(), 0);
         stored = table.lock(transaction, key, new Row(start, 0));
       } catch (SQLException | RuntimeException e) {
-        return unavailable(
+        return giveWay(
+            delivery,
             "cannot lock the position in the database"
                 + describe(e)
                 + unlock(transaction, delivery));
@@ -165,6 +163,13 @@ final class TransactionalHandler implements DeliveryHandler {
 
   private Answer unavailable(String reason) {
     return Answer.unavailable(nextPause(), reason);
+  }
+
+  /** A standby may reach a database that works. */
+  private Answer giveWay(Delivery delivery, String reason) {
+    Answer answer = unavailable(reason);
+    delivery.giveWay(answer);
+    return answer;
   }
 
   private Duration nextPause() {
