@@ -5,6 +5,7 @@ import io.ordo.Grant;
 import io.ordo.Health;
 import io.ordo.OrdoClient;
 import io.ordo.OrdoException;
+import io.ordo.Position;
 import io.ordo.Reason;
 import io.ordo.SubscribeTo;
 import io.ordo.Subscription;
@@ -16,6 +17,8 @@ import jakarta.jms.InvalidClientIDException;
 import jakarta.jms.JMSException;
 import jakarta.jms.Session;
 import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
@@ -39,6 +42,7 @@ final class RouteRunner {
   private final PendingForwards forwards;
   private final ErrorReports reports;
   private final SendBudget budget;
+  private final Map<String, Position> beganAfter = new HashMap<>();
   private final Thread thread;
   private final CountDownLatch stopping = new CountDownLatch(1);
   private volatile Activation current;
@@ -308,7 +312,7 @@ final class RouteRunner {
       return new ReceiveRoute(config, receive, client, status, reports, forwards);
     }
     if (route instanceof Config.Send send) {
-      return new SendRoute(config, send, client, status, budget);
+      return new SendRoute(config, send, client, status, budget, beganAfter);
     }
     return new StageRoute(config, (Config.Stage) route, client, status);
   }

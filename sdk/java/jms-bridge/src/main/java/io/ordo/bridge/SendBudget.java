@@ -65,7 +65,17 @@ final class SendBudget {
     transactionEnded();
   }
 
-  synchronized void transactionEnded() {
+  /** Some brokers refuse a transaction that is too large, where others block it. */
+  synchronized void rolledBack() {
+    if (openMessages > 1 && isUnproven()) {
+      resize(openBytes / 4);
+    } else if (openMessages > 0) {
+      provenBytes = 0;
+    }
+    transactionEnded();
+  }
+
+  private void transactionEnded() {
     openMessages = 0;
     openBytes = 0;
   }

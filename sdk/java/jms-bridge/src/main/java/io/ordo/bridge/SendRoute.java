@@ -47,6 +47,13 @@ final class SendRoute implements RouteWork {
   private final OrdoClient client;
   private final RouteStatus status;
   private final SendBudget budget;
+
+  /**
+   * Where each interface stood before this process first committed for it, in case the broker loses
+   * its whole position.
+   */
+  private final Map<String, Position> beganAfter;
+
   private Activation activation;
   private Session session;
   private MessageProducer producer;
@@ -54,7 +61,14 @@ final class SendRoute implements RouteWork {
   private int incarnation;
   private boolean confirming;
 
-  SendRoute(Config config, Send route, OrdoClient client, RouteStatus status, SendBudget budget) {
+  SendRoute(
+      Config config,
+      Send route,
+      OrdoClient client,
+      RouteStatus status,
+      SendBudget budget,
+      Map<String, Position> beganAfter) {
+    this.beganAfter = beganAfter;
     this.budget = budget;
     this.config = config;
     this.route = route;
@@ -67,7 +81,13 @@ final class SendRoute implements RouteWork {
     this.activation = activation;
     session = activation.transactedSession();
     state = new StateQueue(session, activation.queue(session, route.stateQueue()), route);
-    state.load();
+    try {
+      state.load();
+    } catch (RouteException e) {
+      // An operator will make a new position, which says nothing about lost commits.
+      beganAfter.clear();
+      throw e;
+    }
     producer = session.createProducer(activation.queue(session, route.queue()));
     producer.setDeliveryMode(DeliveryMode.PERSISTENT);
     ScheduledExecutorService timer = Executors.newSingleThreadScheduledExecutor();
@@ -96,7 +116,7 @@ final class SendRoute implements RouteWork {
       }
     } finally {
       timer.shutdownNow();
-      budget.transactionEnded();
+      budget.rolledBack();
     }
   }
 
@@ -112,10 +132,12 @@ final class SendRoute implements RouteWork {
         continue;
       }
       Optional<Answer> hold =
-          Optional.ofNullable(state.position(name)).flatMap(delivery::answerIfBehind);
+          Optional.ofNullable(state.position(name))
+              .or(() -> Optional.ofNullable(beganAfter.get(name)))
+              .flatMap(delivery::answerIfBehind);
       if (hold.isPresent()) {
         Log.warn(
-            "route %s: the broker has lost messages of %s; see ordo status"
+            "route %s: the broker's position for %s is not the expected one; see ordo status"
                 .formatted(route.name(), name));
         batch.answer(delivery, hold.get());
         behind.add(name);
@@ -146,11 +168,21 @@ final class SendRoute implements RouteWork {
       if (!delivery.isSkip() || route.skipMarkers() == SkipMarkers.SEND) {
         send(delivery);
       }
+      if (state.position(delivery.interfaceName()) == null
+          && !moved.containsKey(delivery.interfaceName())) {
+        Position first = delivery.position();
+        beganAfter.putIfAbsent(
+            delivery.interfaceName(),
+            new Position(first.interfaceId(), first.incarnation(), first.sequence() - 1));
+      }
       skips += delivery.isSkip() ? 1 : 0;
       moved.put(delivery.interfaceName(), delivery.position());
     }
     activation.check();
     state.commit(moved, existing);
+    if (beganAfter.size() > existing.size()) {
+      beganAfter.keySet().retainAll(existing);
+    }
     status.add(Counter.TRANSACTIONS, 1);
     status.add(Counter.MESSAGES, fresh.size() - skips);
     status.add(Counter.SKIP_MARKERS, skips);

@@ -204,16 +204,20 @@ class SendIT {
     try (var rig = new Rig(provider, 1);
         Connection connection = rig.broker.connect()) {
       rig.withoutSpy();
-      rig.cluster.apply("interface = [{ name = 'small' }]");
-      rig.cluster.produce("small", orders);
-      rig.configure(route("small", "interface = 'small'\nbatch_bytes = 1000000"));
+      rig.cluster.apply("interface = [{ name = 'in', destinations = ['default', 'other'] }]");
+      rig.cluster.produce("in", orders);
+      rig.configure(
+          route("small", "interface = 'in'\nbatch_bytes = 1000000")
+              + route("refusing", "interface = 'in'\ndestination = 'other'"));
       rig.command("init").succeed();
       rig.startBridge();
       Session session = connection.createSession(false, Session.AUTO_ACKNOWLEDGE);
-      var consumer = session.createConsumer(session.createQueue("small"));
-      for (String text : orders) {
-        assertThat(texts(List.of(rig.broker.next(consumer, "the next order"))))
-            .containsExactly(text);
+      for (String queue : List.of("small", "refusing")) {
+        var consumer = session.createConsumer(session.createQueue(queue));
+        for (String text : orders) {
+          assertThat(texts(List.of(rig.broker.next(consumer, "the next order"))))
+              .containsExactly(text);
+        }
       }
     }
   }
@@ -221,19 +225,19 @@ class SendIT {
   @EachProvider
   void aCommitThatTheBrokerHasLostIsNoticedAndMended(Provider provider) throws Exception {
     Rig rig = SHARED.rig(provider);
-    rig.cluster.produce("behind", numbers(1, 2));
-    rig.cluster.awaitCheckpoint("behind", 2);
-    // As after a failover, Ordo has acknowledgments for which the broker has neither messages nor a
-    // position.
-    rig.spy("behind").loseCommit();
-    rig.cluster.produce("behind", numbers(3, 3));
-    rig.cluster.awaitCheckpoint("behind", 3);
-    rig.cluster.produce("behind", numbers(4, 5));
-    rig.workspace.until("a hold", () -> rig.cluster.destination("behind").hasNonNull("behind"));
+    // The first loss leaves no position at all.
+    for (int before : List.of(0, 5)) {
+      rig.spy("behind").loseCommit();
+      rig.cluster.produce("behind", numbers(1, 1));
+      rig.cluster.awaitCheckpoint("behind", before + 1);
+      rig.cluster.produce("behind", numbers(2, 2));
+      rig.workspace.until("a hold", () -> rig.cluster.destination("behind").hasNonNull("behind"));
 
-    rig.cluster.run("resend", "behind", "--missing");
-    rig.cluster.awaitCheckpoint("behind", 8);
-    assertThat(texts(rig.broker.drain("behind"))).isEqualTo(numbers(1, 5));
+      rig.cluster.run("resend", "behind", "--missing");
+      rig.cluster.produce("behind", numbers(3, 3));
+      rig.cluster.awaitCheckpoint("behind", before + 5);
+      assertThat(texts(rig.broker.drain("behind"))).isEqualTo(numbers(1, 3));
+    }
   }
 
   @EachProvider

@@ -39,6 +39,11 @@ public final class ArtemisMain {
         new AddressSettings()
             .setMaxSizeBytes(200_000)
             .setAddressFullMessagePolicy(AddressFullMessagePolicy.BLOCK));
+    config.addAddressSetting(
+        "refusing",
+        new AddressSettings()
+            .setMaxSizeBytes(200_000)
+            .setAddressFullMessagePolicy(AddressFullMessagePolicy.FAIL));
     var broker = new EmbeddedActiveMQ().setConfiguration(config);
     broker.setSecurityManager(new OneUser(args[2], args[3])).start();
     if (!broker.getActiveMQServer().isActive()) {
