@@ -42,7 +42,7 @@ pub use dead_letter_groups::{
 };
 pub use dead_letters::{DeadLetter, DeadLetterSummary, DeadLetters};
 pub use destination::{
-    Destination, DestinationDetails, DestinationExtension, Holder, OperatorHold, Refused,
+    Destination, DestinationDetails, DestinationExtension, Gap, Holder, OperatorHold, Refused,
     Renumbered, Try, TryKind,
 };
 pub use details::{Details, GivenUp};

@@ -73,12 +73,12 @@ pub use incarnation::RestorePoint;
 pub use interface::{
     Activity, Attempts, AwaitedReplies, AwaitedReply, Branch, ConfigHistory, Contents, DeadLetter,
     DeadLetterSummary, DeadLetters, Decider, Destination, DestinationDetails, DestinationExtension,
-    DestinationReplies, Details, FailCause, GivenUp, HeldKey, Holder, Interface, InterfaceExtras,
-    KeptBody, OperatorHold, Order, OrderItem, OrderRow, Outage, Producer, Quarantine,
-    REPAIR_HOLD_REASON, Receiver, ReceiverAhead, Refused, Renumbered, RepairProgress, Repairs,
-    ReplyKey, ReplyKind, Restored, Setbacks, Settlement, Slot, StageLists, StageState, StageUse,
-    Status, Stopwatch, SuspectMessage, TimeOrder, Try, TryKind, Undelivered, UnfinishedRepair,
-    Unlisted, UnmatchedRejections, Wait, WaitingCopy, WaitingPlace,
+    DestinationReplies, Details, FailCause, Gap, GivenUp, HeldKey, Holder, Interface,
+    InterfaceExtras, KeptBody, OperatorHold, Order, OrderItem, OrderRow, Outage, Producer,
+    Quarantine, REPAIR_HOLD_REASON, Receiver, ReceiverAhead, Refused, Renumbered, RepairProgress,
+    Repairs, ReplyKey, ReplyKind, Restored, Setbacks, Settlement, Slot, StageLists, StageState,
+    StageUse, Status, Stopwatch, SuspectMessage, TimeOrder, Try, TryKind, Undelivered,
+    UnfinishedRepair, Unlisted, UnmatchedRejections, Wait, WaitingCopy, WaitingPlace,
 };
 pub use interface::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace, normalize_reason,

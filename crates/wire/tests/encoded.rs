@@ -183,6 +183,8 @@ fn delivery() -> impl Strategy<Value = v1::Delivery> {
     )
         .prop_map(
             |(sequence, attempts, content, repeats, last_acknowledged)| v1::Delivery {
+                resent_from: last_acknowledged / 3,
+                resent_through: last_acknowledged / 2,
                 last_acknowledged,
                 sequence,
                 attempts,
@@ -251,6 +253,8 @@ fn write_delivery(of: &v1::Delivery, to: &mut Encoded) {
         content,
         repeats: of.repeats,
         last_acknowledged: of.last_acknowledged,
+        resent_from: of.resent_from,
+        resent_through: of.resent_through,
     }
     .write(to);
 }

@@ -84,7 +84,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 .skip_delivery(&interface, &destination, sequence, turn)
                 .await?;
             output.done(
-                &format!("{interface} #{sequence} is a dead letter for {destination}; delivery continues"),
+                &format!("{interface} #{sequence} is a dead letter for {destination}; delivery continues unless something else holds it"),
                 &json!({ "interface": interface, "destination": destination, "sequence": sequence, "turn": turn }),
             )
         }

@@ -248,7 +248,7 @@ impl Failed {
                 sequence + released - 1
             ),
             (proto::Decision::Skip, destination, _) => format!(
-                "{interface} #{sequence} is a dead letter for {destination}; delivery continues"
+                "{interface} #{sequence} is a dead letter for {destination}; delivery continues unless something else holds it"
             ),
             (_, "", _) => {
                 format!("{interface} #{sequence} is being retried in place{contents}")

@@ -203,15 +203,18 @@ impl Delivery {
 
     /// For a receiver that stores the position of every message, and of no skip marker: if `stored` shows that it has lost
     /// acknowledged messages, returns the answer to give in place of processing this one. The destination is then held,
-    /// and the cluster's status names what is missing.
+    /// and the cluster's status names what is missing. It also returns an answer if the lost commits have come back
+    /// before their copies, which the cluster then leaves out.
     #[must_use]
     pub fn answer_if_behind(&self, stored: Position) -> Option<Answer> {
         let own = self.position();
         let last = self.last_acknowledged();
-        let is_behind = last > 0
-            && stored.interface_id == own.interface_id
-            && (stored.incarnation, stored.sequence) < (own.incarnation, last);
-        if !is_behind || self.is_skip() {
+        let wire = &self.received.wire;
+        let is_behind = last > 0 && (stored.incarnation, stored.sequence) < (own.incarnation, last);
+        let has_regained = stored.incarnation == own.incarnation
+            && (wire.resent_from.max(1)..=wire.resent_through).contains(&stored.sequence);
+        if !(is_behind || has_regained) || stored.interface_id != own.interface_id || self.is_skip()
+        {
             return None;
         }
         self.behind_at.get_or_init(|| stored);

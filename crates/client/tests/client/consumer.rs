@@ -94,6 +94,8 @@ fn message(sequence: u64) -> v1::Delivery {
         attempts: 0,
         repeats: 0,
         last_acknowledged: 0,
+        resent_from: 0,
+        resent_through: 0,
         content: Some(Content::Message(message)),
     }
 }
@@ -108,6 +110,8 @@ fn skip(sequence: u64) -> v1::Delivery {
         attempts: 0,
         repeats: 0,
         last_acknowledged: 0,
+        resent_from: 0,
+        resent_through: 0,
         content: Some(Content::Skip(marker)),
     }
 }

@@ -1,12 +1,12 @@
 //! A receiver that has lost messages which it had acknowledged, as in a failover of its database.
 //!
 //! Say that 10 is the last acknowledged message, and the receiver finds position 5 when it is given 11. Its answer holds
-//! the destination, and records that 6 to 10 are missing. When an operator has decided, the next delivery names no
-//! message, so that the receiver goes on from 5 without another alarm.
+//! the destination, and records that 6 to 10 are missing. A repair appends their copies, and the next delivery names 5.
+//! If the receiver is at 3 by then, it is held again. If it is at 8, the copies of 6 to 8 count as acknowledged.
 
 use super::InterfaceContext;
 use crate::ids::{DestinationNumber, Incarnation, Sequence};
-use crate::interface::TryKind;
+use crate::interface::{Decider, Gap, TryKind};
 use crate::level::FeatureLevel;
 use crate::limits::{HOLD_MS, PASSED_AT_ONCE};
 
@@ -39,6 +39,9 @@ impl InterfaceContext<'_> {
             && let Some(last) = self.last_message_through(number, through, 2 * PASSED_AT_ONCE)
         {
             self.destination(number).last_acknowledged = last;
+            if self.destination(number).resent().is_some() {
+                self.set_gap(number, None);
+            }
         }
     }
 
@@ -49,32 +52,81 @@ impl InterfaceContext<'_> {
         incarnation: Incarnation,
         mut stored: Sequence,
     ) {
-        if incarnation != self.interface.incarnation {
+        let resent = self.destination(number).resent();
+        let is_current = incarnation == self.interface.incarnation;
+        if let Some(gap) = resent
+            && is_current
+            && (gap.from..=gap.through).contains(&stored)
+        {
+            return self.pass_regained(number, gap.from, stored);
+        }
+        if !is_current {
             let mut branches = self.interface.branches().iter();
             let branch = branches.find(|branch| branch.incarnation == incarnation);
             stored = stored.min(branch.map_or(Sequence::ZERO, |branch| branch.watermark));
         }
         let reason = format!("the receiver has stored only position {stored}");
-        if stored >= self.destination(number).last_acknowledged {
+        let last = self.destination(number).last_acknowledged;
+        if stored >= last {
             // The delivery named a message that was canceled while it was in flight.
             return self.postpone(number, COMPARE_AGAIN_MS, TryKind::Unavailable, reason);
         }
         self.postpone(number, HOLD_MS, TryKind::Unavailable, reason);
-        self.set_missing_from(
-            number,
-            Some(stored.next().max(self.interface.first_sequence)),
-        );
+        let gap = Gap {
+            from: stored.next().max(self.interface.first_sequence),
+            through: resent.map_or(last, |gap| gap.through),
+            stored: if is_current { stored } else { Sequence::ZERO },
+            is_resent: false,
+        };
+        self.set_gap(number, Some(gap));
         let head = self.destination(number).checkpoint.next();
         self.tell_held(head, Some(number));
     }
 
+    /// Acknowledges the head for a receiver that has `from` to `stored` again, if it is a copy of one of those or a skip
+    /// marker. Any other message ends the gap.
+    fn pass_regained(&mut self, number: DestinationNumber, from: Sequence, stored: Sequence) {
+        let head = self.destination(number).checkpoint.next();
+        let is_needless = self.interface.slot(head).is_some_and(|slot| {
+            let source = slot.details.as_ref().and_then(|details| details.resend_of);
+            !slot.is_message_for(number)
+                || source.is_some_and(|source| (from..=stored).contains(&source))
+        });
+        self.destination(number).last_acknowledged = stored;
+        self.begin_epoch(number);
+        if is_needless {
+            self.acknowledge(number, head, Decider::StoredPosition, None);
+        } else {
+            self.set_gap(number, None);
+        }
+    }
+
+    /// Ends the hold after a repair has appended all that is missing.
+    pub(super) fn note_resent(&mut self, number: DestinationNumber) {
+        if let Some(gap) = self.destination(number).extension.gap {
+            self.destination(number).last_acknowledged = gap.stored;
+            self.set_gap(
+                number,
+                Some(Gap {
+                    is_resent: true,
+                    ..gap
+                }),
+            );
+            self.deliver_again(number);
+        }
+    }
+
     /// Takes an operator's word that the receiver has everything through a sequence. What it lacks beyond stays missing.
     pub(super) fn narrow_missing(&mut self, number: DestinationNumber, through: Sequence) {
-        match self.destination(number).missing() {
-            None => self.forget_acknowledged(number),
-            Some(missing) if through.0 >= *missing.end() => self.end_behind_hold(number),
-            Some(missing) => {
-                self.set_missing_from(number, Some(through.next().max(Sequence(*missing.start()))))
+        match self.destination(number).extension.gap {
+            None
+            | Some(Gap {
+                is_resent: true, ..
+            }) => self.forget_acknowledged(number),
+            Some(gap) if through >= gap.through => self.end_behind_hold(number),
+            Some(gap) => {
+                let from = gap.from.max(through.next());
+                self.set_gap(number, Some(Gap { from, ..gap }));
             }
         }
     }
@@ -90,12 +142,12 @@ impl InterfaceContext<'_> {
 
     pub(super) fn forget_acknowledged(&mut self, number: DestinationNumber) {
         self.destination(number).last_acknowledged = Sequence::ZERO;
-        self.set_missing_from(number, None);
+        self.set_gap(number, None);
     }
 
-    fn set_missing_from(&mut self, number: DestinationNumber, first: Option<Sequence>) {
+    fn set_gap(&mut self, number: DestinationNumber, gap: Option<Gap>) {
         self.destination(number)
-            .change_details(|details| details.extension.missing_from = first);
+            .change_details(|details| details.extension.gap = gap);
         self.destination_changed(number);
     }
 }

@@ -93,7 +93,7 @@ impl CommandContext<'_> {
         if let Some(number) = command.mends
             && context.interface.repairs.unfinished.is_none()
         {
-            context.end_behind_hold(number);
+            context.note_resent(number);
         }
         context.head_changed();
         Ok(Reply::Repaired {
@@ -114,7 +114,10 @@ impl InterfaceContext<'_> {
             }
             Some(own) if !is_first => own.progress.clone(),
             None if is_first && interface.repairs.finished(&command.id).is_none() => {
-                self.check_capacity(command.changes.len())?;
+                // The backlog of a receiver that is behind cannot drain without its repair.
+                if command.mends.is_none() {
+                    self.check_capacity(command.changes.len())?;
+                }
                 RepairProgress {
                     id: command.id.clone(),
                     preview: command.preview.clone(),

@@ -88,9 +88,22 @@ pub struct DestinationExtension {
     /// Since feature level 5. A row has it only where it is not the default.
     #[serde(skip)]
     pub replies: DestinationReplies,
-    /// The first sequence that the receiver has lost, while it is behind. Since feature level 7.
+    /// What the receiver has lost, until it has acknowledged a message again. Since feature level 7.
     #[serde(skip)]
-    pub missing_from: Option<Sequence>,
+    pub gap: Option<Gap>,
+}
+
+/// Sequences whose messages a receiver has acknowledged and lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gap {
+    /// The first of them.
+    pub from: Sequence,
+    /// The last of them.
+    pub through: Sequence,
+    /// The position that the receiver reported; 0 if that was of an earlier incarnation.
+    pub stored: Sequence,
+    /// True once a repair has appended their copies.
+    pub is_resent: bool,
 }
 
 /// An operator has stopped the deliveries to a destination.
@@ -132,7 +145,7 @@ static NONE: DestinationDetails = DestinationDetails {
         operator_holds: Vec::new(),
         vacant_since: WallTime(0),
         replies: DestinationReplies::NONE,
-        missing_from: None,
+        gap: None,
     },
 };
 
@@ -231,7 +244,14 @@ impl Destination {
     /// The sequences whose messages the receiver has acknowledged and lost, until an operator decides.
     #[must_use]
     pub fn missing(&self) -> Option<RangeInclusive<u64>> {
-        Some(self.extension.missing_from?.0..=self.last_acknowledged.0)
+        let gap = self.extension.gap.filter(|gap| !gap.is_resent)?;
+        Some(gap.from.0..=gap.through.0)
+    }
+
+    /// The gap whose copies are on their way.
+    #[must_use]
+    pub fn resent(&self) -> Option<Gap> {
+        self.extension.gap.filter(|gap| gap.is_resent)
     }
 
     /// True while it is held because its receiver is ahead or behind. A decision about its head does not end that.

@@ -487,6 +487,7 @@ fn delivery(
         attempts,
         repeats,
         last_acknowledged: last_sent.max(destination.last_acknowledged),
+        resent: destination.resent().map(Box::new),
         message_id: slot.message_id,
         content,
     }

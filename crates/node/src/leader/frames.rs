@@ -272,6 +272,8 @@ pub struct Delivery {
     pub repeats: u32,
     /// The last message that is acknowledged once the deliveries before this one are.
     pub last_acknowledged: Sequence,
+    /// What the receiver had lost, while the copies are on their way.
+    pub resent: Option<Box<ordo_core::Gap>>,
     /// Its id.
     pub message_id: MessageId,
     /// The message or its skip marker.

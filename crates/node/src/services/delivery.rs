@@ -581,6 +581,8 @@ fn encode(to: &mut Encoded, delivery: &Delivery, payload: &[u8], headers: &[Head
         content,
         repeats: delivery.repeats,
         last_acknowledged: delivery.last_acknowledged.0,
+        resent_from: delivery.resent.as_ref().map_or(0, |gap| gap.from.0),
+        resent_through: delivery.resent.as_ref().map_or(0, |gap| gap.through.0),
     }
     .write(to);
 }
@@ -635,6 +637,7 @@ mod tests {
             attempts: 2,
             repeats: 3,
             last_acknowledged: Sequence(4),
+            resent: None,
             message_id: MessageId(Uuid::from_u128(10)),
             content,
         };
@@ -680,6 +683,8 @@ mod tests {
             content: Some(content),
             repeats: 3,
             last_acknowledged: 4,
+            resent_from: 0,
+            resent_through: 0,
         };
         let sent = vec![
             sent(delivery::Content::Message(message)),

@@ -70,7 +70,7 @@ const CONFIG_PENDING: u8 = 5;
 const WITH_LEVEL_6: u8 = 9;
 /// Version of a destination that has optional unmatched rejections and its awaited replies behind the fields of version 7.
 const DESTINATION_WITH_AWAITED: u8 = 10;
-/// A destination's last acknowledged message and the first missing sequence, followed by its row in another version.
+/// A destination's last acknowledged message and its receiver's gap, followed by its row in another version.
 const DESTINATION_WITH_ACKNOWLEDGED: u8 = 11;
 /// The highest version of any kind.
 const HIGHEST: u8 = 11;
@@ -148,12 +148,9 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
     }
     level_6::prepend(row, out);
     if let Row::Destination(destination) = row
-        && destination.last_acknowledged.0 > 0
+        && has_acknowledged(destination)
     {
-        let fields = (
-            destination.last_acknowledged,
-            destination.extension.missing_from,
-        );
+        let fields = (destination.last_acknowledged, destination.extension.gap);
         prepend_fields(DESTINATION_WITH_ACKNOWLEDGED, &fields, out);
     }
 }
@@ -165,14 +162,18 @@ fn prepend_fields(version: u8, fields: &impl Serialize, out: &mut Vec<u8>) {
     out.extend(row);
 }
 
+fn has_acknowledged(row: &Destination) -> bool {
+    row.last_acknowledged.0 > 0 || row.extension.gap.is_some()
+}
+
 fn decode_acknowledged(bytes: &[u8]) -> Option<Row> {
-    let ((last, missing_from), rest) = postcard::take_from_bytes(bytes).ok()?;
+    let ((last, gap), rest) = postcard::take_from_bytes(bytes).ok()?;
     let mut row = decode_destination(rest).ok()?;
     row.last_acknowledged = last;
-    if let Some(first) = missing_from {
-        row.details.get_or_insert_default().extension.missing_from = Some(first);
+    if let Some(gap) = gap {
+        row.details.get_or_insert_default().extension.gap = Some(gap);
     }
-    (row.last_acknowledged.0 > 0).then(|| Row::Destination(Box::new(row)))
+    has_acknowledged(&row).then(|| Row::Destination(Box::new(row)))
 }
 
 /// Reads the row stored under `key`.
@@ -524,7 +525,7 @@ fn encode_destination(row: &Destination, out: &mut Vec<u8>) {
     }
     if *receiver == Receiver::default() {
         let extension = DestinationExtension {
-            missing_from: None,
+            gap: None,
             ..row.extension.clone()
         };
         return encode_extended(row, DESTINATION, &extension, out);

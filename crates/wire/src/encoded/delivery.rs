@@ -29,6 +29,8 @@ pub struct Delivery<'a> {
     pub content: Content<'a>,
     pub repeats: u32,
     pub last_acknowledged: u64,
+    pub resent_from: u64,
+    pub resent_through: u64,
 }
 
 /// The content of a [`Delivery`].
@@ -69,6 +71,8 @@ impl Delivery<'_> {
             self.content.write(to);
             to.number(tags::delivery::REPEATS, self.repeats);
             to.number(tags::delivery::LAST_ACKNOWLEDGED, self.last_acknowledged);
+            to.number(tags::delivery::RESENT_FROM, self.resent_from);
+            to.number(tags::delivery::RESENT_THROUGH, self.resent_through);
         });
     }
 }

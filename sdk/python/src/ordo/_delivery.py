@@ -113,13 +113,16 @@ class _Received:
         """The answer to return in place of processing this delivery, if the receiver has lost acknowledged messages.
 
         Only for a receiver that stores the position of every message. The destination is then held, and the cluster's
-        status names what is missing.
+        status names what is missing. It also returns an answer if the lost commits have come back before their copies,
+        which the cluster then leaves out.
         """
         own = self.position
-        last = self.last_acknowledged
-        if stored is None or last is None or stored.interface_id != own.interface_id:
+        if stored is None or stored.interface_id != own.interface_id:
             return None
-        if (stored.incarnation, stored.sequence) >= (own.incarnation, last):
+        last = self.last_acknowledged
+        is_behind = last is not None and (stored.incarnation, stored.sequence) < (own.incarnation, last)
+        is_resent = 0 < self._wire.resent_from <= stored.sequence <= self._wire.resent_through
+        if not is_behind and not (is_resent and stored.incarnation == own.incarnation):
             return None
         wire = pb.Position(
             interface_id=own.interface_id.bytes, incarnation=stored.incarnation, sequence=stored.sequence

@@ -10,6 +10,7 @@ use std::cell::{Cell, RefCell};
 #[derive(Default)]
 struct Table {
     rows: RefCell<Vec<(Position, u64)>>,
+    refuses_once: Cell<bool>,
 }
 
 impl Table {
@@ -34,7 +35,7 @@ impl Table {
                 return hold;
             }
             let number: u64 = str::from_utf8(&message.payload).unwrap().parse().unwrap();
-            if number % 10 == 7 {
+            if number % 10 == 7 || self.refuses_once.take() {
                 return Answer::reject("unlucky");
             }
             rows.push((delivery.position(), number));
@@ -168,6 +169,37 @@ async fn only_a_decision_about_the_missing_messages_ends_the_hold() {
             .says("ordo resend --missing", 3, "nothing was sent")
             .await;
 
+        // A second failover during the hold loses more.
+        table.lose(1);
+        assert!(send("10 10").await);
+        table.lose(1);
+        for is_behind_again in [true, false] {
+            shell.ok("ordo resend I --missing").await;
+            assert_eq!(is_behind(&shell).await, is_behind_again);
+        }
+        // One of two lost commits comes back during the hold, which has filled the backlog.
+        table.lose(1);
+        let regained = table.rows.borrow().clone();
+        table.lose(1);
+        assert!(send("11 11").await);
+        table.rows.replace(regained);
+        shell
+            .ok("ordo interface update I --window 1 --backlog 1 && ordo resend I --missing")
+            .await;
+        assert!(!is_behind(&shell).await);
+        assert_eq!(table.numbers(), [1, 3, 4, 6, 10, 11]);
+        // The receiver refuses a copy, and loses what came after it.
+        table.lose(1);
+        assert!(send("12 12").await);
+        table.refuses_once.set(true);
+        shell.ok("ordo resend I --missing").await;
+        assert!(!is_behind(&shell).await);
+        table.lose(1);
+        assert!(send("13 13").await);
+        shell.ok("ordo resend I --missing").await;
+        assert!(!is_behind(&shell).await);
+        assert_eq!(shell.json("ordo interface show I").await["dead_letters"], 1);
+
         table.lose(1);
         assert!(send("8 8").await);
         run_from_status(&shell, "ordo delivery resume I").await;
@@ -178,5 +210,5 @@ async fn only_a_decision_about_the_missing_messages_ends_the_hold() {
         assert!(!is_behind(&shell).await);
     };
     table.receive(&shell, || 0, script).await;
-    assert_eq!(table.numbers(), [1, 3, 4, 9]);
+    assert_eq!(table.numbers(), [1, 3, 4, 6, 10, 11, 12, 9]);
 }

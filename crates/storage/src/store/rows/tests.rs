@@ -843,11 +843,12 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
     };
     let mut behind = with_receiver.clone();
     behind.last_acknowledged = Sequence(8);
-    behind
-        .details
-        .get_or_insert_default()
-        .extension
-        .missing_from = Some(Sequence(6));
+    behind.details.get_or_insert_default().extension.gap = Some(ordo_core::Gap {
+        from: Sequence(6),
+        through: Sequence(8),
+        stored: Sequence(5),
+        is_resent: false,
+    });
     let destination_key = || Key::Destination(ID, DestinationNumber(0));
     let fields = format!("{} 02 00 00 00 00", "00".repeat(14));
     for (key, row, hex) in [
@@ -918,7 +919,7 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
         (
             destination_key(),
             Row::Destination(Box::new(behind)),
-            format!("0b 08 0106 05 {fields} 04 01 01 09 01010305 01"),
+            format!("0b 08 0106080500 05 {fields} 04 01 01 09 01010305 01"),
         ),
     ] {
         let bytes = from_hex(&hex);

@@ -222,7 +222,7 @@ impl Repair<'_> {
         }
         let count = plan.origins.iter().map(|it| it.changes.len() as u64).sum();
         let backlog = self.snapshot.config.backlog;
-        if self.snapshot.backlog + count > backlog {
+        if self.snapshot.backlog + count > backlog && self.mends.is_none() {
             return Err(Failure::from(&Refusal::BlockTooLarge { count, backlog }));
         }
         let is_ahead = |it: &&families::Target| {

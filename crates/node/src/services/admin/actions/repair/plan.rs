@@ -206,7 +206,9 @@ impl Planner<'_> {
                         possibly_sent.push(copy.at);
                     }
                 }
-                if replaces {
+                if replaces
+                    || is_behind && copy.place == WaitingPlace::Failed && taken.contains(&copy.at)
+                {
                     continue;
                 }
                 if copy.place == WaitingPlace::Failed {
@@ -274,7 +276,11 @@ impl Planner<'_> {
             ) {
                 (Err(reason), _) | (_, Some(reason)) => reasons.push(reason),
                 (Ok(approval), None) => {
-                    copies.push(copy_for(standing, approval.source));
+                    let mut copy = copy_for(standing, approval.source);
+                    if self.request.selection() == RepairSelection::Missing {
+                        copy.replaces = standing.refused_copies_of(approval.source);
+                    }
+                    copies.push(copy);
                     warnings.extend(elsewhere.or(approval.warning));
                 }
             }

@@ -3,7 +3,8 @@
 use super::families::{Family, Member, Snapshot, Target};
 use ordo_core::limits::EDITS_MAX;
 use ordo_core::{
-    Attempts, DestinationSet, EventKind, EventRow, Sequence, Status, WaitingCopy, WaitingPlace,
+    Attempts, DeadLetterKey, DestinationSet, EventKind, EventRow, Sequence, Status, WaitingCopy,
+    WaitingPlace,
 };
 use ordo_wire::v1::{self, RepairKind, RepairReason, RepairSelection};
 
@@ -318,6 +319,15 @@ impl<'a> Standing<'a> {
             source: self.kept(lost)?,
             warning: None,
         })
+    }
+
+    /// The destination's dead letters that have the same contents as a member, each with its number of edits.
+    pub(super) fn refused_copies_of(&self, member: &Member) -> Vec<(DeadLetterKey, u16)> {
+        self.waiting
+            .iter()
+            .filter(|(copy, _)| copy.at.destination.is_some() && copy.body == member.message.body)
+            .map(|(copy, _)| (copy.at, copy.body.edits()))
+            .collect()
     }
 
     fn last_selected_delivery(&self) -> Result<&'a Member, RepairReason> {

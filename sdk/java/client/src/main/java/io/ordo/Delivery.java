@@ -76,7 +76,9 @@ public final class Delivery implements Contents {
   /**
    * For a receiver that stores the position of every message: if {@code stored} shows that it has
    * lost acknowledged messages, returns the answer to give in place of processing this delivery.
-   * The destination is then held, and the cluster's status names what is missing.
+   * The destination is then held, and the cluster's status names what is missing. It also returns
+   * an answer if the lost commits have come back before their copies, which the cluster then leaves
+   * out.
    */
   public Optional<Answer> answerIfBehind(Position stored) {
     Position last = position().at(lastAcknowledged());
@@ -85,7 +87,11 @@ public final class Delivery implements Contents {
             && stored.interfaceId().equals(last.interfaceId())
             && stored.incarnation() <= last.incarnation()
             && !stored.includes(last);
-    return behind ? Optional.of(Answer.behind(stored)) : Optional.empty();
+    boolean regained =
+        stored.sameHistory(last)
+            && stored.sequence() >= Math.max(1, wire.getResentFrom())
+            && stored.sequence() <= wire.getResentThrough();
+    return behind || regained ? Optional.of(Answer.behind(stored)) : Optional.empty();
   }
 
   /**
