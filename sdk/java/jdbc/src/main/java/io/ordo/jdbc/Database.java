@@ -9,7 +9,11 @@ import javax.sql.DataSource;
  *
  * @param timeout the limit of the receiver's own statements
  */
-record Database(DataSource source, Duration timeout, Optional<Duration> handlerTimeout) {
+record Database(
+    DataSource source,
+    CircuitBreaker breaker,
+    Duration timeout,
+    Optional<Duration> handlerTimeout) {
   /** When a connection counts as silent. A database that works has reported its timeout by then. */
   Duration silenceMax() {
     return timeout.plus(timeout.dividedBy(2));

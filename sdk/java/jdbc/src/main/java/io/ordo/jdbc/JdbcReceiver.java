@@ -73,7 +73,10 @@ public final class JdbcReceiver {
   public static JdbcReceiver create(DataSource dataSource, String table) throws SQLException {
     var database =
         new Database(
-            Objects.requireNonNull(dataSource, "dataSource"), TIMEOUT_DEFAULT, Optional.empty());
+            Objects.requireNonNull(dataSource, "dataSource"),
+            new CircuitBreaker(),
+            TIMEOUT_DEFAULT,
+            Optional.empty());
     var positions = new PositionTable(table);
     try {
       positions.prepare(database);
@@ -91,7 +94,9 @@ public final class JdbcReceiver {
    */
   public JdbcReceiver withTimeout(Duration timeout) {
     return new JdbcReceiver(
-        new Database(database.source(), checked(timeout), database.handlerTimeout()), table);
+        new Database(
+            database.source(), database.breaker(), checked(timeout), database.handlerTimeout()),
+        table);
   }
 
   /**
@@ -100,7 +105,12 @@ public final class JdbcReceiver {
    */
   public JdbcReceiver withHandlerTimeout(Duration timeout) {
     return new JdbcReceiver(
-        new Database(database.source(), database.timeout(), Optional.of(checked(timeout))), table);
+        new Database(
+            database.source(),
+            database.breaker(),
+            database.timeout(),
+            Optional.of(checked(timeout))),
+        table);
   }
 
   /**

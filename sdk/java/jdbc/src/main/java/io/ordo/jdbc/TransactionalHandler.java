@@ -23,6 +23,7 @@ final class TransactionalHandler implements DeliveryHandler {
   private final JdbcDeliveryHandler handler;
   private final OutageRule outageRule;
   private volatile Optional<Position> presented = Optional.empty();
+  private volatile Position tried;
   private volatile Duration pause = PAUSE_MIN;
 
   /**
@@ -52,17 +53,25 @@ final class TransactionalHandler implements DeliveryHandler {
 
   @Override
   public Answer handle(Delivery delivery) throws Exception {
+    if (!delivery.position().equals(tried)) {
+      tried = delivery.position();
+      pause = PAUSE_MIN;
+    }
     Transaction transaction;
     try {
       transaction =
-          new Transaction(
-              database,
-              () ->
-                  delivery.giveWay(
-                      Answer.unavailableSent(
-                          nextPause(), "the database or the handler exceeded its time limit")));
+          database
+              .breaker()
+              .begin(
+                  database,
+                  () ->
+                      delivery.giveWay(
+                          Answer.unavailableSent(
+                              nextPause(), "the database or the handler exceeded its time limit")));
     } catch (SQLException | RuntimeException e) {
-      return giveWay(delivery, "cannot connect to the database" + describe(e));
+      return database.breaker().isDown()
+          ? giveWay(delivery, "cannot connect to the database" + describe(e))
+          : unavailable("no connection to the database was free" + describe(e));
     }
     try (transaction) {
       delivery.onAbort(transaction::abort);
@@ -111,7 +120,7 @@ final class TransactionalHandler implements DeliveryHandler {
       return behind;
     }
     if (last.incarnation() == next.incarnation()) {
-      return next.sequence() <= last.sequence() ? Optional.of(ack()) : Optional.empty();
+      return next.sequence() <= last.sequence() ? Optional.of(Answer.ack()) : Optional.empty();
     }
     // Only the cluster can compare sequences across a restore, so it must have seen this position.
     if (!presented.equals(Optional.of(last))) {
@@ -144,7 +153,7 @@ final class TransactionalHandler implements DeliveryHandler {
             Optional.of(
                 new Position(first.interfaceId(), first.incarnation(), first.sequence() - 1));
       }
-      return ack();
+      return Answer.ack();
     } catch (Exception e) {
       if (transaction.rollBack() && !outageRule.isOutage(e)) {
         throw e;
@@ -154,11 +163,6 @@ final class TransactionalHandler implements DeliveryHandler {
           ? Answer.unavailableSent(nextPause(), "the commit was not confirmed" + describe(e))
           : unavailable("the database is unavailable" + describe(e));
     }
-  }
-
-  private Answer ack() {
-    pause = PAUSE_MIN;
-    return Answer.ack();
   }
 
   private Answer unavailable(String reason) {
