@@ -308,7 +308,14 @@ def test_only_what_any_message_would_get_is_an_outage(tmp_path):
     for error in (unavailable.value, ssl.SSLEOFError(), IncompleteRead(b""), asyncio.IncompleteReadError(b"", 1)):
         assert ordo.is_outage(error)
     errors = psycopg.errors
-    for error in (refused.value, errors.UndefinedTable(), errors.QueryCanceled(), TimeoutError("timed out")):
+    for error in (
+        refused.value,
+        errors.UndefinedTable(),
+        errors.QueryCanceled(),
+        errors.SequenceGeneratorLimitExceeded(),
+        errors.IndexCorrupted(),
+        TimeoutError("timed out"),
+    ):
         assert ordo.is_outage(error)
     for error in (errors.UniqueViolation(), errors.ProgramLimitExceeded(), TimeoutError(), FileNotFoundError()):
         assert not ordo.is_outage(error)

@@ -52,9 +52,10 @@ _TEXTS = {
 _DATA_STATES = ("21", "22", "23", "40002", "44", "54")
 _OUTAGE_STATES = (
     *("08", "28", "3D", "3F", "25006"),  # No connection, login, database or schema, or a read-only standby.
-    *("25P03", "25P04", "40", "55006", "55P03", "57", "HYT"),  # Timeouts, locks, conflicts and shutdowns.
+    *("25P03", "25P04", "40", "55", "57", "HYT"),  # Timeouts, locks, conflicts and shutdowns.
     *("42501", "42703", "42883", "42P01", "42S02", "42S22"),  # A missing privilege, column, function or table.
-    *("53", "58"),  # Resources and system errors.
+    *("0A", "26", "42704", "42804", "42P05"),  # A changed type, or a prepared statement that is out of date.
+    *("2200H", "53", "58", "XX001", "XX002"),  # An exhausted sequence, resources, system errors and damage.
 )
 _HTTP_STATUSES = (429, 502, 503, 504)
 
@@ -67,7 +68,8 @@ def is_outage(error: BaseException) -> bool:
     """
     causes = [error]
     for cause in causes:
-        if _sqlstate(cause).startswith(_DATA_STATES):
+        state = _sqlstate(cause)
+        if state.startswith(_DATA_STATES) and state not in _OUTAGE_STATES:
             return False
         earlier = cause.__cause__ if cause.__suppress_context__ else cause.__context__
         grouped = getattr(cause, "exceptions", ())

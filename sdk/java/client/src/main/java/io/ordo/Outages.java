@@ -48,25 +48,32 @@ final class Outages {
   private static final List<String> OUTAGE_STATES =
       List.of(
           "08", // connection
+          "0A", // cached plan out of date
+          "2200H", // sequence exhausted
           "25006", // read-only standby
           "25P03", // idle transaction ended
           "25P04", // transaction timeout
+          "26", // no such prepared statement
           "28", // login
           "3D", // no such database
           "3F", // no such schema
           "40", // deadlock, serialization failure
           "42501", // privilege
           "42703", // no such column
+          "42704", // no such type
+          "42804", // column of another type
           "42883", // no such function
           "42P01", // no such table
+          "42P05", // prepared statement of another client
           "42S02", // no such table, in MySQL and H2
           "42S22", // no such column, in the same
           "53", // resources
-          "55006", // object in use
-          "55P03", // lock timeout
+          "55", // lock timeout, object in use or not ready
           "57", // statement timeout, shutdown
           "58", // system error
-          "HYT"); // timeout
+          "HYT", // timeout
+          "XX001", // damaged table
+          "XX002"); // damaged index
 
   /** HikariCP and DBCP say this without an SQLSTATE. */
   private static final List<String> POOL_TEXTS =
@@ -104,7 +111,7 @@ final class Outages {
       outage |= types.stream().anyMatch(TYPES::contains);
       if (types.contains("java.sql.SQLException") && cause instanceof SQLException sql) {
         String state = Objects.toString(sql.getSQLState(), "");
-        if (DATA_STATES.stream().anyMatch(state::startsWith)) {
+        if (DATA_STATES.stream().anyMatch(state::startsWith) && !OUTAGE_STATES.contains(state)) {
           return false;
         }
         outage |= isOfDatabase(state, sql.getErrorCode(), Objects.toString(sql.getMessage(), ""));

@@ -21,6 +21,8 @@ class OutagesTest {
                 new SQLRecoverableException(),
                 new SQLException("Connection is closed"),
                 new SQLException("", "57014"),
+                new SQLException("", "2200H"),
+                new SQLException("", "XX002"),
                 new SQLException("ORA-00054", "61000", 54),
                 new SQLException("ORA-00942", "42000", 942)))
         .allMatch(OutageRule.standard()::isOutage);
