@@ -4,7 +4,7 @@ use super::families::Snapshot;
 use super::plan::Plan;
 use ordo_core::DestinationNumber;
 use ordo_wire::status::Failure;
-use ordo_wire::v1::{Reason, RepairMessagesRequest, RepairReason, RepairSelection};
+use ordo_wire::v1::{Reason, RepairMessagesRequest, RepairSelection};
 
 /// The destination whose hold the plan ends, or `None` for any other kind of repair.
 pub(super) fn mended(
@@ -30,12 +30,6 @@ pub(super) fn mended(
         .response
         .left_out
         .iter()
-        .filter(|finding| {
-            matches!(
-                finding.reason(),
-                RepairReason::NotKept | RepairReason::EditNotKept
-            )
-        })
         .flat_map(|finding| &finding.sequences)
         .max();
     if let Some(sequence) = not_kept

@@ -100,6 +100,15 @@ impl Plan {
             }
         }
         let mut plan = planner.plan;
+        if request.selection() == RepairSelection::Missing {
+            // The range also has skip markers and earlier copies, which the receiver does not lack.
+            plan.response.left_out.retain(|finding| {
+                matches!(
+                    finding.reason(),
+                    RepairReason::NotKept | RepairReason::EditNotKept
+                )
+            });
+        }
         plan.response.preview = planner.digest.finalize()[..12]
             .iter()
             .map(|byte| format!("{byte:02x}"))
