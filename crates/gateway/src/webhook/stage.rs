@@ -255,15 +255,16 @@ fn completes(response: &Response) -> bool {
 }
 
 /// Fails if the new payload may be only a part of what the endpoint meant to send.
-fn check_whole(response: &Response, needs_length: bool) -> Result<(), String> {
-    if response.status == StatusCode::OK
-        && completes(response)
-        && has_no_length(&response.headers)
-        && (needs_length || response.body.as_deref().is_some_and(is_cut_json))
-    {
-        let text =
-            "its body ended with the connection, and may be cut off; send Content-Length or chunks";
-        return Err(text.to_owned());
+fn check_whole(response: &Response, is_strict: bool) -> Result<(), String> {
+    if response.status != StatusCode::OK || !completes(response) {
+        return Ok(());
+    }
+    let is_unmeasured = has_no_length(&response.headers);
+    if is_strict && is_unmeasured {
+        return Err("its body may be cut off; send Content-Length or chunks".to_owned());
+    }
+    if (is_strict || is_unmeasured) && response.body.as_deref().is_some_and(is_cut_json) {
+        return Err("its body ends within a JSON document".to_owned());
     }
     Ok(())
 }

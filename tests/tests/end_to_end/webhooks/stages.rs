@@ -104,6 +104,7 @@ pub async fn only_what_the_endpoint_meant_replaces_a_payload(world: &World) {
     let cut = json!({ "status": 200, "body": "[{", "no_length": true });
     let unmeasured =
         json!({ "status": 200, "body": "MSH|", "no_length": true, "headers": complete });
+    let short = json!({ "status": 200, "body": "[{", "headers": complete });
     let page = json!({ "status": 200, "body": "<html>Maintenance" });
     for (name, is_strict, script, attempts, deliveries) in [
         (
@@ -116,8 +117,8 @@ pub async fn only_what_the_endpoint_meant_replaces_a_payload(world: &World) {
         (
             "strict",
             true,
-            json!([page, unmeasured, default_body]),
-            &["0", "0", "1"],
+            json!([page, unmeasured, short, default_body]),
+            &["0", "0", "1", "2"],
             2,
         ),
     ] {
