@@ -35,6 +35,8 @@ const UNAVAILABLE: i32 = 69;
 const NOT_ALLOWED: i32 = 126;
 /// The shell does not find the program.
 const NOT_FOUND: i32 = 127;
+/// The shell reports that SIGKILL or SIGTERM has ended the program.
+const KILLED: [i32; 2] = [128 + 9, 128 + 15];
 
 /// Default time limit of a program for one message.
 pub const TIMEOUT: &str = "600";
@@ -398,6 +400,9 @@ fn verdict(status: ExitStatus, filter: FilterStatus, output: Bytes, last_line: &
             "the program could not be run (exit status {code}): {}",
             reason("no reason given")
         )),
+        (Some(code), _) if KILLED.contains(&code) => {
+            Verdict::Killed(format!("the program was killed (exit status {code})"))
+        }
         (Some(code), _) => {
             Verdict::Retry(format!("exit status {code}: {}", reason("no reason given")))
         }

@@ -158,7 +158,7 @@ async fn a_program_that_fails_is_taken_neither_for_a_filter_nor_for_a_success() 
     shell.ok("ordo interface create I --destination default,max_attempts=1 && seq 4 | ordo produce I").await;
     shell
         .says(
-            "ordo consume I --exec 'grep -q 2' --count 1",
+            "ordo consume I --exec 'grep -q 2 || exit 1; ! mkdir killed || exit 137' --count 1",
             0,
             "1 dead letter",
         )
