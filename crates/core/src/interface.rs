@@ -42,8 +42,8 @@ pub use dead_letter_groups::{
 };
 pub use dead_letters::{DeadLetter, DeadLetterSummary, DeadLetters};
 pub use destination::{
-    Destination, DestinationDetails, DestinationExtension, Gap, Holder, OperatorHold, Refused,
-    Renumbered, Try, TryKind,
+    Destination, DestinationDetails, DestinationExtension, Gap, GapPhase, Holder, OperatorHold,
+    Refused, Renumbered, Try, TryKind,
 };
 pub use details::{Details, GivenUp};
 pub use extras::InterfaceExtras;

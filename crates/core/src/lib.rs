@@ -73,7 +73,7 @@ pub use incarnation::RestorePoint;
 pub use interface::{
     Activity, Attempts, AwaitedReplies, AwaitedReply, Branch, ConfigHistory, Contents, DeadLetter,
     DeadLetterSummary, DeadLetters, Decider, Destination, DestinationDetails, DestinationExtension,
-    DestinationReplies, Details, FailCause, Gap, GivenUp, HeldKey, Holder, Interface,
+    DestinationReplies, Details, FailCause, Gap, GapPhase, GivenUp, HeldKey, Holder, Interface,
     InterfaceExtras, KeptBody, OperatorHold, Order, OrderItem, OrderRow, Outage, Producer,
     Quarantine, REPAIR_HOLD_REASON, Receiver, ReceiverAhead, Refused, Renumbered, RepairProgress,
     Repairs, ReplyKey, ReplyKind, Restored, Setbacks, Settlement, Slot, StageLists, StageState,

@@ -366,7 +366,8 @@ impl Destination {
         if self.behind.is_some() {
             let [resend, resume] = Behind::commands(interface, instance, name, turn);
             return Some(format!(
-                "to send {name} what it lacks:\n  {resend}\nto go on without those messages:\n  {resume}"
+                "to send {name} what it lacks:\n  {resend}\nto go on without those messages:\n  {resume}\n\
+                 `ordo delivery received` records those that it has got in another way"
             ));
         }
         let held = self.held.then(|| {

@@ -6,7 +6,7 @@
 
 use super::InterfaceContext;
 use crate::ids::{DestinationNumber, Incarnation, Sequence};
-use crate::interface::{Decider, Gap, TryKind};
+use crate::interface::{Decider, Gap, GapPhase, TryKind};
 use crate::level::FeatureLevel;
 use crate::limits::{HOLD_MS, PASSED_AT_ONCE};
 
@@ -39,9 +39,7 @@ impl InterfaceContext<'_> {
             && let Some(last) = self.last_message_through(number, through, 2 * PASSED_AT_ONCE)
         {
             self.destination(number).last_acknowledged = last;
-            if self.destination(number).resent().is_some() {
-                self.set_gap(number, None);
-            }
+            self.close_gap(number);
         }
     }
 
@@ -72,11 +70,16 @@ impl InterfaceContext<'_> {
             return self.postpone(number, COMPARE_AGAIN_MS, TryKind::Unavailable, reason);
         }
         self.postpone(number, HOLD_MS, TryKind::Unavailable, reason);
+        let regained_from = self.destination(number).extension.gap.and_then(|earlier| {
+            let from = earlier.regained_from.unwrap_or(earlier.from);
+            (from..=earlier.through).contains(&stored).then_some(from)
+        });
         let gap = Gap {
             from: stored.next().max(self.interface.first_sequence),
             through: resent.map_or(last, |gap| gap.through),
             stored: if is_current { stored } else { Sequence::ZERO },
-            is_resent: false,
+            regained_from,
+            phase: GapPhase::Missing,
         };
         self.set_gap(number, Some(gap));
         let head = self.destination(number).checkpoint.next();
@@ -97,8 +100,37 @@ impl InterfaceContext<'_> {
         if is_needless {
             self.acknowledge(number, head, Decider::StoredPosition, None);
         } else {
-            self.set_gap(number, None);
+            self.close_gap(number);
         }
+    }
+
+    fn close_gap(&mut self, number: DestinationNumber) {
+        if let Some(gap) = self.destination(number).resent() {
+            self.set_gap(
+                number,
+                Some(Gap {
+                    phase: GapPhase::Closed,
+                    ..gap
+                }),
+            );
+        }
+    }
+
+    /// Keeps only a gap that awaits its repair, since positions of two incarnations cannot be compared.
+    pub(super) fn forget_positions(&mut self, number: DestinationNumber) {
+        let gap = self
+            .destination(number)
+            .extension
+            .gap
+            .filter(|gap| gap.phase == GapPhase::Missing);
+        self.destination(number).last_acknowledged = Sequence::ZERO;
+        self.set_gap(
+            number,
+            gap.map(|gap| Gap {
+                stored: Sequence::ZERO,
+                ..gap
+            }),
+        );
     }
 
     /// Ends the hold after a repair has appended all that is missing.
@@ -108,7 +140,7 @@ impl InterfaceContext<'_> {
             self.set_gap(
                 number,
                 Some(Gap {
-                    is_resent: true,
+                    phase: GapPhase::Resent,
                     ..gap
                 }),
             );
@@ -121,7 +153,8 @@ impl InterfaceContext<'_> {
         match self.destination(number).extension.gap {
             None
             | Some(Gap {
-                is_resent: true, ..
+                phase: GapPhase::Resent | GapPhase::Closed,
+                ..
             }) => self.forget_acknowledged(number),
             Some(gap) if through >= gap.through => self.end_behind_hold(number),
             Some(gap) => {
@@ -140,7 +173,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    pub(super) fn forget_acknowledged(&mut self, number: DestinationNumber) {
+    fn forget_acknowledged(&mut self, number: DestinationNumber) {
         self.destination(number).last_acknowledged = Sequence::ZERO;
         self.set_gap(number, None);
     }

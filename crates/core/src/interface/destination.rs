@@ -88,7 +88,7 @@ pub struct DestinationExtension {
     /// Since feature level 5. A row has it only where it is not the default.
     #[serde(skip)]
     pub replies: DestinationReplies,
-    /// What the receiver has lost, until it has acknowledged a message again. Since feature level 7.
+    /// What the receiver lost last. Since feature level 7.
     #[serde(skip)]
     pub gap: Option<Gap>,
 }
@@ -102,8 +102,21 @@ pub struct Gap {
     pub through: Sequence,
     /// The position that the receiver reported; 0 if that was of an earlier incarnation.
     pub stored: Sequence,
-    /// True once a repair has appended their copies.
-    pub is_resent: bool,
+    /// The beginning of an earlier gap, if `stored` lies in it. The receiver needs no copies of what it has of that.
+    pub regained_from: Option<Sequence>,
+    /// How far its repair is.
+    pub phase: GapPhase,
+}
+
+/// How far the repair of a [`Gap`] is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GapPhase {
+    /// The destination is held.
+    Missing,
+    /// The copies are appended.
+    Resent,
+    /// The receiver has gone on.
+    Closed,
 }
 
 /// An operator has stopped the deliveries to a destination.
@@ -244,14 +257,19 @@ impl Destination {
     /// The sequences whose messages the receiver has acknowledged and lost, until an operator decides.
     #[must_use]
     pub fn missing(&self) -> Option<RangeInclusive<u64>> {
-        let gap = self.extension.gap.filter(|gap| !gap.is_resent)?;
+        let gap = self
+            .extension
+            .gap
+            .filter(|gap| gap.phase == GapPhase::Missing)?;
         Some(gap.from.0..=gap.through.0)
     }
 
     /// The gap whose copies are on their way.
     #[must_use]
     pub fn resent(&self) -> Option<Gap> {
-        self.extension.gap.filter(|gap| gap.is_resent)
+        self.extension
+            .gap
+            .filter(|gap| gap.phase == GapPhase::Resent)
     }
 
     /// True while it is held because its receiver is ahead or behind. A decision about its head does not end that.

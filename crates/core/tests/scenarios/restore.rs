@@ -748,7 +748,7 @@ fn damaged_rows_about_a_restore_are_found_when_the_state_is_loaded() {
 }
 
 #[test]
-fn the_last_acknowledged_message_does_not_cross_a_restore() {
+fn a_known_gap_crosses_a_restore_but_the_last_acknowledged_message_does_not() {
     let state = |lines: &str| restored(lines).interface().destinations[0].clone();
     assert_eq!(state("").last_acknowledged.0, 0);
     // Its position 9 of the old history counts up to the branch point.
@@ -757,7 +757,8 @@ fn the_last_acknowledged_message_does_not_cross_a_restore() {
          complete 4,5 check -> done
          grant his          -> epoch 33554433 after 1
          ack his 4          -> checkpoint 4
-         behind his 5 9     -> checkpoint 4",
+         behind his 5 9     -> checkpoint 4
+         restore 3          -> done",
     );
     assert_eq!(behind.missing(), Some(4..=4));
 }

@@ -188,6 +188,11 @@ async fn only_a_decision_about_the_missing_messages_ends_the_hold() {
             .await;
         assert!(!is_behind(&shell).await);
         assert_eq!(table.numbers(), [1, 3, 4, 6, 10, 11]);
+        // It goes back to that database once more, and still needs no copy of 6.
+        table.lose(2);
+        assert!(send("17 17").await);
+        shell.ok("ordo resend I --missing").await;
+        assert!(!is_behind(&shell).await);
         // The receiver refuses a copy, and loses what came after it.
         table.lose(1);
         assert!(send("12 12").await);
@@ -198,7 +203,7 @@ async fn only_a_decision_about_the_missing_messages_ends_the_hold() {
         assert!(send("13 13").await);
         shell.ok("ordo resend I --missing").await;
         assert!(!is_behind(&shell).await);
-        assert_eq!(shell.json("ordo interface show I").await["dead_letters"], 1);
+        assert_eq!(shell.json("ordo interface show I").await["dead_letters"], 2);
 
         table.lose(1);
         assert!(send("8 8").await);

@@ -82,6 +82,7 @@ fn retry() -> Answer {
 
 fn timeout(hold: bool) -> Answer {
     Answer::Unavailable(v1::AnswerUnavailable {
+        stored: None,
         after_ms: 0,
         reason: "no acknowledgement".into(),
         sent: true,

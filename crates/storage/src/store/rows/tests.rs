@@ -847,7 +847,8 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
         from: Sequence(6),
         through: Sequence(8),
         stored: Sequence(5),
-        is_resent: false,
+        regained_from: None,
+        phase: ordo_core::GapPhase::Missing,
     });
     let destination_key = || Key::Destination(ID, DestinationNumber(0));
     let fields = format!("{} 02 00 00 00 00", "00".repeat(14));
@@ -919,7 +920,7 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
         (
             destination_key(),
             Row::Destination(Box::new(behind)),
-            format!("0b 08 0106080500 05 {fields} 04 01 01 09 01010305 01"),
+            format!("0b 08 010608050000 05 {fields} 04 01 01 09 01010305 01"),
         ),
     ] {
         let bytes = from_hex(&hex);

@@ -215,9 +215,7 @@ impl Planner<'_> {
                         possibly_sent.push(copy.at);
                     }
                 }
-                if replaces
-                    || is_behind && copy.place == WaitingPlace::Failed && taken.contains(&copy.at)
-                {
+                if replaces || is_behind && copy.place == WaitingPlace::Failed {
                     continue;
                 }
                 if copy.place == WaitingPlace::Failed {

@@ -308,6 +308,16 @@ impl<'a> Standing<'a> {
     /// A receiver that is behind gets the last version that it has lost, unless another copy is on its way.
     fn judge_missing(&self) -> Result<Approval<'a>, RepairReason> {
         let lost = self.last_selected_delivery()?;
+        if let Some(gap) = self.target.state.extension.gap
+            && let Some(from) = gap.regained_from
+            && let Some(source) = lost.details.resend_of
+            && (from..gap.from).contains(&source)
+            && self.delivered.iter().any(|member| {
+                member.message.sequence == source && member.message.body == lost.message.body
+            })
+        {
+            return Err(RepairReason::Delivered);
+        }
         if self
             .waiting
             .iter()
