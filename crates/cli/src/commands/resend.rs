@@ -193,7 +193,7 @@ async fn planned(admin: &Admin, output: Output, args: &Args, mut plan: Plan) -> 
     if has_nothing || not_kept > 0 && !args.dry_run && !args.plan.is_given() && args.reprocess {
         plan.findings().iter().for_each(|it| output::note(it));
         bail!(NotFound(match plan.parts.len() {
-            0 if args.missing => "no receiver of this destination is known to be behind; nothing was sent",
+            0 if args.missing => "no receiver is known to be behind at --destination, which is `default` if omitted; nothing was sent",
             0 => "no message matches; nothing was sent",
             _ if has_nothing => "every selected message was left out; nothing was sent",
             _ => "some originals are not kept, so nothing was sent; to go on without them, confirm a dry run",

@@ -6,9 +6,9 @@
 
 use super::InterfaceContext;
 use crate::ids::{DestinationNumber, Incarnation, Sequence};
-use crate::interface::{Decider, Gap, GapPhase, TryKind};
+use crate::interface::{Decider, Gap, GapPhase, Slot, TryKind};
 use crate::level::FeatureLevel;
-use crate::limits::{HOLD_MS, PASSED_AT_ONCE};
+use crate::limits::{HOLD_MS, PASSED_AT_ONCE, SCREENED_AHEAD};
 
 /// Pause before a delivery is repeated whose receiver turns out to lack nothing.
 const COMPARE_AGAIN_MS: u64 = 1_000;
@@ -54,7 +54,7 @@ impl InterfaceContext<'_> {
         let is_current = incarnation == self.interface.incarnation;
         if let Some(gap) = resent
             && is_current
-            && (gap.from..=gap.through).contains(&stored)
+            && (gap.from..=gap.checkpoint).contains(&stored)
         {
             return self.pass_regained(number, gap.from, stored);
         }
@@ -72,9 +72,13 @@ impl InterfaceContext<'_> {
         self.postpone(number, HOLD_MS, TryKind::Unavailable, reason);
         let regained_from = self.destination(number).extension.gap.and_then(|earlier| {
             let from = earlier.regained_from.unwrap_or(earlier.from);
-            (from..=earlier.through).contains(&stored).then_some(from)
+            (from..=earlier.checkpoint)
+                .contains(&stored)
+                .then_some(from)
         });
+        let checkpoint = self.destination(number).checkpoint;
         let gap = Gap {
+            checkpoint: resent.map_or(checkpoint, |gap| gap.checkpoint),
             from: stored.next().max(self.interface.first_sequence),
             through: resent.map_or(last, |gap| gap.through),
             stored: if is_current { stored } else { Sequence::ZERO },
@@ -82,26 +86,35 @@ impl InterfaceContext<'_> {
             phase: GapPhase::Missing,
         };
         self.set_gap(number, Some(gap));
-        let head = self.destination(number).checkpoint.next();
-        self.tell_held(head, Some(number));
+        self.tell_held(checkpoint.next(), Some(number));
     }
 
     /// Acknowledges the head for a receiver that has `from` to `stored` again, if it is a copy of one of those or a skip
-    /// marker. Any other message ends the gap.
+    /// marker. Any other message ends the gap, and the needless copies behind it are canceled.
     fn pass_regained(&mut self, number: DestinationNumber, from: Sequence, stored: Sequence) {
         let head = self.destination(number).checkpoint.next();
-        let is_needless = self.interface.slot(head).is_some_and(|slot| {
+        let is_regained = |slot: &Slot| {
             let source = slot.details.as_ref().and_then(|details| details.resend_of);
-            !slot.is_message_for(number)
-                || source.is_some_and(|source| (from..=stored).contains(&source))
-        });
+            slot.is_message_for(number)
+                && source.is_some_and(|source| (from..=stored).contains(&source))
+        };
+        let is_needless = self
+            .interface
+            .slot(head)
+            .is_some_and(|slot| !slot.is_message_for(number) || is_regained(slot));
         self.destination(number).last_acknowledged = stored;
         self.begin_epoch(number);
         if is_needless {
-            self.acknowledge(number, head, Decider::StoredPosition, None);
-        } else {
-            self.close_gap(number);
+            return self.acknowledge(number, head, Decider::StoredPosition, None);
         }
+        // A redrive or an edit of an earlier origin comes before the copies.
+        let last = self.interface.watermark.0.min(head.0 + SCREENED_AHEAD);
+        for sequence in (head.0..=last).map(Sequence) {
+            if self.interface.slot(sequence).is_some_and(is_regained) {
+                self.withdraw_delivery(number, sequence, |details| &mut details.cancelled_for);
+            }
+        }
+        self.close_gap(number);
     }
 
     fn close_gap(&mut self, number: DestinationNumber) {

@@ -582,7 +582,7 @@ fn encode(to: &mut Encoded, delivery: &Delivery, payload: &[u8], headers: &[Head
         repeats: delivery.repeats,
         last_acknowledged: delivery.last_acknowledged.0,
         resent_from: delivery.resent.as_ref().map_or(0, |gap| gap.from.0),
-        resent_through: delivery.resent.as_ref().map_or(0, |gap| gap.through.0),
+        resent_through: delivery.resent.as_ref().map_or(0, |gap| gap.checkpoint.0),
     }
     .write(to);
 }

@@ -217,3 +217,27 @@ async fn only_a_decision_about_the_missing_messages_ends_the_hold() {
     table.receive(&shell, || 0, script).await;
     assert_eq!(table.numbers(), [1, 3, 4, 6, 10, 11, 12, 9]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_that_come_back_are_not_doubled_behind_a_redrive_or_a_stored_skip_marker() {
+    let shell = Shell::new().await;
+    let table = Table::default();
+    table.refuses_once.set(true);
+    shell.ok("ordo interface create I --keep-payload 1h && seq 4 | ordo produce I && ordo cancel I 4 --destination default").await;
+    let script = async {
+        assert!(!is_behind(&shell).await);
+        let mut regained = table.rows.borrow().clone();
+        regained[1].0.sequence = 4;
+        table.lose(1);
+        shell
+            .ok("echo 5 | ordo produce I && ordo dlq redrive I --all")
+            .await;
+        assert!(is_behind(&shell).await);
+        table.rows.replace(regained);
+        shell.ok("ordo resend I --missing").await;
+        assert!(!is_behind(&shell).await);
+        shell.ok("ordo audit verify I").await;
+    };
+    table.receive(&shell, || 0, script).await;
+    assert_eq!(table.numbers(), [2, 3, 1, 5]);
+}

@@ -848,6 +848,7 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
         through: Sequence(8),
         stored: Sequence(5),
         regained_from: None,
+        checkpoint: Sequence(9),
         phase: ordo_core::GapPhase::Missing,
     });
     let destination_key = || Key::Destination(ID, DestinationNumber(0));
@@ -920,7 +921,7 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
         (
             destination_key(),
             Row::Destination(Box::new(behind)),
-            format!("0b 08 010608050000 05 {fields} 04 01 01 09 01010305 01"),
+            format!("0b 08 01060809050000 05 {fields} 04 01 01 09 01010305 01"),
         ),
     ] {
         let bytes = from_hex(&hex);
