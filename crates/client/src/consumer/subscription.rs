@@ -262,6 +262,9 @@ mod tests {
                 ..SubscriptionGranted::default()
             });
             let deliveries = (1..=3).map(|sequence| v1::Delivery {
+                last_acknowledged: 0,
+                resent_from: 0,
+                resent_through: 0,
                 sequence,
                 attempts: 0,
                 repeats: 0,
