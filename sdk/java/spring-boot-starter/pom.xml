@@ -186,6 +186,14 @@
       <plugin>
         <groupId>com.github.siom79.japicmp</groupId>
         <artifactId>japicmp-maven-plugin</artifactId>
+        <configuration>
+          <parameter>
+            <!-- japicmp takes a new element of an annotation for a break, even if it has a default. -->
+            <excludes>
+              <exclude>io.ordo.spring.OrdoConsumer#interfacePrefix()</exclude>
+            </excludes>
+          </parameter>
+        </configuration>
       </plugin>
     </plugins>
   </build>
