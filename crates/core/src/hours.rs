@@ -9,6 +9,16 @@ use smallvec::SmallVec;
 
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 
+/// Milliseconds of cluster time in an hour of retention. Only tests can shorten it.
+#[must_use]
+pub fn retention_hour_ms() -> u64 {
+    #[cfg(feature = "short-hours")]
+    if let Some(hour_ms) = crate::short_hours::hour_ms() {
+        return hour_ms;
+    }
+    HOUR_MS
+}
+
 /// An hour of cluster time in which messages finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FinishedHour {
@@ -32,12 +42,12 @@ pub(crate) struct Hours {
 
 /// The hour that a time falls into.
 pub(crate) fn hour_of(at: ClusterTime) -> u32 {
-    u32::try_from(at.0 / HOUR_MS).unwrap_or(u32::MAX)
+    u32::try_from(at.0 / retention_hour_ms()).unwrap_or(u32::MAX)
 }
 
 /// Returns true if data of an hour that is kept for `kept_hours` may be removed: the hour ended that long ago.
 pub(crate) fn is_over(hour: u32, kept_hours: u64, now: ClusterTime) -> bool {
-    u64::from(hour) + kept_hours < now.0 / HOUR_MS
+    u64::from(hour) + kept_hours < now.0 / retention_hour_ms()
 }
 
 impl Hours {

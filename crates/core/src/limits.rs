@@ -177,9 +177,9 @@ pub const RENUMBERINGS_MAX: usize = 64;
 pub const RESTORES_MAX: usize = 1_000;
 /// Interfaces in one [`ReleaseInterfaces`](crate::ReleaseInterfaces).
 pub const RELEASED_AT_ONCE: usize = 1_000;
-/// Milliseconds of cluster time after the release of a restored interface's ingest in which deduplication forgets nothing
+/// Hours of cluster time after the release of a restored interface's ingest in which deduplication forgets nothing
 /// for its age.
-pub const RESEND_MS: u64 = DEDUP_HOURS * 60 * 60 * 1_000;
+pub const RESEND_HOURS: u64 = DEDUP_HOURS;
 /// Failed attempts of a stage or a delivery, by default.
 pub const ATTEMPTS_DEFAULT: u32 = 3;
 /// Most failed attempts that a configuration may allow.

@@ -87,3 +87,8 @@ const _: () = assert!(
         < RESOURCES_OLD.as_millis(),
     "a node is not away for one question without an answer"
 );
+
+/// Interval between two of the leader's looks for what has expired: 10 minutes.
+pub(crate) fn retention_interval() -> Duration {
+    Duration::from_millis((ordo_core::retention_hour_ms() / 6).max(50))
+}

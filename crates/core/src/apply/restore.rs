@@ -11,11 +11,12 @@ use super::{CommandContext, InterfaceContext};
 use crate::audit::AuditRow;
 use crate::command::{ReleaseInterfaces, Restore, RunPosition};
 use crate::effect::Effect;
+use crate::hours::retention_hour_ms;
 use crate::ids::{ClusterTime, Incarnation, InterfaceId, ProducerSession, Sequence};
 use crate::incarnation::RestorePoint;
 use crate::interface::{Branch, Interface, Restored, destination_number};
 use crate::level::FeatureLevel;
-use crate::limits::{RESEND_MS, RESTORES_MAX, SESSIONS_MAX};
+use crate::limits::{RESEND_HOURS, RESTORES_MAX, SESSIONS_MAX};
 use crate::mutation::{Key, Mutation, Row};
 use crate::reply::{Refusal, Reply};
 use crate::shared_history::SharedInterface;
@@ -220,7 +221,7 @@ impl InterfaceContext<'_> {
             restored.delivery_held &= !command.delivery;
             if command.ingest && restored.ingest_clock.is_stopped() {
                 restored.ingest_clock.start(now.0);
-                restored.resends_until = now.after_ms(RESEND_MS);
+                restored.resends_until = now.after_ms(RESEND_HOURS * retention_hour_ms());
             }
         });
     }

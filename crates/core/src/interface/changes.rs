@@ -7,6 +7,7 @@
 use super::{Interface, destination_number};
 use crate::command::{DeleteInterface, UpdateInterface};
 use crate::config::{InterfaceConfig, StageConfig};
+use crate::hours::retention_hour_ms;
 use crate::ids::{ClusterTime, WallTime};
 use crate::level::FeatureLevel;
 use crate::reply::Refusal;
@@ -25,7 +26,7 @@ impl Interface {
     /// A time from which on no record has expired, whatever the retention was.
     #[must_use]
     pub fn records_kept_from(&self, now: WallTime) -> WallTime {
-        let kept_ms = u64::from(self.config.keep_record_hours) * 3_600_000;
+        let kept_ms = u64::from(self.config.keep_record_hours) * retention_hour_ms();
         WallTime(now.0.saturating_sub(kept_ms)).max(self.config_history.records_expired_before)
     }
 

@@ -7,6 +7,7 @@
 mod stored_ids;
 
 use super::events::Event;
+use crate::limits::retention_interval;
 use crate::proposer::{ProposeError, Proposer};
 use ordo_core::{ClusterTime, Command, ForgetFinished, State};
 use ordo_storage::{MachineHandle, StateStore};
@@ -14,8 +15,6 @@ use std::time::Duration;
 use stored_ids::IdSweeper;
 use tokio_util::sync::CancellationToken;
 
-/// Interval between two looks.
-const EVERY: Duration = Duration::from_secs(600);
 /// Delay before a new leader's first look.
 const FIRST: Duration = Duration::from_secs(5);
 /// Interfaces looked at in one query to the machine.
@@ -31,14 +30,15 @@ pub async fn forget_old_records(
     stop: CancellationToken,
 ) {
     let mut ids = IdSweeper::new(store);
-    let mut wait = FIRST;
+    let first = FIRST.min(retention_interval());
+    let mut wait = first;
     loop {
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
             () = tokio::time::sleep(wait) => {}
         }
-        wait = FIRST;
+        wait = first;
         if proposer.run().is_none() {
             continue;
         }
@@ -46,7 +46,7 @@ pub async fn forget_old_records(
             biased;
             () = stop.cancelled() => return,
             swept = async { ids.sweep(&proposer, &machine).await?; sweep(&proposer, &machine).await } => match swept {
-                Ok(()) => wait = EVERY,
+                Ok(()) => wait = retention_interval(),
                 // Another node leads, or none: the next leader looks.
                 Err(error) => tracing::debug!(%error, "expired records were not deleted; this will be retried"),
             }

@@ -34,6 +34,17 @@ impl Shell {
         Self { nodes }
     }
 
+    /// The same, with an hour of retention that lasts `hour_ms`.
+    pub async fn with_hour_ms(hour_ms: u64) -> Self {
+        let mut nodes = Nodes::configure(1, "").unwrap();
+        let variable = ordo_core::short_hours::VARIABLE.to_owned();
+        nodes.nodes[0]
+            .environment
+            .push((variable, hour_ms.to_string()));
+        nodes.form().await.unwrap();
+        Self { nodes }
+    }
+
     pub fn read(&self, file: &str) -> String {
         let bytes = std::fs::read(self.nodes.directory().join(file)).expect(file);
         String::from_utf8_lossy(&bytes).into_owned()
