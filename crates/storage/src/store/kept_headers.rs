@@ -22,10 +22,9 @@ impl StateStore {
             let (mut rows, mut cursor) = (Vec::new(), engine.cursor());
             for at in origin.into_iter().chain([sequence]) {
                 let (first, end) = keys::sequence_range(keys::KEPT_HEADERS, interface, at, at);
+                cursor.end_before(end);
                 cursor.seek(&first);
-                while let Some((key, value)) =
-                    cursor.item().filter(|(key, _)| *key < end.as_slice())
-                {
+                while let Some((key, value)) = cursor.item() {
                     if let Row::KeptHeaders(kept) = self.decode(key, value)?.1
                         && kept.edits == body.edits()
                     {

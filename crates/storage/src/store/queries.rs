@@ -88,8 +88,9 @@ impl StateStore {
         self.read(|engine| {
             let mut cursor = engine.cursor();
             let mut events = Vec::new();
+            cursor.end_before(end);
             cursor.seek(&first);
-            while let Some((key, value)) = cursor.item().filter(|(key, _)| *key < end.as_slice()) {
+            while let Some((key, value)) = cursor.item() {
                 if let Row::Event(event) = self.decode(key, value)?.1 {
                     events.push(event);
                 }
@@ -118,6 +119,7 @@ impl StateStore {
         self.read(|engine| {
             let (mut found, mut cursor) = (BTreeSet::new(), engine.cursor());
             let mut from = Vec::with_capacity(48);
+            cursor.end_before(end_of_terms(interface));
             for hour in hours {
                 let first = Key::Term(interface, hour.hour, term, after.next());
                 keys::encode(&first, &mut from);
@@ -156,6 +158,7 @@ impl StateStore {
             let (mut results, mut total, mut cursor) = (Vec::new(), 0, engine.cursor());
             let mut from = Vec::with_capacity(48);
             for lookup in lookups {
+                cursor.end_before(end_of_terms(lookup.interface));
                 let mut terms: Vec<_> = lookup.terms.iter().copied().zip(0..).collect();
                 terms.sort_unstable();
                 let (mut found, mut is_placed) = (BTreeMap::new(), false);
@@ -277,4 +280,17 @@ impl StateStore {
             Ok(taken)
         })
     }
+}
+
+/// A key behind an interface's search index.
+fn end_of_terms(interface: InterfaceId) -> Vec<u8> {
+    let last = Key::Term(
+        interface,
+        u32::MAX,
+        IndexKey([u8::MAX; 16]),
+        Sequence(u64::MAX),
+    );
+    let mut end = Vec::with_capacity(48);
+    keys::encode(&last, &mut end);
+    end
 }

@@ -168,10 +168,17 @@ impl RowTable {
     }
 
     /// True if the engine's row of this key is deleted with a range.
-    pub(super) fn deletes(&self, key: &[u8]) -> bool {
+    fn deletes(&self, key: &[u8]) -> bool {
+        self.deleted_until(key).is_some()
+    }
+
+    /// The end of the deleted range that has this key, if there is one.
+    pub(super) fn deleted_until(&self, key: &[u8]) -> Option<&[u8]> {
         let upto = (Bound::Unbounded, Bound::Included(key));
         let before = self.deleted.range::<[u8], _>(upto).next_back();
-        before.is_some_and(|(_, end)| key < end.as_slice())
+        before
+            .map(|(_, end)| end.as_slice())
+            .filter(|end| key < *end)
     }
 
     /// The first change at or after a key, or after it.

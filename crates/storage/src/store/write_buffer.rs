@@ -274,7 +274,7 @@ impl WriteBuffer {
     }
 
     /// A cursor over the rows that are read in order. It may see some of what is written later.
-    pub(crate) fn cursor(&self) -> impl Cursor + '_ {
+    pub(crate) fn cursor(&self) -> MergedCursor<Box<dyn Cursor + '_>> {
         // In this order: a table that is written meanwhile is seen twice, and not never.
         let tables = self.shared.tables().clone();
         MergedCursor::new(tables, self.shared.engine.cursor())
@@ -348,10 +348,11 @@ impl WriteBuffer {
 }
 
 /// A cursor over tables and the engine below them, whose own cursor is behind the pointer `C`.
-struct MergedCursor<C> {
+pub(crate) struct MergedCursor<C> {
     /// Oldest first, each with its next change.
     tables: Vec<(Table, Option<NextChange>)>,
     engine: C,
+    end: Option<Vec<u8>>,
     item: Option<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -363,7 +364,26 @@ impl<C: DerefMut<Target: Cursor>> MergedCursor<C> {
         Self {
             tables: tables.into_iter().map(|table| (table, None)).collect(),
             engine,
+            end: None,
             item: None,
+        }
+    }
+
+    /// Makes it end before this key from its next move on. Without an end, it looks for the next row among all the
+    /// deleted ones that follow, such as the expired ids of other interfaces.
+    pub(crate) fn end_before(&mut self, end: Vec<u8>) {
+        self.end = Some(end);
+    }
+
+    /// Moves the engine and the oldest `tables` to the end of a range that a later table has deleted.
+    fn skip_to(&mut self, end: &[u8], tables: usize) {
+        if self.engine.item().is_some_and(|(key, _)| key < end) {
+            self.engine.seek(end);
+        }
+        for (table, next) in &mut self.tables[..tables] {
+            if next.as_ref().is_some_and(|(key, _)| key.as_slice() < end) {
+                *next = owned(read(table).next(Bound::Included(end)));
+            }
         }
     }
 
@@ -377,20 +397,28 @@ impl<C: DerefMut<Target: Cursor>> MergedCursor<C> {
             let Some(key) = next.into_iter().chain(below).min().map(<[u8]>::to_vec) else {
                 return;
             };
+            if self.end.as_ref().is_some_and(|end| key >= *end) {
+                return;
+            }
             let mut value = None;
             if let Some((_, there)) = self.engine.item().filter(|(there, _)| *there == key) {
                 value = Some(there.to_vec());
                 self.engine.next();
             }
-            for (table, next) in &mut self.tables {
+            let mut deleted = None;
+            for (older_tables, (table, next)) in self.tables.iter_mut().enumerate() {
                 let table = read(table);
-                if table.deletes(&key) {
+                if let Some(end) = table.deleted_until(&key) {
+                    deleted = Some((end.to_vec(), older_tables));
                     value = None;
                 }
                 if let Some((_, change)) = next.take_if(|(there, _)| *there == key) {
                     value = change;
                     *next = owned(table.next(Bound::Excluded(&key)));
                 }
+            }
+            if let Some((end, older_tables)) = deleted {
+                self.skip_to(&end, older_tables);
             }
             self.item = value.map(|value| (key, value));
         }

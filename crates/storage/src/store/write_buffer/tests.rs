@@ -37,6 +37,8 @@ enum Step {
     /// From a key to the end of its interface's rows of this kind, or to that many places after it.
     DeleteRange(Vec<u8>, Option<u8>),
     Flush,
+    /// Ends a table, which then waits to be written.
+    EndTable,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -46,6 +48,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         4 => keys().prop_map(Step::Delete),
         2 => (keys(), prop::option::of(1..4u8)).prop_map(|(key, to)| Step::DeleteRange(key, to)),
         1 => Just(Step::Flush),
+        1 => Just(Step::EndTable),
     ];
     prop::collection::vec(step, 0..120)
 }
@@ -106,6 +109,7 @@ proptest! {
                     }
                 }
                 Step::Flush => buffer.end_table().unwrap(),
+                Step::EndTable => buffer.shared.end_table(),
             }
         }
         for (key, value) in &plain {
@@ -138,6 +142,66 @@ proptest! {
         prop_assert_eq!(rows(&mut *buffer.engine().cursor(), &[0]), all);
         prop_assert_eq!(read(&buffer.shared.tables()[0]).bytes(), 0);
     }
+}
+
+/// Counts the moves of an engine's cursor.
+struct CountingCursor<'a> {
+    inner: Box<dyn Cursor + 'a>,
+    moves: usize,
+}
+
+impl Cursor for CountingCursor<'_> {
+    fn seek(&mut self, key: &[u8]) {
+        self.moves += 1;
+        self.inner.seek(key);
+    }
+
+    fn next(&mut self) {
+        self.moves += 1;
+        self.inner.next();
+    }
+
+    fn item(&self) -> Option<(&[u8], &[u8])> {
+        self.inner.item()
+    }
+
+    fn status(&self) -> Result<(), StoreError> {
+        self.inner.status()
+    }
+}
+
+#[test]
+fn a_cursor_steps_neither_through_a_deleted_range_nor_beyond_its_end() {
+    let key = |kind: u8, number: u16| [&[kind][..], &number.to_be_bytes()].concat();
+    let buffer = WriteBuffer::new(Arc::new(TestEngine::default()), 1 << 30, Driver::Tasks);
+    let fill = &mut |batch: &mut dyn Batch| {
+        for number in 0..=20_000 {
+            batch.put(&key(keys::TERM, number), b"old");
+            batch.put(&key(keys::STORED_ID, number), b"old");
+        }
+    };
+    buffer.write(fill).unwrap();
+    buffer.end_table().unwrap();
+    let expire = &mut |batch: &mut dyn Batch| {
+        batch.delete_range(&key(keys::TERM, 0), &key(keys::TERM, 20_000));
+        batch.put(&key(keys::TERM, 7), b"new");
+        for number in 0..20_000 {
+            batch.delete(&key(keys::STORED_ID, number));
+        }
+    };
+    buffer.write(expire).unwrap();
+    let mut engine = CountingCursor {
+        inner: buffer.engine().cursor(),
+        moves: 0,
+    };
+    let mut cursor = MergedCursor::new(buffer.shared.tables().clone(), &mut engine);
+    cursor.end_before(vec![keys::KEPT_HEADERS]);
+    let left = [
+        (key(keys::TERM, 7), b"new".to_vec()),
+        (key(keys::TERM, 20_000), b"old".to_vec()),
+    ];
+    assert_eq!(rows(&mut cursor, &[keys::EVENT]), left);
+    assert_eq!(engine.moves, 4);
 }
 
 /// Far longer than anything takes.
