@@ -5,6 +5,7 @@
 
 use crate::hours::{hour_of, is_over};
 use crate::ids::{ClusterTime, WallTime};
+use crate::level::FeatureLevel;
 use crate::limits::AUDIT_DAYS_DEFAULT;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -155,12 +156,13 @@ impl AuditChain {
     }
 
     /// Stops keeping the rows of days that are over for long enough. Returns true if that removed any.
-    pub(crate) fn forget(&mut self, now: ClusterTime) -> bool {
+    pub(crate) fn forget(&mut self, now: ClusterTime, level: FeatureLevel) -> bool {
         let last_hour = |there: &AuditDay| (there.day * DAY_HOURS).saturating_add(DAY_HOURS - 1);
         let kept_hours = u64::from(self.retention_days) * u64::from(DAY_HOURS);
         let old = |there: &AuditDay| is_over(last_hour(there), kept_hours, now);
         let kept = self.days.len();
-        while self.days.len() > 1 && self.days.front().is_some_and(old) {
+        let days_min = usize::from(level < FeatureLevel::V7);
+        while self.days.len() > days_min && self.days.front().is_some_and(old) {
             self.days.pop_front();
         }
         self.days.len() < kept

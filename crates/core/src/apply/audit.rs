@@ -103,18 +103,32 @@ impl CommandContext<'_> {
         self.state.mutations.push(put);
     }
 
-    /// Removes the rows that are past the retention, and writes what has changed of the chain.
-    fn save_audit_chain(&mut self, has_new_day: bool) {
+    /// Removes the rows that are past the retention. Below feature level 7, only another row does that.
+    pub(super) fn expire_audit_rows(&mut self) {
+        if self.level >= FeatureLevel::V7 && self.forget_audit_rows() {
+            self.save_audit_chain(true);
+        }
+    }
+
+    /// Returns true if any rows were past the retention.
+    fn forget_audit_rows(&mut self) -> bool {
         let state = &mut *self.state;
-        let has_forgotten = state.audit.forget(state.clock.cluster_time);
+        let has_forgotten = state.audit.forget(state.clock.cluster_time, self.level);
         if has_forgotten {
             let (anchor, _) = state.audit.anchor();
             let old = Mutation::DeleteRange(Key::Audit(0), Key::Audit(anchor + 1));
             state.mutations.push(old);
         }
+        has_forgotten
+    }
+
+    /// Removes the rows that are past the retention, and writes what has changed of the chain.
+    fn save_audit_chain(&mut self, days_changed: bool) {
+        let has_forgotten = self.forget_audit_rows();
+        let state = &mut *self.state;
         // The state's level, not the entry's: a head that was written once would override every later chain.
         let has_head = state.level >= FeatureLevel::V3;
-        if has_new_day || has_forgotten || !has_head {
+        if days_changed || has_forgotten || !has_head {
             let chain = Row::AuditChain(Box::new(state.audit.clone()));
             state.mutations.push(Mutation::Put(Key::AuditChain, chain));
         }

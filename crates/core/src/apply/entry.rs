@@ -75,6 +75,7 @@ impl State {
             context.state.interfaces.read_ahead_for(commands);
             replies.extend(commands.iter_mut().map(|command| context.run(command)));
         }
+        context.expire_audit_rows();
         self.put_watched(index);
         self.clock.wall_time = latest;
         replies

@@ -113,6 +113,23 @@ fn recorded_actions_expire_after_ninety_days_at_both_levels() {
 }
 
 #[test]
+fn rows_expire_without_another_action_from_level_7_on() {
+    for (level, left) in [(FeatureLevel::V6, &[0, 1][..]), (FeatureLevel::V7, &[])] {
+        let mut cluster = Cluster::new();
+        cluster.apply(Command::RaiseLevel(RaiseLevel { level }));
+        cluster.read_on(&[0, 1]);
+        for (day, kept) in [(90, &[0, 1][..]), (92, left)] {
+            cluster.now = day * DAY_MS;
+            let entry = cluster.entry(Vec::new());
+            cluster.bench.apply(&entry, Replica::Restarts);
+            assert_eq!(cluster.kept_days(), kept);
+        }
+        cluster.read_on(&[93]);
+        assert_eq!(cluster.kept_days(), [93]);
+    }
+}
+
+#[test]
 fn a_longer_retention_keeps_rows_and_a_shorter_one_removes_them_at_once() {
     let mut cluster = Cluster::new();
     assert_eq!(

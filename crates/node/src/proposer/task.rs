@@ -6,6 +6,7 @@ use super::pace::Pace;
 use super::{
     Class, Listener, Proposal, ProposeError, Proposed, SharedProposer, Tag, notify_caller,
 };
+use crate::limits::retention_interval;
 use crate::log_throttle::LogThrottle;
 use crate::metrics::gauge_of;
 use bytes::Bytes;
@@ -599,8 +600,12 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             true => clock.resume(),
             false => clock.stop(),
         }
-        let due = self.shared.period_runs.load(Ordering::Relaxed)
-            && self.last_entry.elapsed() >= ENTRY_EVERY;
+        let idle = self.last_entry.elapsed();
+        // Retention always runs, and time that is not in the log is lost with this leader.
+        let is_retention_due =
+            idle >= retention_interval() && self.shared.level.get() >= FeatureLevel::V7;
+        let due = idle >= ENTRY_EVERY
+            && (is_retention_due || self.shared.period_runs.load(Ordering::Relaxed));
         let may = self.in_flight.is_empty() && self.shared.quorum.is_valid();
         if open && due && may && Instant::now() >= self.hold_until {
             self.submit(Vec::new(), Vec::new(), 0).await;

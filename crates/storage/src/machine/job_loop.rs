@@ -349,12 +349,16 @@ impl<O: Observer> MachineLoop<O> {
                     })?;
                 self.note_hash_request(&entry.commands);
                 let mut commands = entry.commands.iter();
-                if commands.any(|it| !matches!(it, Command::HashState(_))) {
+                let has_changes = commands.any(|command| !matches!(command, Command::HashState(_)));
+                let anchor = self.state.audit().anchor();
+                let replies =
+                    self.state
+                        .apply_with(&self.store, self.options.rules, index, entry, effects);
+                // Audit rows expire with any entry.
+                if has_changes || self.state.audit().anchor() != anchor {
                     self.store.changed_at(index);
                 }
-                Ok(self
-                    .state
-                    .apply_with(&self.store, self.options.rules, index, entry, effects))
+                Ok(replies)
             }
         }
     }
