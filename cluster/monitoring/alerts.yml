@@ -87,6 +87,14 @@ groups:
           summary: "{{ $labels.instance }} keeps dropped contents for longer than storage.erase_within_ms."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#erasure-is-overdue
 
+      - alert: OrdoTokenExpiring
+        expr: ordo_tokens_expiring > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A token that is in use on {{ $labels.instance }} expires soon."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-token-expires
+
       - alert: OrdoIdentityProviderUnavailable
         expr: ordo_identity_provider_unavailable == 1
         for: 2m

@@ -30,6 +30,7 @@ const CASES = {
   OrdoToleratesFewerFailures: [["ordo_tolerated_failures", "1x30", "0x30"]],
   OrdoElectionsAtRisk: [flag("ordo_raft_elections_at_risk")],
   OrdoFileDamaged: [flag("ordo_storage_damaged")],
+  OrdoTokenExpiring: [flag("ordo_tokens_expiring")],
   OrdoErasureOverdue: [flag("ordo_erasure_overdue")],
   OrdoIdentityProviderUnavailable: [flag("ordo_identity_provider_unavailable")],
   OrdoNodeBehind: [['ordo_raft_applied_index{instance="b"}', "0+1000x30", "1000x30"]],

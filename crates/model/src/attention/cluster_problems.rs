@@ -117,6 +117,11 @@ const fn describe(kind: Kind) -> (Severity, &'static str, &'static str) {
             "nodes cannot get the identity provider's keys",
             "the-identity-provider-is-unavailable",
         ),
+        Kind::TokenExpires => (
+            Warning,
+            "tokens that are in use expire soon",
+            "a-token-expires",
+        ),
         Kind::Unspecified => (Warning, "the nodes report a problem", "troubleshooting"),
     }
 }
@@ -184,6 +189,9 @@ const fn advice(kind: Kind) -> &'static str {
     match kind {
         Kind::Superseded => {
             "Give clients the new cluster's addresses. If the mark is a mistake, see `ordo backup supersede --help`."
+        }
+        Kind::TokenExpires => {
+            "Give each client a new token with the same roles, then revoke the old one."
         }
         Kind::StorageStalled => "Repair the node's storage, or replace the node.",
         Kind::ElectionsAtRisk => "Repair the disk or the link before you restart a node.",
@@ -336,6 +344,9 @@ fn problem(
 }
 
 fn commands(kind: Kind, status: &Status) -> Vec<Remedy> {
+    if kind == Kind::TokenExpires {
+        return vec![Remedy::new("See all tokens", "ordo token list")];
+    }
     let mut commands = vec![Remedy::new("See all nodes", "ordo cluster status")];
     if kind == Kind::ClientsCutOff || (kind == Kind::PeerConnection && is_split(status)) {
         commands.extend(transfers(status));

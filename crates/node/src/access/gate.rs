@@ -28,6 +28,10 @@ use tokio::time::Instant;
 const CURRENT_FOR: Duration = Duration::from_millis(4_500);
 /// Most grants that are reported to a caller. It keeps the response small for a member of many groups.
 const DESCRIBED_GRANTS_MAX: usize = 4_000;
+/// Time before a token's expiry from which it is reported, but at most a third of its life.
+const EXPIRY_WARNING_MS: u64 = 14 * 24 * 3_600_000;
+/// Most expiring tokens that a status names.
+const EXPIRING_NAMED_MAX: usize = 20;
 
 /// Decides who a caller is, and keeps account of refusals.
 pub(crate) struct Gate {
@@ -284,6 +288,40 @@ impl Gate {
         self.usage.begin(identity, connection)
     }
 
+    /// The valid tokens that are in use on this node and expire soon, the earliest first.
+    pub(crate) fn expiring_tokens(&self) -> Vec<(WallTime, Arc<str>)> {
+        let access = self.access();
+        let now = self.now();
+        let expiring = |identity: Arc<str>| {
+            let token = access
+                .token(&identity)
+                .filter(|token| token.is_valid(now))?;
+            let expires = token.expires?;
+            let life_ms = expires.0.saturating_sub(token.created.0);
+            (expires.0 - now.0 <= EXPIRY_WARNING_MS.min(life_ms / 3)).then_some((expires, identity))
+        };
+        let mut tokens: Vec<_> = self
+            .usage
+            .in_use()
+            .into_iter()
+            .filter_map(expiring)
+            .collect();
+        tokens.sort_unstable();
+        tokens
+    }
+
+    /// A problem for each of the first expiring tokens. All nodes have the same text for a token.
+    pub(crate) fn token_problems(&self) -> impl Iterator<Item = v1::ClusterProblem> {
+        let named = self.expiring_tokens().into_iter().take(EXPIRING_NAMED_MAX);
+        named.map(|(expires, identity)| {
+            let text = format!(
+                "{identity} is in use and expires at {}",
+                ordo_tls::date(expires.0)
+            );
+            v1::ClusterProblemKind::TokenExpires.problem(text)
+        })
+    }
+
     /// Returns true if this address has failed to authenticate too often.
     pub(crate) fn is_limited(&self, address: Option<IpAddr>) -> bool {
         lock(&self.failures).is_limited(address)
@@ -347,4 +385,57 @@ fn expired(identity: &str, at_ms: u64) -> Failure {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+    use ordo_core::access::Token;
+    use ordo_core::{Key, Row, State};
+
+    #[tokio::test(start_paused = true)]
+    async fn only_valid_tokens_in_use_are_reported_near_their_expiry() {
+        const DAY_MS: u64 = 86_400_000;
+        let tokens = [
+            ("token:streaming", 0, 114, false),
+            ("token:called", 98, 101, false),
+            ("token:later", 0, 115, false),
+            ("token:young", 99, 101, false),
+            ("token:expired", 0, 100, false),
+            ("token:revoked", 0, 101, true),
+            ("token:unused", 0, 101, false),
+        ];
+        let rows = (0..)
+            .zip(tokens)
+            .map(|(number, (name, created, expires, revoked))| {
+                let token = Token {
+                    hash: TokenHash([number; 32]),
+                    created: WallTime(created * DAY_MS),
+                    expires: Some(WallTime(expires * DAY_MS)),
+                    revoked,
+                };
+                (Key::Token(name.to_owned()), Row::Token(token))
+            });
+        let gate = Gate::new(
+            &AccessConfig::default(),
+            Arc::new(|| 100 * DAY_MS),
+            Arc::default(),
+        )
+        .unwrap();
+        gate.follow(State::load(rows).unwrap().access());
+        let _stream = gate.begin(&tokens[0].0.into(), 1).unwrap();
+        for (name, ..) in &tokens[1..6] {
+            gate.begin(&(*name).into(), 1).unwrap();
+        }
+        let reported = || -> Vec<String> {
+            gate.expiring_tokens()
+                .iter()
+                .map(|(_, name)| name.to_string())
+                .collect()
+        };
+        assert_eq!(reported(), ["token:called", "token:streaming"]);
+        tokio::time::advance(Duration::from_millis(8 * DAY_MS)).await;
+        assert_eq!(reported(), ["token:streaming"]);
+    }
 }

@@ -1,13 +1,19 @@
 //! Limits the streams and connections of one identity, so that it cannot take all of the node's.
+//! It also knows which tokens are in use.
 
 use crate::config::AccessConfig;
+use ordo_core::access::TOKEN_PREFIX;
+use ordo_core::limits::TOKENS_MAX;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::time::Instant;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// Time after its last call for which a token counts as in use. It covers a weekly job.
+const IN_USE_FOR: Duration = Duration::from_hours(8 * 24);
 
 /// The open calls of each identity. A connection counts while it has one; idle connections are closed when the port is
 /// full.
@@ -15,6 +21,8 @@ pub(super) struct Usage {
     connections_max: usize,
     calls_max: usize,
     open: Mutex<BTreeMap<Arc<str>, Open>>,
+    /// When the last call of each token ended.
+    last_used: Mutex<BTreeMap<Arc<str>, Instant>>,
 }
 
 #[derive(Default)]
@@ -36,6 +44,7 @@ impl Usage {
             connections_max: config.connections_per_identity as usize,
             calls_max: config.streams_per_identity as usize,
             open: Mutex::default(),
+            last_used: Mutex::default(),
         })
     }
 
@@ -66,6 +75,21 @@ impl Usage {
         Err(Failure::new(Reason::RateLimited, text).retry_after(RETRY_AFTER))
     }
 
+    /// The identities that have an open call, and the tokens that had one recently.
+    pub(super) fn in_use(&self) -> BTreeSet<Arc<str>> {
+        let mut identities: BTreeSet<_> = self.open().keys().cloned().collect();
+        let mut last_used = self.last_used();
+        last_used.retain(|_, at| at.elapsed() < IN_USE_FOR);
+        identities.extend(last_used.keys().cloned());
+        identities
+    }
+
+    fn last_used(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Instant>> {
+        self.last_used
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn open(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Open>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -83,6 +107,13 @@ impl Drop for CallPermit {
         open.calls -= 1;
         if open.calls == 0 {
             all.remove(&self.identity);
+            if self.identity.starts_with(TOKEN_PREFIX) {
+                let mut last_used = self.usage.last_used();
+                last_used.insert(Arc::clone(&self.identity), Instant::now());
+                if last_used.len() > TOKENS_MAX {
+                    last_used.pop_first();
+                }
+            }
         }
     }
 }

@@ -4,6 +4,7 @@ use super::{Label, label_of};
 use ordo_wire::v1::Reason;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 
 ordo_server::metrics! {
     /// Refused callers. No label names one: that is what the audit trail is for.
@@ -17,6 +18,8 @@ ordo_server::metrics! {
         would_deny: Family<Label, Counter>,
         #[metric("access_rate_limited", "Number of failed authentications beyond the limit for their address")]
         pub(crate) rate_limited: Counter,
+        #[metric("tokens_expiring", "Number of tokens that are in use on this node and expire soon")]
+        pub(crate) tokens_expiring: Gauge,
     }
 }
 

@@ -96,6 +96,12 @@ impl Pages {
             .divergence
             .history_conflict
             .set(has_conflict.into());
+        let expiring = self.context.gate.expiring_tokens().len();
+        self.context
+            .metrics
+            .access
+            .tokens_expiring
+            .set(expiring as i64);
         let checks = &self.context.peers.checks;
         let leader = self.context.cluster.live_leader();
         self.context.metrics.checks.show(checks, leader);

@@ -23,6 +23,7 @@ impl Reader {
             .map_or_else(String::new, ToString::to_string);
         status.not_ready = context.ready().err().unwrap_or_default();
         add_restores(context, &mut status);
+        status.typed_problems.extend(context.gate.token_problems());
         if !caller.may(Role::Viewer, "") {
             status.held_interfaces = 0;
             status.security = None;
