@@ -21,6 +21,7 @@ mod known;
 mod migration;
 mod orders;
 mod reentered;
+mod rejected;
 mod repairs;
 mod restored;
 mod settlement;
@@ -50,6 +51,7 @@ pub use extras::InterfaceExtras;
 pub use held_keys::HeldKey;
 pub use kept_bodies::KeptBody;
 pub use orders::{Order, OrderItem, OrderRow};
+pub use rejected::RejectedMessages;
 pub use repairs::{
     REPAIR_HOLD_REASON, RepairProgress, Repairs, UnfinishedRepair, WaitingCopy, WaitingPlace,
 };
@@ -517,7 +519,7 @@ impl Interface {
                 }
                 if config.destination_number(name) != Some(number) {
                     if level >= FeatureLevel::V3 {
-                        kept.remember_number(number, self.watermark, self.forgotten_through);
+                        kept.remember_number(number, self.watermark, self.unkept_through());
                     }
                     kept.change_details(|details| details.since = self.watermark);
                 }

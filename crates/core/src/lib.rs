@@ -77,9 +77,9 @@ pub use interface::{
     DeadLetterSummary, DeadLetters, Decider, Destination, DestinationDetails, DestinationExtension,
     DestinationReplies, Details, FailCause, Gap, GapPhase, GivenUp, HeldKey, Holder, Interface,
     InterfaceExtras, KeptBody, OperatorHold, Order, OrderItem, OrderRow, Outage, Producer,
-    Quarantine, REPAIR_HOLD_REASON, Receiver, ReceiverAhead, Refused, Renumbered, RepairProgress,
-    Repairs, ReplyKey, ReplyKind, Restored, Setbacks, Settlement, Slot, StageLists, StageState,
-    StageUse, Status, Stopwatch, SuspectMessage, TimeOrder, Try, TryKind, Undelivered,
+    Quarantine, REPAIR_HOLD_REASON, Receiver, ReceiverAhead, Refused, RejectedMessages, Renumbered,
+    RepairProgress, Repairs, ReplyKey, ReplyKind, Restored, Setbacks, Settlement, Slot, StageLists,
+    StageState, StageUse, Status, Stopwatch, SuspectMessage, TimeOrder, Try, TryKind, Undelivered,
     UnfinishedRepair, Unlisted, UnmatchedRejections, Wait, WaitingCopy, WaitingPlace,
 };
 pub use interface::{

@@ -176,6 +176,12 @@ impl Loader {
             (Key::DestinationHold(id, number, key), Row::HeldKey(row)) => {
                 self.get(id)?.insert_hold(Some(number), key, row);
             }
+            (Key::RejectedMessage(id, sequence), Row::RejectedMessage(origin)) => {
+                self.get(id)?
+                    .rare
+                    .rejected_messages
+                    .insert(sequence, origin);
+            }
             (Key::KeptBody(id, origin), Row::KeptBody(row)) => {
                 self.get(id)?.rare.kept_bodies.insert(origin, row);
             }

@@ -65,6 +65,7 @@ pub enum Key {
     DeadLetter(InterfaceId, DeadLetterKey),
     Slot(InterfaceId, Sequence),
     UnreceivedAnswer(InterfaceId, Sequence),
+    RejectedMessage(InterfaceId, Sequence),
     Variant(InterfaceId, Sequence),
     /// By origin.
     LaterEdits(InterfaceId, Sequence),
@@ -128,6 +129,7 @@ impl Key {
             | Self::DeadLetter(id, _)
             | Self::Slot(id, _)
             | Self::UnreceivedAnswer(id, _)
+            | Self::RejectedMessage(id, _)
             | Self::Variant(id, _)
             | Self::Edits(id, _)
             | Self::LaterEdits(id, _)
@@ -200,6 +202,8 @@ pub enum Row {
     Slot(Box<Slot>),
     /// A finished message whose producer may not have received the answer.
     UnreceivedAnswer(UnreceivedAnswer),
+    /// A message that an open late rejection keeps, with the origin of its body unless that was gone. Since feature level 7.
+    RejectedMessage(Option<Sequence>),
     /// One of the messages that came under one id with different payloads.
     Variant(Box<Variant>),
     /// Number of edits of a message and of everything made from it.

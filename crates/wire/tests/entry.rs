@@ -752,6 +752,7 @@ fn delivery_command() -> impl Strategy<Value = Command> {
                     code: "AE".into(),
                     text,
                     is_rejection: epoch % 2 == 0,
+                    origin: (epoch % 4 == 0).then_some(sequence),
                     reply: reply_for(epoch),
                 })
             }),

@@ -13,6 +13,7 @@ mod live_stages;
 mod migration;
 mod repairs;
 mod repeats;
+mod retention;
 mod scripting;
 mod search;
 mod status;

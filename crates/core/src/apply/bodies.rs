@@ -119,6 +119,21 @@ impl InterfaceContext<'_> {
         }
     }
 
+    /// The same without knowing their header rows, by a range.
+    pub(super) fn forget_unused_body(&mut self, origin: Sequence) {
+        if self.interface.has_body(BodyId::of(origin)) {
+            return;
+        }
+        if self.interface.is_edited(origin) {
+            self.forget_edits(origin);
+        }
+        self.mutations.push(Mutation::ForgetBodies {
+            interface: self.interface.id,
+            from: origin,
+            through: origin,
+        });
+    }
+
     fn forget_edits(&mut self, origin: Sequence) {
         let id = self.interface.id;
         self.interface.rare.edits.remove(&origin);
@@ -182,6 +197,8 @@ impl InterfaceContext<'_> {
         };
         let kept = || interface.kept_bodies.origins_from(from);
         let deliveries = || interface.kept_bodies.by_delivery();
+        let rejected = || interface.rejected_messages.origins_from(from);
+        through = self.within_reach(through, rejected());
         through = self.within_reach(through, used());
         through = self.within_reach(through, dead_letters());
         through = self.within_reach(through, kept());
@@ -193,6 +210,7 @@ impl InterfaceContext<'_> {
         let is_reached = |sequence: &Sequence| *sequence <= through;
         let mut needed: Vec<Sequence> = used().take_while(is_reached).collect();
         needed.extend(kept().take_while(is_reached));
+        needed.extend(rejected().take_while(is_reached));
         needed.extend(
             dead_letters()
                 .take_while(is_reached)

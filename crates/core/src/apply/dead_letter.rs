@@ -11,7 +11,7 @@ use crate::interface::{DeadLetter, DeadLetterSummary, FailCause, Interface, Slot
 use crate::invariants::{COUNTED, UNFINISHED};
 use crate::level::FeatureLevel;
 use crate::limits::DERIVED_IDS_TRIED;
-use crate::mutation::{EventKind, Key, Mutation, Row};
+use crate::mutation::{EventKind, Key, Row};
 use crate::reply::{Refusal, Reply};
 
 /// Cause and reason of a message's failure.
@@ -350,21 +350,7 @@ impl InterfaceContext<'_> {
         self.head_changed();
         self.delete(Key::DeadLetter(id, key));
         self.uncount_dead_letter(&dead_letter);
-        if self
-            .interface
-            .dead_letters_of(key.sequence)
-            .next()
-            .is_some()
-        {
-            return;
-        }
-        if key.sequence <= self.interface.forgotten_through {
-            self.mutations.push(Mutation::Forget {
-                interface: id,
-                from: key.sequence,
-                through: key.sequence,
-            });
-        }
+        self.forget_unused_history(key.sequence);
     }
 
     /// Stops counting a dead letter, and releases its body.

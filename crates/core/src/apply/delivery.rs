@@ -71,6 +71,9 @@ impl CommandContext<'_> {
         if context.level >= FeatureLevel::V5 {
             context.reply_came_late(number, sequence, is_rejection.then_some(&*said));
         }
+        if is_rejection && context.level >= FeatureLevel::V7 {
+            context.keep_rejected(number, sequence, command.origin);
+        }
         if let Some(reply) = command.reply {
             context.keep_reply(number, sequence, kind, *reply);
         }

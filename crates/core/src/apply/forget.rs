@@ -1,9 +1,10 @@
 //! `ForgetFinished` and `ForgetIds`: drop old finished messages from deduplication, with their records and payloads.
 //!
 //! The leader proposes them, also for idle interfaces, so that all replicas forget the same messages at the same log
-//! index. Records are removed by ranges, which are split around dead letters because those keep their history.
+//! index. Records are removed by ranges, which are split around dead letters and open late rejections because those
+//! keep their history.
 
-use super::CommandContext;
+use super::{CommandContext, InterfaceContext};
 use crate::command::{ForgetFinished, ForgetIds};
 use crate::ids::Sequence;
 use crate::mutation::{Key, Mutation};
@@ -43,7 +44,9 @@ impl CommandContext<'_> {
                 .iter_from(from)
                 .map(|dead_letter| dead_letter.sequence)
         };
+        let rejected = || interface.rejected_messages.iter_from(from);
         let mut through = context.within_reach(through, dead_letters());
+        through = context.within_reach(through, rejected());
         if interface.config.keep_payload_hours > 0 && interface.bodies_forgotten_through < old {
             // The hours of these messages say when the rest of their payloads go.
             through = through.min(interface.bodies_forgotten_through);
@@ -52,7 +55,9 @@ impl CommandContext<'_> {
             return Ok(Reply::Done);
         }
         let mut kept: Vec<Sequence> = dead_letters().take_while(|at| *at <= through).collect();
+        kept.extend(rejected().take_while(|at| *at <= through));
         let interface = &mut *context.interface;
+        kept.sort_unstable();
         kept.dedup();
         interface.forgotten_through = through;
         if interface
@@ -80,5 +85,18 @@ impl CommandContext<'_> {
             });
         }
         Ok(Reply::Done)
+    }
+}
+
+impl InterfaceContext<'_> {
+    /// Removes a message's record and events, if they have expired and nothing keeps them any more.
+    pub(super) fn forget_unused_history(&mut self, sequence: Sequence) {
+        if !self.interface.has_history(sequence) {
+            self.mutations.push(Mutation::Forget {
+                interface: self.interface.id,
+                from: sequence,
+                through: sequence,
+            });
+        }
     }
 }

@@ -122,6 +122,15 @@ impl CommandContext<'_> {
             .collect();
         let was_expecting = context.interface.expects_messages();
         context.interface.configure(command.config, context.level);
+        if renumbers {
+            // The late rejections of a removed destination go with it.
+            let rejected = context
+                .interface
+                .rejected_messages
+                .iter_from(Sequence::ZERO)
+                .collect();
+            context.release_rejected(rejected);
+        }
         context.start_silence_alarm(was_expecting);
         for number in unscreened {
             context.interface.screen_from_watermark(number);

@@ -4,7 +4,7 @@
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{DismissRejections, ReceiverReply};
-use crate::ids::{DestinationNumber, Sequence};
+use crate::ids::{BodyId, DestinationNumber, Sequence};
 use crate::interface::{Attempts, Decider, DestinationReplies, ReplyKind, Settlement};
 use crate::level::FeatureLevel;
 use crate::limits::{LATE_REJECTIONS_MAX, TRY_REASON_BYTES_MAX};
@@ -257,6 +257,53 @@ impl InterfaceContext<'_> {
             }
         });
         self.interface.touch_destination(number);
+        self.release_rejected(closed.iter().copied().collect());
         closed
+    }
+
+    /// Keeps a message whose late rejection is listed, with its body if that is still stored.
+    pub(super) fn keep_rejected(
+        &mut self,
+        number: DestinationNumber,
+        sequence: Sequence,
+        origin: Option<Sequence>,
+    ) {
+        let listed = &self.destination(number).extension.replies.late;
+        if listed.iter().all(|(rejected, _)| *rejected != sequence)
+            || self.interface.rejected_messages.contains(sequence)
+        {
+            return;
+        }
+        let interface = &mut *self.interface;
+        let origin = origin
+            .or_else(|| Some(interface.slot(sequence)?.origin()))
+            .or_else(|| interface.kept_bodies.origin_of(sequence))
+            .unwrap_or(sequence);
+        let stored = interface.has_body(BodyId::of(origin)).then_some(origin);
+        interface.rare.rejected_messages.insert(sequence, stored);
+        self.put(
+            Key::RejectedMessage(self.interface.id, sequence),
+            Row::RejectedMessage(stored),
+        );
+    }
+
+    /// Stops keeping those of these messages that no destination lists any more.
+    pub(super) fn release_rejected(&mut self, mut sequences: BTreeSet<Sequence>) {
+        sequences.retain(|sequence| self.interface.rejected_messages.contains(*sequence));
+        if sequences.is_empty() {
+            return;
+        }
+        for destination in &self.interface.destinations {
+            for (open, _) in &destination.extension.replies.late {
+                sequences.remove(open);
+            }
+        }
+        for sequence in sequences {
+            self.delete(Key::RejectedMessage(self.interface.id, sequence));
+            if let Some(origin) = self.interface.rare.rejected_messages.remove(sequence) {
+                self.forget_unused_body(origin);
+            }
+            self.forget_unused_history(sequence);
+        }
     }
 }

@@ -154,6 +154,8 @@ pub struct NoteDelivery {
     pub is_rejection: bool,
     /// The whole reply.
     pub reply: Option<Box<ReceiverReply>>,
+    /// The origin of a rejected message, if the leader has looked it up: apply cannot read records. Since feature level 7.
+    pub origin: Option<Sequence>,
 }
 
 impl fmt::Debug for NoteDelivery {

@@ -50,7 +50,7 @@ impl Interface {
             let first = self.dead_letters.iter().next();
             first.is_some_and(|it| it.sequence < order.fell_at)
         };
-        match order.fell_at > self.forgotten_through || has_dead_letter() {
+        match order.fell_at > self.unkept_through() || has_dead_letter() {
             true => order.fallen_ms,
             false => 0,
         }

@@ -7,8 +7,8 @@ use super::held_keys::ParkedByKey;
 use super::kept_bodies::KeptBodies;
 use super::reentered::Reentered;
 use super::{
-    DeadLetters, HeldKey, Interface, Order, Producer, Quarantine, Repairs, StageLists, StageState,
-    TimeOrder,
+    DeadLetters, HeldKey, Interface, Order, Producer, Quarantine, RejectedMessages, Repairs,
+    StageLists, StageState, TimeOrder,
 };
 use crate::ids::{
     DestinationNumber, Incarnation, MessageId, MessageKey, Sequence, StageNumber, WallTime,
@@ -46,6 +46,8 @@ pub struct InterfaceExtras {
     pub(crate) bodies: BTreeMap<Sequence, u32>,
     /// Origins whose bodies are kept because a message made from them was delivered.
     pub(crate) kept_bodies: KeptBodies,
+    /// Messages that are kept for open late rejections.
+    pub rejected_messages: RejectedMessages,
     /// Unreleased messages with a key that were made from others, by whether they are a second delivery.
     pub(crate) made: BTreeSet<Reentered<bool>>,
     /// Messages with a key that redrive a destination's dead letter, until that destination is past them.
@@ -98,6 +100,7 @@ static NONE: InterfaceExtras = InterfaceExtras {
     destination_holds: BTreeMap::new(),
     has_work_left: false,
     kept_bodies: KeptBodies::new(),
+    rejected_messages: RejectedMessages::new(),
     redelivered: BTreeSet::new(),
     key_holds: 0,
     redrives: 0,

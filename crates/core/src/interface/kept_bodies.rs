@@ -46,6 +46,12 @@ impl KeptBodies {
         self.by_delivery.iter().copied()
     }
 
+    /// The origin whose last delivery was this message.
+    pub(crate) fn origin_of(&self, copy: Sequence) -> Option<Sequence> {
+        let (delivered_as, origin) = self.by_delivery.range((copy, Sequence::ZERO)..).next()?;
+        (*delivered_as == copy).then_some(*origin)
+    }
+
     pub(crate) fn insert(&mut self, origin: Sequence, kept: KeptBody) {
         self.remove(origin);
         self.by_origin.insert(origin, kept);
@@ -67,6 +73,7 @@ impl Interface {
         origin > self.bodies_forgotten_through
             || self.kept_bodies.get(origin).is_some()
             || self.body_uses(origin) > 0
+            || self.rejected_messages.origins_from(origin).next() == Some(origin)
     }
 
     /// Number of dead letters, and of unfinished messages made from others, that need the bodies of an origin.

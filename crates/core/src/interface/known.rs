@@ -221,8 +221,11 @@ impl Interface {
     }
 
     /// True while a finished message's record and events are kept.
-    pub(crate) fn has_history(&self, sequence: Sequence) -> bool {
-        sequence > self.forgotten_through || self.dead_letters_of(sequence).next().is_some()
+    #[must_use]
+    pub fn has_history(&self, sequence: Sequence) -> bool {
+        sequence > self.forgotten_through
+            || self.dead_letters_of(sequence).next().is_some()
+            || self.rejected_messages.contains(sequence)
     }
 
     /// The first of the last finished messages, which are remembered for deduplication in any case.

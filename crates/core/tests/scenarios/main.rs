@@ -9,6 +9,7 @@ mod excused_losses;
 mod holds;
 mod ingest_and_stages;
 mod keys;
+mod late_rejections;
 mod level_3;
 mod level_4;
 mod live_stages;

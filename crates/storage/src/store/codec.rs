@@ -190,6 +190,7 @@ mod tests {
                 Key::Edits(id, at),
                 Key::LaterEdits(id, at),
                 Key::KeptBody(id, at),
+                Key::RejectedMessage(id, at),
                 Key::Fingerprint(id, at),
                 Key::Record(id, at),
                 Key::Event(id, at, u64::MAX, u32::MAX),

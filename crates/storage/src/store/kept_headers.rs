@@ -3,9 +3,30 @@
 use super::engine::Cursor;
 use super::{StateStore, keys};
 use crate::error::StoreError;
-use ordo_core::{BodyId, Header, InterfaceId, Row, Sequence, merge_headers};
+use ordo_core::{BodyId, Header, InterfaceId, Key, Record, Row, Sequence, merge_headers};
 
 impl StateStore {
+    /// Every header value that is still stored of a finished message, in its body or as a kept header. As in the search
+    /// index, that includes values that a stage has replaced.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn stored_headers(
+        &self,
+        interface: InterfaceId,
+        sequence: Sequence,
+        record: &Record,
+    ) -> Result<Vec<Header>, StoreError> {
+        let body = record.body_of(sequence);
+        let mut headers = self.kept_headers(interface, sequence, body)?;
+        for row in (0..64).filter(|row| record.header_rows & (1 << row) != 0) {
+            if let Some(Row::Headers(stored)) = self.get(&Key::Headers(interface, body, row))? {
+                headers.extend(stored);
+            }
+        }
+        Ok(headers)
+    }
+
     /// The kept headers of a message; `body` comes from its slot, record or dead letter. A copy has those of its origin,
     /// for as long as that has a record, and then its own.
     ///

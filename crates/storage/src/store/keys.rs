@@ -35,6 +35,7 @@
 //! | `40` | dead letter | interface 16, sequence 8, then `00`, or `01` and destination 1 |
 //! | `50` | slot | interface 16, sequence 8 |
 //! | `58` | unreceived answer | interface 16, sequence 8 |
+//! | `5a` | rejected message | interface 16, sequence 8 |
 //! | `5c` | variant | interface 16, sequence 8 |
 //! | `5d` | later edits | interface 16, sequence 8 |
 //! | `5e` | edits | interface 16, sequence 8 |
@@ -96,6 +97,7 @@ pub(crate) const ORDER_ITEM: u8 = 0x3e;
 pub(crate) const DEAD_LETTER: u8 = 0x40;
 pub(crate) const SLOT: u8 = 0x50;
 pub(crate) const UNRECEIVED: u8 = 0x58;
+pub(crate) const REJECTED_MESSAGE: u8 = 0x5a;
 pub(crate) const VARIANT: u8 = 0x5c;
 pub(crate) const LATER_EDITS: u8 = 0x5d;
 pub(crate) const EDITS: u8 = 0x5e;
@@ -131,6 +133,7 @@ pub(crate) const OF_INTERFACES: &[u8] = &[
     DEAD_LETTER,
     SLOT,
     UNRECEIVED,
+    REJECTED_MESSAGE,
     VARIANT,
     LATER_EDITS,
     EDITS,
@@ -233,6 +236,7 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
         Key::UnreceivedAnswer(id, at) => sequence(out, UNRECEIVED, *id, *at),
         Key::Variant(id, at) => sequence(out, VARIANT, *id, *at),
         Key::LaterEdits(id, at) => sequence(out, LATER_EDITS, *id, *at),
+        Key::RejectedMessage(id, at) => sequence(out, REJECTED_MESSAGE, *id, *at),
         Key::Edits(id, at) => sequence(out, EDITS, *id, *at),
         Key::KeptBody(id, at) => sequence(out, KEPT_BODY, *id, *at),
         Key::Fingerprint(id, at) => sequence(out, FINGERPRINT, *id, *at),
@@ -389,6 +393,7 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
         ORDER_ITEM => Key::OrderItem(id, rest.message()?, rest.number()?),
         ORDER_PART => Key::OrderPart(id, rest.message()?, rest.number()?),
         LATER_EDITS => Key::LaterEdits(id, rest.sequence()?),
+        REJECTED_MESSAGE => Key::RejectedMessage(id, rest.sequence()?),
         EDITS => Key::Edits(id, rest.sequence()?),
         KEPT_BODY => Key::KeptBody(id, rest.sequence()?),
         FINGERPRINT => match (rest.sequence()?, rest.array()) {
@@ -593,6 +598,7 @@ pub(crate) mod tests {
                 n
             )),
             (ids(), sequences()).prop_map(|(id, at)| Key::Edits(id, at)),
+            (ids(), sequences()).prop_map(|(id, at)| Key::RejectedMessage(id, at)),
             (ids(), bodies()).prop_map(|(id, at)| Key::Payload(id, at)),
             (ids(), bodies(), 0..33u8).prop_map(|(id, at, row)| Key::Headers(id, at, row)),
             (ids(), sequences()).prop_map(|(id, at)| Key::Record(id, at)),

@@ -78,6 +78,7 @@ pub fn follow_closed_rejections(state: &State, model: &mut Model) {
                 open.iter().any(|it| it.0.0 == *sequence) || !later.iter().any(is_copy)
             });
         }
+        modelled.release_rejected();
     }
 }
 

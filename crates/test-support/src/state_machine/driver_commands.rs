@@ -183,6 +183,7 @@ impl Driver {
                     code: "AE".into(),
                     text: "no".into(),
                     is_rejection: false,
+                    origin: None,
                     reply: None,
                 })
             }

@@ -313,6 +313,15 @@ impl KeyOrder {
             Command::ForgetFinished(ForgetFinished { interface, through }),
             Replica::Restarts,
         );
+        let destinations = self.interface().expect("it is there").destinations.len();
+        for destination in (0..).map(DestinationNumber).take(destinations) {
+            let dismiss = ordo_core::DismissRejections {
+                interface,
+                destination,
+                sequences: Vec::new(),
+            };
+            self.apply(Command::DismissRejections(dismiss), Replica::Restarts);
+        }
         let there = self.interface().expect("it is there");
         assert_eq!(
             (there.window(), there.backlog(), there.held_key_count()),
@@ -334,6 +343,7 @@ impl KeyOrder {
                     | Fingerprint(..)
                     | Key::KeptHeaders(..)
                     | Key::Reply(..)
+                    | Key::RejectedMessage(..)
             )
         };
         let left: Vec<_> = rows

@@ -67,6 +67,8 @@ pub struct InterfaceModel {
     pub orders: Vec<OrderModel>,
     /// Last sequence whose record may be gone.
     pub forgotten: u64,
+    /// Messages that late rejections keep, each with the root whose payload it keeps.
+    pub kept_rejected: Vec<(u64, Option<u64>)>,
     /// Last done message that is no longer known for being among the last ones.
     pub let_go: u64,
     /// Producers' sessions, the most recently active last.
@@ -543,6 +545,10 @@ impl InterfaceModel {
         let mut kept = self.messages.iter().skip(self.payloads_gone as usize);
         root > self.payloads_gone
             || self.is_in_use(root)
+            || self
+                .kept_rejected
+                .iter()
+                .any(|(_, kept)| *kept == Some(root))
             || kept.any(|m| m.root == root && m.keeps_root)
     }
 

@@ -264,6 +264,7 @@ impl Model {
             stored_ids: Default::default(),
             orders: Vec::new(),
             forgotten: 0,
+            kept_rejected: Vec::new(),
             let_go: 0,
             sessions: Vec::new(),
             unreceived: Vec::new(),

@@ -334,6 +334,9 @@ impl InterfaceModel {
         }
         let event = if c.is_rejection && self.level >= FeatureLevel::V5 {
             self.destinations[number].rejected_late.insert(c.sequence.0);
+            if self.level >= FeatureLevel::V7 && !self.is_kept_rejected(c.sequence.0) {
+                self.keep_rejected(c);
+            }
             EventKind::RejectedLate
         } else {
             EventKind::Noted
@@ -344,7 +347,38 @@ impl InterfaceModel {
 
     /// True while a message's record and events are kept.
     pub fn has_history(&self, sequence: u64) -> bool {
-        sequence > self.forgotten || self.dead_letters.iter().any(|l| l.key.0 == sequence)
+        sequence > self.forgotten
+            || self.is_kept_rejected(sequence)
+            || self.dead_letters.iter().any(|l| l.key.0 == sequence)
+    }
+
+    fn is_kept_rejected(&self, sequence: u64) -> bool {
+        self.kept_rejected.iter().any(|(kept, _)| *kept == sequence)
+    }
+
+    /// Without the leader's help, the root of a finished copy is known only for the last one that keeps it.
+    fn keep_rejected(&mut self, note: &NoteDelivery) {
+        let sequence = note.sequence.0;
+        let message = self.message(sequence).expect("in range");
+        let last_copy = self
+            .messages
+            .iter()
+            .rposition(|copy| copy.root == message.root && copy.keeps_root);
+        let is_known = note.origin.is_some()
+            || !message.is_finished()
+            || sequence > self.payloads_gone && last_copy == Some(sequence as usize - 1);
+        let root = if is_known { message.root } else { sequence };
+        self.kept_rejected
+            .push((sequence, self.is_stored(root).then_some(root)));
+    }
+
+    /// Stops keeping the messages whose late rejections are all closed.
+    pub fn release_rejected(&mut self) {
+        self.kept_rejected.retain(|(sequence, _)| {
+            self.destinations
+                .iter()
+                .any(|destination| destination.rejected_late.contains(sequence))
+        });
     }
 
     pub fn dismiss(&mut self, c: &DismissRejections) -> Result<Reply, Refusal> {

@@ -8,6 +8,7 @@ impl InterfaceModel {
     /// Releases, passes over, finishes and resolves until nothing more follows.
     pub fn settle(&mut self, now: u64) {
         while self.release_one() || self.pass_over_one() || self.finish_one(now) || self.screen() {}
+        self.release_rejected();
         if self.config.keep_payload_hours == 0 {
             self.payloads_gone = self.finished();
         }

@@ -471,6 +471,7 @@ impl Scenario {
                 code: "AE".to_owned(),
                 text: words.value("text").unwrap_or("late").to_owned(),
                 is_rejection: false,
+                origin: None,
                 reply: None,
             }),
             "discard" => Command::DiscardDeadLetter(DiscardDeadLetter {

@@ -153,6 +153,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 code: c.code,
                 text: c.text,
                 is_rejection: c.is_rejection,
+                origin: c.origin.map(Sequence),
                 reply: c.reply.map(reply_from_proto),
             }),
             From::Restore(c) => Command::Restore(Restore {

@@ -153,6 +153,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             code: c.code.clone(),
             text: c.text.clone(),
             is_rejection: c.is_rejection,
+            origin: c.origin.map(|origin| origin.0),
             reply: c.reply.as_deref().map(reply_to_proto),
         }),
         Command::Restore(c) => To::Restore(proto::Restore {

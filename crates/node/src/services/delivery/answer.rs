@@ -166,6 +166,7 @@ fn command_of(
                 text,
                 is_rejection,
                 reply: None,
+                origin: None,
             }));
         }
         if sequence > granted.checkpoint

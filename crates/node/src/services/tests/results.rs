@@ -598,6 +598,7 @@ async fn with_hide_reasons_only_a_reader_gets_what_a_receiver_wrote() {
         text: "MARK not found".into(),
         is_rejection: true,
         reply: None,
+        origin: None,
     });
     let context = secure.node.context();
     let apply = async |command| propose(context, None, command, Vec::new()).await.unwrap();

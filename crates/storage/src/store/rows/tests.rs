@@ -306,6 +306,15 @@ fn edits() -> impl Strategy<Value = (Key, Row)> {
     any::<u16>().prop_map(|edits| (Key::Edits(ID, Sequence(1)), Row::Edits(edits)))
 }
 
+fn rejected_message() -> impl Strategy<Value = (Key, Row)> {
+    any::<Option<u64>>().prop_map(|origin| {
+        (
+            Key::RejectedMessage(ID, Sequence(1)),
+            Row::RejectedMessage(origin.map(Sequence)),
+        )
+    })
+}
+
 fn unreceived() -> impl Strategy<Value = (Key, Row)> {
     (session(), message(), any::<u32>()).prop_map(|(session, message_id, hour)| {
         let row = UnreceivedAnswer {
@@ -650,7 +659,14 @@ fn every_kind() -> impl Strategy<Value = (Key, Row)> {
         producer(),
         prop_oneof![held_key(), access()],
         prop_oneof![order(), order_item(), order_part()],
-        prop_oneof![dead_letter(), slot(), unreceived(), variant(), edits()],
+        prop_oneof![
+            dead_letter(),
+            slot(),
+            unreceived(),
+            variant(),
+            edits(),
+            rejected_message()
+        ],
         prop_oneof![payload(), headers(), record(), event(), for_people()],
     ]
 }

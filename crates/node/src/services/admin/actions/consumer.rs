@@ -49,8 +49,8 @@ impl Consumer {
             return self.count_unmatched(&request).await;
         }
         let sequence = sequence_of("sequence", request.sequence)?;
-        let is_level_5 =
-            self.reader.read(false, |view| view.state.level()).await? >= FeatureLevel::V5;
+        let level = self.reader.read(false, |view| view.state.level()).await?;
+        let is_level_5 = level >= FeatureLevel::V5;
         let reply = request.reply.filter(|it| is_level_5 && !it.body.is_empty());
         let code = request.code.clone();
         let reply = reply
@@ -80,12 +80,21 @@ impl Consumer {
             );
             return Err(Failure::new(Reason::CapReached, text));
         }
+        let is_rejection = is_level_5 && (request.is_rejection || is_rejection_code(&request.code));
+        let origin = if is_rejection && level >= FeatureLevel::V7 {
+            let read = move |store: &StateStore| store.record(interface, sequence);
+            let record = self.reader.read_store(read).await?;
+            record.map(|record| record.body_of(sequence).origin())
+        } else {
+            None
+        };
         let note = NoteDelivery {
             interface,
             destination,
             sequence,
             epoch: Epoch(request.epoch),
-            is_rejection: is_level_5 && (request.is_rejection || is_rejection_code(&request.code)),
+            is_rejection,
+            origin,
             reply,
             code: request.code,
             text: request.text,

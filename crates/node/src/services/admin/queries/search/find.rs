@@ -1,17 +1,15 @@
 //! Finds messages in one interface: by what they have, or by when they came. A search by time across interfaces runs
 //! this for each of them.
 
-use super::dead_letters::Selection;
-use super::filter::Filter;
+use super::gaps::Expired;
 use super::query::{Query, accepted_ms};
 use super::times::{bisect, time_of_slot};
 use crate::leader::LeaderView;
 use crate::services::admin::arguments::page_of;
 use crate::services::admin::queries::Reader;
 use crate::services::response_size::ResponseSize;
-use ordo_core::{IndexKey, Interface, InterfaceConfig, InterfaceId, MessageKey, Sequence};
+use ordo_core::{IndexKey, Interface, InterfaceConfig, InterfaceId, Sequence};
 use ordo_storage::{StateStore, StoreError};
-use ordo_wire::convert::key_to_proto;
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -19,6 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
+
+/// Messages that have outlived the index, of which one query to the machine names the sequences.
+const OUTLIVED_AT_ONCE: usize = 1_000;
 
 /// What the state says of an interface that is searched.
 struct Searched {
@@ -32,8 +33,10 @@ struct Searched {
     /// The first unfinished message of the time asked for.
     first_unfinished: Sequence,
     /// What is found without the index: the message that deduplication knows by the id asked for, the origin itself, or
-    /// dead letters of the key, which stay when the terms of their messages are forgotten.
+    /// matches whose records have outlived their terms.
     known: Vec<Sequence>,
+    /// Present if records that have outlived their terms may be of the time asked for.
+    outlived: Option<Expired>,
 }
 
 impl Reader {
@@ -61,6 +64,10 @@ impl Reader {
                 finished,
                 disorder_ms,
                 first_unfinished: Sequence(border.copies_from),
+                outlived: there
+                    .outlived_after(after)
+                    .next()
+                    .and(Expired::of(there, from_ms)),
                 known: match id {
                     Some(id) => {
                         // They differ only if the message was corrected.
@@ -77,11 +84,9 @@ impl Reader {
         {
             return Err(not_indexed(header, name, &there.config));
         }
-        if let Some(key) = &query.key {
-            there.known = self
-                .dead_letters_with(name, &there, key, after, limit + 1)
-                .await?;
-        }
+        let query = Arc::new(query);
+        self.add_outlived(name, &mut there, &query, after, limit + 1)
+            .await?;
         let (last, is_by_time) = (there.last, query.is_by_time());
         let disorder_ms = there.disorder_ms;
         let from_ms = from_ms.saturating_sub(disorder_ms);
@@ -113,24 +118,50 @@ impl Reader {
         })
     }
 
-    /// Sequences of dead letters with a key.
-    async fn dead_letters_with(
+    /// Adds the matches whose records have outlived the index, until there are `limit` of them.
+    async fn add_outlived(
         &self,
         name: &str,
-        there: &Searched,
-        key: &MessageKey,
-        after: Sequence,
+        searched: &mut Searched,
+        query: &Arc<Query>,
+        mut after: Sequence,
         limit: usize,
-    ) -> Result<Vec<Sequence>, Failure> {
-        let filter = v1::DeadLetterFilter {
-            key: key_to_proto(Some(key)),
-            ..v1::DeadLetterFilter::default()
+    ) -> Result<(), Failure> {
+        let Some(expired) = searched.outlived.take() else {
+            return Ok(());
         };
-        let mut filter = Filter::of(name, &there.config, &filter)?;
-        // The terms of later messages are still there.
-        filter.through = Some(there.forgotten);
-        let selection = Selection::new(filter, limit, |_, at, _| at.sequence);
-        Ok(self.select(name, there.id, after, selection).await?.found)
+        if !self
+            .read_store(move |store: &StateStore| expired.reaches_range(store))
+            .await?
+        {
+            return Ok(());
+        }
+        let id = searched.id;
+        let forgotten = searched.forgotten;
+        let enough = searched.known.len() + limit;
+        while searched.known.len() < enough {
+            let look = move |interface: &Interface| -> Vec<Sequence> {
+                let outlived = interface.outlived_after(after).take(OUTLIVED_AT_ONCE);
+                outlived.filter(|sequence| *sequence <= forgotten).collect()
+            };
+            let sequences = self.read_again(name, id, look).await?;
+            let Some(last) = sequences.last() else {
+                break;
+            };
+            after = *last;
+            let query = Arc::clone(query);
+            let config = Arc::clone(&searched.config);
+            let read = move |store: &StateStore| {
+                query.among_outlived(store, id, &config, true, &sequences)
+            };
+            let found = self.read_store(read).await?;
+            searched
+                .known
+                .extend(found.into_iter().map(|(sequence, _)| sequence));
+        }
+        searched.known.sort_unstable();
+        searched.known.dedup();
+        Ok(())
     }
 }
 
@@ -183,7 +214,14 @@ impl Searched {
         if first >= end {
             first = self.first_unfinished.max(after.next());
         }
-        Ok((first.0..=self.last.0).map(Sequence).take(limit).collect())
+        let recent = (first.0..=self.last.0).map(Sequence);
+        Ok(self
+            .known
+            .iter()
+            .copied()
+            .chain(recent)
+            .take(limit)
+            .collect())
     }
 }
 

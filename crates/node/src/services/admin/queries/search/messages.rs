@@ -8,7 +8,7 @@ use super::walk::{Position, SLICE_WORK, Visit, Visitor, Walk};
 use crate::services::admin::arguments::page_of;
 use crate::services::admin::scope::Scope;
 use crate::services::response_size::ResponseSize;
-use ordo_core::{DeadLetterKey, Interface, InterfaceConfig, InterfaceId, Sequence};
+use ordo_core::{Interface, InterfaceConfig, InterfaceId, Sequence};
 use ordo_storage::{StateStore, StoreError, TermLookup};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, MatchedBy, Reason};
@@ -39,8 +39,8 @@ struct Probe {
     through: Option<Sequence>,
     is_readable: bool,
     hours: Vec<u32>,
-    /// Dead letters that have outlived the index rows of their keys.
-    old_dead_letters: Vec<DeadLetterKey>,
+    /// Messages whose records have outlived the index.
+    outlived: Vec<Sequence>,
     found: BTreeMap<Sequence, Match>,
 }
 
@@ -115,7 +115,7 @@ async fn by_terms(
         rows += slice
             .probes
             .iter()
-            .map(|it| it.old_dead_letters.len())
+            .map(|probe| probe.outlived.len())
             .sum::<usize>();
         // One more than is wanted shows whether the search has to go on.
         let wanted = limit - found.len() + 1;
@@ -158,7 +158,7 @@ impl Slice {
             through: None,
             is_readable: self.readable.contains(&interface.name),
             hours: Vec::new(),
-            old_dead_letters: Vec::new(),
+            outlived: Vec::new(),
             found: BTreeMap::new(),
         };
         if self.is_second_pass {
@@ -177,8 +177,8 @@ impl Slice {
                     .filter(|it| *it > after)
                     .map(|it| (it, Match::by(MatchedBy::MessageId))),
             );
-            if probe.is_readable && query.key.is_some() {
-                probe.add_old_dead_letters(interface, visit);
+            if probe.is_readable || query.id.is_some() {
+                probe.add_outlived(interface, visit);
             }
         }
         visit.spend(PROBE_WORK + probe.hours.len());
@@ -212,15 +212,13 @@ impl Slice {
             for (sequence, term) in result {
                 probe.found.insert(sequence, matches[term].clone());
             }
-            for at in &probe.old_dead_letters {
-                let dead_letter = store.stored_dead_letter(probe.interface, *at)?;
-                if dead_letter.is_some_and(|it| it.key() == self.query.key.as_ref()) {
-                    probe
-                        .found
-                        .entry(at.sequence)
-                        .or_insert(Match::by(MatchedBy::Key));
-                }
-            }
+            probe.found.extend(self.query.among_outlived(
+                store,
+                probe.interface,
+                &probe.config,
+                probe.is_readable,
+                &probe.outlived,
+            )?);
             if let Some(through) = probe.through {
                 probe.found.retain(|sequence, _| *sequence <= through);
             }
@@ -233,20 +231,14 @@ impl Slice {
 }
 
 impl Probe {
-    fn add_old_dead_letters(&mut self, interface: &Interface, visit: &mut Visit) {
-        let dead_letters = interface.dead_letters.iter_from(self.position.after.next());
-        for dead_letter in dead_letters.take_while(|it| it.sequence <= interface.forgotten_through)
-        {
-            let last = self.old_dead_letters.last().map(|at| at.sequence);
-            // All dead letters of a sequence have the same key.
-            if last == Some(dead_letter.sequence) {
-                continue;
-            }
+    fn add_outlived(&mut self, interface: &Interface, visit: &mut Visit) {
+        for sequence in interface.outlived_after(self.position.after) {
+            let last = self.outlived.last().copied();
             if visit.work == 0 && last.is_some() {
                 self.through = last;
                 return;
             }
-            self.old_dead_letters.push(dead_letter.at());
+            self.outlived.push(sequence);
             visit.spend(ROW_WORK);
         }
     }
@@ -267,9 +259,7 @@ impl Probe {
 }
 
 fn has_record(interface: &Interface, sequence: Sequence) -> bool {
-    sequence <= interface.last_sequence
-        && (sequence > interface.forgotten_through
-            || interface.dead_letters_of(sequence).next().is_some())
+    sequence <= interface.last_sequence && interface.has_history(sequence)
 }
 
 /// Reads the messages, and leaves out those that are no longer kept or are of another time.
@@ -310,7 +300,12 @@ async fn by_time(
     limit: usize,
 ) -> Result<Vec<Hit>, Failure> {
     let with_messages: Visitor<Vec<Position>> = |positions, interface, visit| {
-        if interface.last_sequence > visit.position.after.max(interface.forgotten_through) {
+        if interface.last_sequence > visit.position.after.max(interface.forgotten_through)
+            || interface
+                .outlived_after(visit.position.after)
+                .next()
+                .is_some()
+        {
             positions.push(visit.position.clone());
             visit.spend(SLICE_WORK / BY_TIME_PER_CALL);
         }

@@ -1,7 +1,8 @@
 //! What a search for messages looks for. Errors never repeat it: it may identify a patient.
 
 use ordo_core::limits::{HEADER_BYTES_MAX, NAME_BYTES_MAX};
-use ordo_core::{IndexKey, InterfaceConfig, MessageId, MessageKey, Sequence};
+use ordo_core::{IndexKey, InterfaceConfig, InterfaceId, MessageId, MessageKey, Sequence};
+use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::{check_bytes, message_key_of, uuid_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, MatchedBy};
@@ -113,6 +114,52 @@ impl Query {
             let name = name.as_deref().unwrap_or(CONTROL_ID);
             !config.indexed_headers.iter().any(|indexed| indexed == name)
         })
+    }
+
+    /// The matches among messages whose records have outlived the index.
+    pub(super) fn among_outlived(
+        &self,
+        store: &StateStore,
+        interface: InterfaceId,
+        config: &InterfaceConfig,
+        is_readable: bool,
+        sequences: &[Sequence],
+    ) -> Result<Vec<(Sequence, Match)>, StoreError> {
+        let mut found = Vec::new();
+        if sequences.is_empty() {
+            return Ok(found);
+        }
+        let wanted = self.terms(config, is_readable, &mut BTreeMap::new());
+        for (sequence, record) in store.records(interface, sequences)? {
+            let matched = if self.is_by_time() {
+                let is_in_time = record
+                    .listed_at()
+                    .is_none_or(|at| self.accepted.contains(&at.0));
+                is_in_time.then(|| Match::by(MatchedBy::Time))
+            } else if self.id == Some(record.message_id) {
+                Some(Match::by(MatchedBy::MessageId))
+            } else if self.origin == Some(record.body_of(sequence).origin()) {
+                Some(Match::by(MatchedBy::Sequence))
+            } else {
+                let key = record
+                    .details
+                    .as_ref()
+                    .and_then(|details| details.key.as_ref());
+                let mut terms: Vec<_> = key.into_iter().map(IndexKey::key).collect();
+                if self.header.is_some() && !config.indexed_headers.is_empty() {
+                    let headers = store.stored_headers(interface, sequence, &record)?;
+                    terms.extend(
+                        headers
+                            .iter()
+                            .map(|header| IndexKey::header(&header.name, &header.value)),
+                    );
+                }
+                let best = wanted.iter().find(|(term, _)| terms.contains(term));
+                best.map(|(_, matched)| matched.clone())
+            };
+            found.extend(matched.map(|matched| (sequence, matched)));
+        }
+        Ok(found)
     }
 
     /// What to look up in an interface's index, the best match first. `hashed` keeps the terms of headers by name.

@@ -297,7 +297,7 @@ fn visit(
         sources.push(Source::of(interface, &plan.criteria, visit)?);
     }
     let source = sources.last_mut().filter(|it| it.id == interface.id)?;
-    source.add_dead_letters(interface, &plan.criteria, visit)
+    source.add_outlived(interface, &plan.criteria, visit)
 }
 
 impl Plan {

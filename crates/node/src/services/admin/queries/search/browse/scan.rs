@@ -1,6 +1,7 @@
 //! Finds the matches in a range of one interface's sequences, a window at a time.
 //!
-//! The oldest sequences are known only from their dead letters. Then come those with records, of which the index names
+//! The oldest sequences are kept only for dead letters and open late rejections.
+//! Then come those with records, of which the index names
 //! the candidates if the filters have a term, and the blocks that have no match. Then come those with slots.
 
 use super::LIMITS;
@@ -108,8 +109,8 @@ impl Scan {
         } else if wants_waiting {
             (part, Vec::new())
         } else if is_old {
-            let dead_letters = source.dead_letters_in(&part).iter().copied();
-            let window = self.first_of(&part, dead_letters);
+            let outlived = source.outlived_in(&part).iter().copied();
+            let window = self.first_of(&part, outlived);
             self.finished(source, reading, window, false)?
         } else if criteria.is_by_reply() && first < indexed_from {
             self.gaps
@@ -300,7 +301,6 @@ impl Scan {
         self.work += sequences.len() * if are_far { LOOKUP_WORK } else { 1 };
         let sequences = Vec::from_iter(sequences.into_iter().map(Sequence));
         let (there, mut candidates) = ((&*source.config, &source.destinations[..]), Vec::new());
-        let mut header_bytes = 0;
         for (sequence, record) in self
             .direction
             .ordered(store.records(source.id, &sequences)?.into_iter())
@@ -336,17 +336,12 @@ impl Scan {
                 candidates.push(candidate);
                 continue;
             };
-            // A dead letter outlives its terms, but has its headers.
-            let body = store.body(source.id, candidate.body, record.header_rows)?;
-            candidates.extend(
-                body.filter(|it| it.headers.contains(header))
-                    .map(|_| candidate),
-            );
-            self.work += LOOKUP_WORK + record.payload_bytes as usize / BYTES_PER_WORK;
-            header_bytes += record.payload_bytes as usize;
-            if header_bytes >= WINDOW_BYTES {
-                return Ok((self.direction.through(&covered, sequence.0), candidates));
+            // This record has outlived its terms.
+            let headers = store.stored_headers(source.id, sequence, &record)?;
+            if headers.contains(header) {
+                candidates.push(candidate);
             }
+            self.work += LOOKUP_WORK;
         }
         Ok((covered, candidates))
     }
@@ -389,12 +384,12 @@ impl Scan {
         Ok(matches)
     }
 
-    /// Notes the messages of a range before `examined_from` that have records, but are no dead letters.
+    /// Notes the messages of a range before `examined_from` that have records, but whose payloads nothing keeps.
     fn note_expired_payloads(&mut self, source: &Source, covered: &Range<u64>) {
         let recorded = overlap(covered, &(source.recorded_from..u64::MAX));
         let mut from = recorded.start;
         for until in source
-            .dead_letters_in(&recorded)
+            .outlived_in(&recorded)
             .iter()
             .copied()
             .chain([recorded.end])

@@ -60,16 +60,16 @@ pub(super) struct Source {
     pub(super) latest_ms: u64,
     /// By so much its times are out of order; 0 unless the filters have a time range.
     pub(super) disorder_ms: u64,
-    /// Earlier sequences have records only if they are dead letters.
+    /// Earlier sequences have records only if they are in `outlived`.
     pub(super) recorded_from: u64,
-    /// Earlier sequences can match only if they are dead letters: the others' records or payloads are gone.
+    /// Earlier sequences can match only if they are in `outlived`: the others' records or payloads are gone.
     pub(super) examined_from: u64,
     /// Advances when the machine thread is asked again.
     pub(super) unfinished_from: u64,
     /// Follows the last sequence that there was when the call began.
     end: u64,
-    /// Sequences of the dead letters before `examined_from`, ascending.
-    dead_letters: Vec<u64>,
+    /// Sequences of the dead letters and open late rejections before `examined_from`, ascending.
+    outlived: Vec<u64>,
     /// Bodies that an operator has put in the place of those that slots and records name.
     pub(super) edited: BTreeMap<u64, BodyId>,
     /// The slots that were last looked at, and the candidates among them by sequence.
@@ -121,7 +121,7 @@ impl Source {
             examined_from: gone.0 + 1,
             unfinished_from: interface.finished_through().0 + 1,
             end: interface.last_sequence.0 + 1,
-            dead_letters: Vec::new(),
+            outlived: Vec::new(),
             edited: edited.collect(),
             slots: Default::default(),
             originals: BTreeMap::new(),
@@ -141,8 +141,9 @@ impl Source {
         Some(source)
     }
 
-    /// Notes dead letters until the slice's work is spent. Returns the last sequence that is done, if some are left.
-    pub(super) fn add_dead_letters(
+    /// Notes dead letters until the slice's work is spent, and after the last one the open late rejections.
+    /// Returns the last sequence that is done, if some are left.
+    pub(super) fn add_outlived(
         &mut self,
         interface: &Interface,
         criteria: &Criteria,
@@ -161,7 +162,7 @@ impl Source {
                 if visit.work == 0 && last.is_some() {
                     return last;
                 }
-                self.dead_letters
+                self.outlived
                     .extend(Some(sequence.0).filter(|it| *it < self.examined_from));
             }
             // One that is being redriven in place says nothing of the message as it is now.
@@ -172,6 +173,19 @@ impl Source {
             }
             last = Some(sequence);
             visit.spend(1);
+        }
+        let dead_letters = self.outlived.len();
+        let rejected = interface
+            .rejected_messages
+            .iter_from(Sequence::ZERO)
+            .map(|sequence| sequence.0);
+        self.outlived
+            .extend(rejected.take_while(|sequence| *sequence < self.examined_from));
+        if self.outlived.len() > dead_letters {
+            visit.spend(self.outlived.len() - dead_letters);
+            // A stable sort merges the two runs in one pass.
+            self.outlived.sort();
+            self.outlived.dedup();
         }
         None
     }
@@ -240,20 +254,20 @@ impl Source {
 
     /// From the first sequence that is kept to the last one.
     fn sequences(&self) -> Range<u64> {
-        let first = self.dead_letters.first();
+        let first = self.outlived.first();
         first.map_or(self.recorded_from, |it| self.recorded_from.min(*it))..self.end
     }
 
-    /// The dead letters of a range that is before `examined_from`.
-    pub(super) fn dead_letters_in(&self, range: &Range<u64>) -> &[u64] {
-        let from = self.dead_letters.partition_point(|it| *it < range.start);
-        let later = &self.dead_letters[from..];
+    /// The messages that are kept of a range that is before `examined_from`.
+    pub(super) fn outlived_in(&self, range: &Range<u64>) -> &[u64] {
+        let from = self.outlived.partition_point(|it| *it < range.start);
+        let later = &self.outlived[from..];
         &later[..later.partition_point(|it| *it < range.end)]
     }
 
     /// The number of messages that are kept of a range.
     pub(super) fn count(&self, range: &Range<u64>) -> u64 {
-        let old = self.dead_letters_in(&overlap(range, &(0..self.recorded_from)));
+        let old = self.outlived_in(&overlap(range, &(0..self.recorded_from)));
         old.len() as u64 + length(&overlap(range, &(self.recorded_from..self.end)))
     }
 
@@ -333,7 +347,7 @@ impl Source {
         count: usize,
     ) -> Result<(u64, Option<u64>), StoreError> {
         let old = self
-            .dead_letters_in(&(from..self.recorded_from))
+            .outlived_in(&(from..self.recorded_from))
             .iter()
             .copied();
         let all = old.chain(from.max(self.recorded_from)..self.unfinished_from);
