@@ -200,8 +200,12 @@ impl Plan {
     /// Identifies the changes, and the instances that they are for.
     pub fn id(&self) -> String {
         crate::instance::plan_id(self.steps.iter().map(|step| {
-            let change = (&step.name, &step.change);
-            (self.instance_of(step), format!("{change:?}"))
+            let mut encoded = Vec::new();
+            step.change.encode(&mut encoded);
+            (
+                self.instance_of(step),
+                format!("{} {}", step.name, Uuid::new_v5(&Uuid::nil(), &encoded)),
+            )
         }))
     }
 

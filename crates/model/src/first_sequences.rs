@@ -96,7 +96,7 @@ impl FirstSequences {
         let steps = steps.map(|it| {
             (
                 it.instance.as_str(),
-                format!("first {:?}", it.first_sequence),
+                instance::step(("first", it.first_sequence)),
             )
         });
         Ok(ControlPlan {

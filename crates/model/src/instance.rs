@@ -54,6 +54,11 @@ pub async fn complete(admin: &Admin, mut items: Vec<(&str, &mut String)>) -> Res
     Ok(())
 }
 
+/// The text of a plan's step. It is JSON, which, unlike the output of `Debug`, stays the same between versions.
+pub fn step(values: impl serde::Serialize) -> String {
+    serde_json::json!(values).to_string()
+}
+
 /// The id of a plan, written `DIGEST@INCARNATION`. Each step is an instance, and a text that says what is done there.
 pub fn plan_id<'a>(steps: impl IntoIterator<Item = (&'a str, String)>) -> String {
     let (mut digest, mut incarnation) = (Uuid::nil(), None);
@@ -90,7 +95,7 @@ pub fn release_plan_id_of(interfaces: &[Interface], ingest: bool, delivery: bool
     }
     let steps = steps
         .iter()
-        .map(|(instance, ended)| (instance.as_str(), format!("release {ended:?}")));
+        .map(|(instance, ended)| (instance.as_str(), step(("release", ended))));
     plan_id(steps)
 }
 

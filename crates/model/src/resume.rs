@@ -240,7 +240,7 @@ impl ResumePlan {
     fn identified(mut self) -> Self {
         self.plan_id = instance::plan_id(self.deliveries.iter().map(|it| {
             let head = (&it.destination, it.sequence, it.held.then_some(it.turn));
-            (it.instance.as_str(), format!("resume {head:?}"))
+            (it.instance.as_str(), instance::step(("resume", head)))
         }));
         self
     }

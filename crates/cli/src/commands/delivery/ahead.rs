@@ -49,7 +49,7 @@ pub async fn run(
             &it.destination,
             it.ahead.map(|ahead| ahead.through_sequence),
         );
-        (it.instance.as_str(), format!("received {mark:?}"))
+        (it.instance.as_str(), instance::step(("received", mark)))
     }));
     expected.check(&plan_id)?;
     let mark = async |held: &Held, through| {
