@@ -386,6 +386,22 @@ groups:
           summary: "Interfaces whose receiver sent rejections that match no message: {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-rejection-matches-no-message
 
+      - alert: OrdoRepairDiffers
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="repair_differs"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Interfaces on which a repair differs from its preview: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-repair-is-open
+
+      - alert: OrdoRepairOpen
+        expr: max by (job, kind) (ordo_problem_interfaces{kind=~"repair_unfinished|repair_unchecked"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Interfaces whose repair is unfinished or unchecked: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-repair-is-open
+
       - alert: OrdoReceiverBehind
         expr: max by (job, kind) (ordo_problem_interfaces{kind="receiver_behind"}) > 0
         for: 1m

@@ -4,7 +4,7 @@
 //! command that is said to have an actor never took effect.
 
 use crate::run::Notes;
-use crate::world::Scenario::{self, Disaster, Faults, Gateway};
+use crate::world::Scenario::{self, Disaster, Faults, Gateway, Repairs};
 use Coverage::{Actor, NoActor};
 use ordo_core::{Command, Refusal, Reply};
 
@@ -44,12 +44,12 @@ table! {
     ReleaseInterfaces | MarkReceived => Actor(Disaster),
     // The gateway.
     TrackReplies | CountUnmatched => Actor(Gateway),
+    // Repairs, and the leader when an hour of retention lasts a second.
+    RepairMessages | ManageRepair | ForgetFinished | ForgetIds => Actor(Repairs),
 
     Restore => NoActor("disasters apply it offline, without a leader"),
-    RepairMessages => NoActor("the checks know no withdrawn copies; the property test of repairs searches it"),
     DismissUnmatched | DismissOverdue => NoActor("the checks of the gateway need the problems that they would end"),
     HashState => NoActor("the checker compares the replicas itself"),
-    ForgetFinished | ForgetIds => NoActor("records are kept for a day at least, and a run lasts minutes"),
     QuarantineInterface | RepairInterface => NoActor("they follow a broken invariant, which fails a run"),
     SkipDelivery | ResumeDelivery => NoActor("the operator makes the same decisions with Resolve"),
     DiscardDeadLetters => NoActor("the operator discards one at a time, through the same function of apply"),

@@ -235,6 +235,7 @@ fn check_fault_coverage(total: &SweepTotal, scenario: Scenario) -> Result<()> {
         Scenario::Faults => (&MUST_HAPPEN[..], ENOUGH_SEEDS),
         Scenario::Disaster => (DISASTER_COVERAGE, ENOUGH_DISASTERS),
         Scenario::Gateway => (GATEWAY_COVERAGE, ENOUGH_SEEDS),
+        Scenario::Repairs => (ordo_oracle::repairs::COVERAGE, ENOUGH_SEEDS),
         Scenario::Members => (MEMBERS_COVERAGE, ENOUGH_SEEDS),
         Scenario::Partial => (PARTIAL_COVERAGE, ENOUGH_PARTIAL),
         Scenario::Progress => (PROGRESS_COVERAGE, ENOUGH_PARTIAL),

@@ -7,6 +7,7 @@ mod injection;
 mod members;
 mod partial;
 mod progress;
+mod repairs;
 
 use crate::access::Secure;
 use crate::bugs::Bug;
@@ -76,6 +77,8 @@ pub enum Scenario {
     Members,
     /// Two gateways carry HL7 orders from wards to a laboratory.
     Gateway,
+    /// An operator repairs incidents, and acts on what the repairs have made, while records expire.
+    Repairs,
 }
 
 /// Everything but the seed that determines a run.
@@ -214,8 +217,16 @@ pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
             )
         }
         Scenario::Gateway => {
-            let mut world = World::with_gateways(seed, root, &notes);
+            let mut world =
+                World::with_clients(seed, root, &notes, crate::hospital::Hospital::open);
             (catch_panic(&notes, || world.carry_orders()), world.now_ms())
+        }
+        Scenario::Repairs => {
+            let mut world = World::with_clients(seed, root, &notes, repairs::Analyst::open);
+            (
+                catch_panic(&notes, || world.repair_incidents()),
+                world.now_ms(),
+            )
         }
         Scenario::Members => {
             let mut run = Members::new(seed, root, &notes);

@@ -120,6 +120,7 @@ section_sweep() {
     "$target/debug/simulations" --scenario progress --replay 3 --seeds 42 --jobs "$(nproc)"
     "$target/debug/simulations" --scenario members --replay 2 --seeds 100 --jobs "$(nproc)"
     "$target/debug/simulations" --scenario gateway --replay 2 --seeds 100 --jobs "$(nproc)"
+    "$target/debug/simulations" --scenario repairs --replay 2 --seeds 100 --jobs "$(nproc)"
     # A watch is on a node that is removed, which leaves a single member.
     "$target/debug/simulations" --scenario progress --seed 1406
 }

@@ -37,6 +37,7 @@ section_simulations() {
     # A request arrives at the instant at which the previous one is answered.
     nice -n 5 "$target/debug/simulations" --scenario members --seed 1291
     nice -n 5 "$target/debug/simulations" --scenario gateway --seeds 8 --jobs "$(nproc)"
+    nice -n 5 "$target/debug/simulations" --scenario repairs --replay 1 --seeds 8 --jobs "$(nproc)"
 }
 
 section_processes() {

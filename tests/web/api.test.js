@@ -454,6 +454,15 @@ test("deliveries are resumed, skipped, canceled and repeated", async () => {
   assert.deepEqual(await consume("lab", 1), ["edited"]);
   const undo = await admin.post("messages/repair", { ...again, edit: { from_original: true } });
   assert.deepEqual([undo.steps, undo.findings[0].reason], [[], "edited"]);
+  const repaired = { interface: again.interface };
+  const [{ first_sequence }] = (await admin.post("messages/repair", again)).steps;
+  await admin.post("message/cancel", { ...repaired, sequence: first_sequence, destination: "default" });
+  const open = await until("the difference", async () => {
+    const now = await admin.post("interface/open-repair", repaired);
+    return now.interfaces[0].phase === "differs" && now;
+  });
+  assert.equal(open.interfaces[0].differences[0].kind, "withdrawn");
+  assert.deepEqual((await admin.post("interface/open-repair", { ...repaired, accept: open.plan_id })).interfaces, []);
 });
 
 test("an interface starts held at a sequence, and is switched back and over", async () => {

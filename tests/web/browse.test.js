@@ -304,9 +304,8 @@ test("a wrong mapping is found and repaired", async () => {
   await analyst.press("Resend all matches");
   assert.match(await analyst.text(), /Resend 2 messages/);
   await analyst.navigate(() => analyst.page.goBack());
-  await analyst.main.getByText("Reprocess from the originals").click();
   await analyst.press("Reprocess all matches");
-  assert.match(await analyst.text(), /new version of 1 waiting.*lis already has 2 of these.*side effects happen again/s);
+  assert.match(await analyst.text(), /lis already has 2 of these.*new version of 1 waiting.*side effects happen again/s);
   assert.match(await analyst.confirm("Reprocess 3 messages", "mapping fixed"), /Done.*from #4 on/s);
   await analyst.open("/message?interface=lab/map&sequence=3");
   assert.match(await analyst.text(), /Withdrawn by a repair/);
@@ -326,6 +325,45 @@ test("a wrong mapping is found and repaired", async () => {
   assert.match(await analyst.confirm("Edit and resend 1 message", "wrong test"), /Done/);
   await untilDelivered();
   assert.deepEqual(lab.received.slice(before + 3), [right[1].replace("RIGHT", "OTHER"), right[2]]);
+});
+
+test("one page leads through a repair, and through what differs from its preview", async () => {
+  const settle = (text) =>
+    until(text, async () => {
+      await analyst.open("/repairs?prefix=lab/fix");
+      return (await analyst.text()).includes(text);
+    });
+  for (const name of ["lab/fix1", "lab/fix2"]) {
+    await cluster.ordo("interface", "create", name, "--stage=map", "--keep-payload=1d", "--keep-original");
+    await api.send(name, "CBC");
+  }
+  await analyst.open("/repairs");
+  await field("Interface prefix").fill("lab/fix");
+  await analyst.press("Begin a repair");
+  await analyst.follow("Hold deliveries");
+  await analyst.confirm("Hold the deliveries of 2 interfaces", "wrong mapping");
+  await analyst.follow("Continue");
+  await analyst.main.getByLabel("From", { exact: true }).fill("2020-01-01T00:00");
+  await analyst.press("Reprocess");
+  assert.equal(await analyst.main.locator("#preview .notice").count(), 0);
+  assert.doesNotMatch(await analyst.text(), /\b(tail|turn|instance)\b/i);
+  await analyst.press("Reprocess 2 messages");
+  await settle("No repair is open");
+
+  for (const [sequence, link, button] of [
+    ["2", "Repair again", "Reprocess 1 message"],
+    ["3", "Accept the differences", "Accept 1 difference"],
+  ]) {
+    await cluster.ordo("cancel", "lab/fix2", sequence, "--destination=default");
+    await settle("was canceled or discarded");
+    await analyst.follow(link);
+    await analyst.press(button);
+    await settle("No repair is open");
+  }
+  await analyst.follow("Resume deliveries");
+  await analyst.press("Resume the deliveries of 2 interfaces");
+  assert.match(await cluster.ordo("consume", "lab/fix1", "--count=2"), /RIGHT/);
+  for (const name of ["lab/fix1", "lab/fix2"]) await cluster.ordo("interface", "delete", name, "--discard");
 });
 
 test("counts by day tell messages from copies, and their bars lead to the messages", async () => {

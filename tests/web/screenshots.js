@@ -30,8 +30,7 @@ try {
   assert.equal(await user.open(`/messages?interface=${name}`), 200);
   await save("messages");
 
-  await user.main.getByText("Reprocess from the originals").click();
-  for (const destination of await user.main.locator("details").getByRole("checkbox").all()) await destination.check();
+  for (const destination of await user.main.locator("#reprocess").getByRole("checkbox").all()) await destination.check();
   await user.press("Reprocess all matches");
   assert.match(await user.text(), /Your reason/);
   await user.main.getByLabel("Your reason").fill("The mapping of test codes was wrong");

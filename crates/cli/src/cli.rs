@@ -10,8 +10,8 @@ use ordo_demo as demo;
 use crate::args::Global;
 use crate::commands::{
     access, apply, audit, backup, cancel, cert, cluster, completions, config, consume, context,
-    delivery, dlq, gateway, held, interface, manpages, message, order, produce, resend, resolve,
-    restore, serve, token, watch, web, why, work,
+    delivery, dlq, gateway, held, interface, manpages, message, order, produce, repair, resend,
+    resolve, restore, serve, token, watch, web, why, work,
 };
 use crate::commands::{clients, dev, status};
 
@@ -102,6 +102,9 @@ pub enum Command {
     Cancel(cancel::Args),
     /// Resend, correct or reprocess messages.
     Resend(resend::Args),
+    /// Show, repeat, accept and abandon open repairs.
+    #[command(subcommand)]
+    Repair(repair::Command),
     /// Count, list, show, redrive, edit, discard and export dead letters.
     #[command(subcommand)]
     Dlq(dlq::Command),
@@ -174,6 +177,7 @@ impl Cli {
             Command::Resolve(args) => resolve::run(global, args).await?,
             Command::Cancel(args) => cancel::run(global, args).await?,
             Command::Resend(args) => resend::run(global, args).await?,
+            Command::Repair(command) => repair::run(global, command).await?,
             Command::Dlq(command) => dlq::run(global, command).await?,
             Command::Delivery(command) => delivery::run(global, command).await?,
             Command::Cluster(command) => cluster::run(global, command).await?,

@@ -11,7 +11,7 @@ const GROUPS: [(&str, &str); 8] = [
     ("Getting started", "demo dev"),
     ("Messaging", "interface apply produce order work consume"),
     ("Monitoring", "status why held message watch clients audit"),
-    ("Repair", "resolve dlq resend cancel delivery"),
+    ("Repair", "resolve dlq resend repair cancel delivery"),
     ("Server", "serve gateway web config"),
     ("Cluster", "cluster backup restore bench"),
     ("Security", "cert token access"),

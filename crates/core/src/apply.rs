@@ -38,6 +38,8 @@ mod release;
 mod remember;
 mod remove_destination;
 mod repair;
+mod repair_check;
+mod repair_copies;
 mod report;
 mod resolve;
 mod restore;
@@ -101,6 +103,7 @@ impl CommandContext<'_> {
             Command::Resend(command) => self.resend(command),
             Command::Reprocess(command) => self.reprocess(command),
             Command::RepairMessages(command) => self.repair_messages(command),
+            Command::ManageRepair(command) => self.manage_repair(command),
             Command::DismissRejections(command) => self.dismiss_rejections(command),
             Command::BeginOrder(command) => self.begin_order(command.clone()),
             Command::AddItems(command) => self.add_items(command),

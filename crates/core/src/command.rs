@@ -35,7 +35,10 @@ pub use migration::{
 };
 pub use order::{AbandonOrder, AddItems, BeginOrder, ExpireOrder, FinishOrder, NewItem};
 pub use producer::{ForgetIds, Ingest, RefuseIngest, SetProducerSequence};
-pub use repair::{RepairBasis, RepairChange, RepairCopy, RepairMessages, RepairPart};
+pub use repair::{
+    ManageRepair, RepairBasis, RepairChange, RepairCopy, RepairMessages, RepairPart, RepairRedrive,
+    RepairStep,
+};
 pub use restore::{MarkReceived, ReleaseInterfaces, Restore};
 pub use stage::{ChainedOutcome, ExpireDeadline, Loss, Outcome, ProbeStage, Report};
 
@@ -135,6 +138,7 @@ pub enum Command {
     Resend(Resend),
     Reprocess(Reprocess),
     RepairMessages(Box<RepairMessages>),
+    ManageRepair(Box<ManageRepair>),
     DismissRejections(DismissRejections),
     BeginOrder(BeginOrder),
     AddItems(AddItems),
@@ -199,6 +203,7 @@ impl Command {
             Self::Resend(command) => command.interface,
             Self::Reprocess(command) => command.interface,
             Self::RepairMessages(command) => command.interface,
+            Self::ManageRepair(command) => command.interface,
             Self::DismissRejections(command) => command.interface,
             Self::BeginOrder(command) => command.interface,
             Self::AddItems(command) => command.interface,

@@ -146,10 +146,10 @@ impl BodyId {
         (self.0 >> ORIGIN_BITS) as u16
     }
 
-    /// Where the payload with which its origin was ingested is kept, if the interface keeps originals.
+    /// Where its payload is kept as it was before any stage, if the interface keeps originals.
     #[must_use]
     pub const fn original(self) -> Self {
-        self.edited(u16::MAX)
+        self.edited(u16::MAX - self.edits())
     }
 
     /// Another body of the same origin.

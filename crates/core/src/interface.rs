@@ -18,6 +18,7 @@ mod extras;
 mod held_keys;
 mod kept_bodies;
 mod known;
+mod lineage;
 mod migration;
 mod orders;
 mod reentered;
@@ -50,10 +51,12 @@ pub use details::{Details, GivenUp};
 pub use extras::InterfaceExtras;
 pub use held_keys::HeldKey;
 pub use kept_bodies::KeptBody;
+pub use lineage::{EditStart, Lineage, OperatorEdit};
 pub use orders::{Order, OrderItem, OrderRow};
 pub use rejected::RejectedMessages;
 pub use repairs::{
-    REPAIR_HOLD_REASON, RepairProgress, Repairs, UnfinishedRepair, WaitingCopy, WaitingPlace,
+    OpenRepairs, REPAIR_HOLD_REASON, RepairCheck, RepairHold, RepairProgress, RepairVerdict,
+    Repairs, StoredRepair, UnfinishedRepair, WaitingCopy, WaitingPlace,
 };
 pub use restored::{Branch, Receiver, ReceiverAhead, Restored};
 pub use settlement::{
@@ -535,6 +538,8 @@ impl Interface {
                 new.change_details(|details| {
                     details.since = self.watermark;
                     details.extension.operator_holds = shared_holds.to_vec();
+                    details.extension.repair_hold =
+                        held.and_then(|other| other.extension.repair_hold.clone());
                 });
                 new
             }

@@ -87,6 +87,8 @@ pub const REPAIR_SEQUENCES_MAX: usize = 200_000;
 pub const REPAIR_ID_BYTES_MAX: usize = 64;
 /// Finished repairs whose ids an interface remembers.
 pub const REPAIRS_REMEMBERED: usize = 32;
+/// Separate runs of copies in the check of a repair. A further one is merged with the last.
+pub const REPAIR_RUNS_MAX: usize = 64;
 /// Sequences since its plan among which the last command of a repair looks for new messages.
 pub const REPAIR_ARRIVALS_MAX: u64 = 10_000;
 /// Headers by whose values an interface's messages can be found.

@@ -342,11 +342,16 @@ pub enum Refusal {
     )]
     OvertakesHeld(Sequence),
     #[error(
-        "the interface has an unfinished repair; wait for it, or complete it with `ordo resend INTERFACE --finish`"
+        "the interface has an unfinished repair; wait for it, or complete it with `ordo resend INTERFACE --finish`, \
+         or see `ordo repair show`"
     )]
     RepairUnfinished,
     #[error("the messages have changed since the repair was planned")]
     RepairOutdated,
+    #[error("an operator has abandoned this repair; begin a new one with a dry run")]
+    RepairAbandoned,
+    #[error("the differences have changed since they were listed; see `ordo repair show`")]
+    DifferencesChanged,
     #[error("{0:?} does not exist; see `ordo token list`")]
     UnknownToken(String),
     #[error("{0:?} is revoked; create the token again first")]

@@ -263,6 +263,11 @@ impl State {
             }
         }
         let share = self.totals.share(self.interfaces.len());
+        if interface.repairs.keep_messages(self.level) {
+            return interface
+                .knows_too_much(share, now)
+                .then_some(interface.forgotten_through);
+        }
         let forgets = through > interface.forgotten_through
             || interface.bodies_over_through(now) > interface.bodies_forgotten_through
             || interface.knows_too_much(share, now);

@@ -271,6 +271,7 @@ fn dead_letters(measured: &mut Measured) {
     let (interface, sequences) = (large.id(), || (1..=BULK).map(Sequence));
     let keys = || sequences().map(DeadLetterKey::of).collect();
     let resent = |sequence| ResendMessage {
+        lineage: None,
         sequence,
         message_id: MessageId(Uuid::from_u128(sequence.0.into())),
         digest: Digest([0; 16]),
@@ -300,6 +301,7 @@ fn dead_letters(measured: &mut Measured) {
             messages: sequences().map(resent).collect(),
         }),
         Command::RepairMessages(Box::new(RepairMessages {
+            key: None,
             mends: None,
             interface,
             id: "id".to_owned(),
@@ -353,6 +355,10 @@ fn dead_letters(measured: &mut Measured) {
                 ordo_core::limits::IDS_FORGOTTEN_AT_ONCE
             ],
         }),
+        Command::ManageRepair(Box::new(ordo_core::ManageRepair {
+            interface,
+            step: ordo_core::RepairStep::Abandon("id".to_owned()),
+        })),
         Command::DismissOverdue(ordo_core::DismissOverdue {
             interface,
             destination: DestinationNumber(0),
@@ -497,7 +503,7 @@ macro_rules! kinds {
 }
 
 kinds!(
-    HashState CountUnmatched DismissUnmatched TrackReplies DismissOverdue ForgetIds
+    ManageRepair HashState CountUnmatched DismissUnmatched TrackReplies DismissOverdue ForgetIds
     Ingest RefuseIngest Report Loss Grant GrantEnd Answer CreateInterface UpdateInterface DiscardDeadLetter RedriveDeadLetter
     ForgetFinished QuarantineInterface RepairInterface SkipDelivery ResumeDelivery NoteDelivery SetProducerSequence ProbeStage
     ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder

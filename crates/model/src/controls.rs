@@ -290,8 +290,15 @@ impl ControlPlan {
                     matches!(control, Control::EndHold { .. }).then_some(at.turn),
                 )
             });
-            let step = (&control, Vec::from_iter(places), it.refusal.is_empty());
-            (it.instance.as_str(), format!("{step:?}"))
+            let what = match &control {
+                Control::Hold { reason } => ("hold", Some(reason)),
+                Control::EndHold { reason } => ("end hold", reason.as_ref()),
+                Control::SwitchBack => ("switch back", None),
+                Control::SwitchOver => ("switch over", None),
+                Control::SetFirstSequence => ("first", None),
+            };
+            let step = (what, Vec::from_iter(places), it.refusal.is_empty());
+            (it.instance.as_str(), instance::step(step))
         }));
         Ok(Self {
             plan_id,
@@ -403,7 +410,12 @@ impl PlannedDestination {
         control: &Control,
         are_holds_added: bool,
     ) -> (bool, Self) {
-        let all = Vec::from_iter(OperatorHold::all(state).into_iter().map(|it| it.reason));
+        let all = Vec::from_iter(
+            OperatorHold::all(state)
+                .into_iter()
+                .filter(|hold| !hold.is_of_repair)
+                .map(|it| it.reason),
+        );
         let may_add = all.is_empty() || are_holds_added;
         let mut planned = Self {
             name: state.name.clone(),
@@ -517,6 +529,7 @@ mod tests {
         let state = |(name, reason): &(&str, Option<&str>)| proto::DestinationState {
             name: (*name).to_owned(),
             operator_hold: reason.map(|reason| proto::OperatorHold {
+                is_of_repair: false,
                 since_ms: 1,
                 reason: reason.to_owned(),
             }),

@@ -160,6 +160,8 @@ pub struct RedriveRow {
     pub overtaken_by: u64,
     /// Number of later messages with the same key that are delivered before it.
     pub overtaken_by_key: u64,
+    /// True if later records have expired, so that `overtaken_by_key` may be too low.
+    pub is_order_unknown: bool,
 }
 
 impl From<proto::Redrive> for RedriveRow {
@@ -171,6 +173,7 @@ impl From<proto::Redrive> for RedriveRow {
             redriven_as: wire.redriven_as,
             overtaken_by: wire.overtaken_by,
             overtaken_by_key: wire.overtaken_by_key,
+            is_order_unknown: wire.is_order_unknown,
         }
     }
 }
@@ -196,7 +199,11 @@ impl Row for RedriveRow {
             goes.to_owned(),
             unless_zero(self.redriven_as),
             self.overtaken_by.to_string(),
-            self.overtaken_by_key.to_string(),
+            if self.is_order_unknown {
+                "unknown".to_owned()
+            } else {
+                self.overtaken_by_key.to_string()
+            },
         ]
     }
 }

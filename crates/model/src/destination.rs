@@ -47,6 +47,8 @@ pub struct Destination {
     pub operator_hold: Option<OperatorHold>,
     /// One for each reason, oldest first. Nothing is sent until all have ended. They are independent of `held`.
     pub operator_holds: Vec<OperatorHold>,
+    /// Set while a repair holds it. That hold is also among `operator_holds` while the repair appends its copies.
+    pub repair_hold: Option<OperatorHold>,
     /// Set while the destination is held because its receiver is ahead.
     pub ahead: Option<Ahead>,
     /// Set while the destination is held because its receiver is behind.
@@ -86,6 +88,18 @@ pub struct OperatorHold {
     pub since_ms: u64,
     /// The reason that the operator gave; may be empty.
     pub reason: String,
+    /// True if it belongs to a repair, so that no operator can end it.
+    pub is_of_repair: bool,
+}
+
+impl From<&proto::OperatorHold> for OperatorHold {
+    fn from(hold: &proto::OperatorHold) -> Self {
+        Self {
+            since_ms: hold.since_ms,
+            reason: hold.reason.clone(),
+            is_of_repair: hold.is_of_repair,
+        }
+    }
 }
 
 impl OperatorHold {
@@ -95,11 +109,7 @@ impl OperatorHold {
             true => state.operator_hold.as_slice(),
             false => &state.operator_holds,
         };
-        let convert = |hold: &proto::OperatorHold| Self {
-            since_ms: hold.since_ms,
-            reason: hold.reason.clone(),
-        };
-        holds.iter().map(convert).collect()
+        holds.iter().map(Self::from).collect()
     }
 
     /// Describes it for people.
@@ -161,6 +171,7 @@ impl From<proto::DestinationState> for Destination {
             held: state.held,
             operator_hold: operator_holds.first().cloned(),
             operator_holds,
+            repair_hold: state.repair_hold.as_ref().map(OperatorHold::from),
             ahead: state.ahead.map(Ahead::from),
             behind: state.behind.map(Behind::from),
             received_through: state.received_through,
@@ -240,7 +251,10 @@ impl Destination {
                 self.unmatched_rejections
             ));
         }
-        for hold in &self.operator_holds {
+        if self.repair_hold.is_some() {
+            text.push_str(", held by an unfinished repair");
+        }
+        for hold in self.operator_holds.iter().filter(|hold| !hold.is_of_repair) {
             text.push_str(&format!(", {}", hold.sentence()));
         }
         if self.received_through > 0 {
@@ -303,13 +317,15 @@ impl Destination {
 
     /// What stops it, for people.
     pub(super) fn obstacles(&self) -> impl Iterator<Item = String> {
-        let holds = self.operator_holds.iter();
+        let holds = self.operator_holds.iter().filter(|hold| !hold.is_of_repair);
         let holds = holds.map(|hold| format!("{} has an {}", self.name, hold.sentence()));
         holds.chain(self.other_obstacle())
     }
 
     fn other_obstacle(&self) -> Option<String> {
-        let what = if self.ahead.is_some() {
+        let what = if self.repair_hold.is_some() {
+            "is held until its repair is finished and checked; see `ordo repair show`".to_owned()
+        } else if self.ahead.is_some() {
             "is held because its receiver is ahead".to_owned()
         } else if let Some(behind) = self.behind {
             format!("is held because {}", behind.sentence())
@@ -332,7 +348,7 @@ impl Destination {
     fn end_of_hold(&self, interface: &str, instance: &str) -> Option<String> {
         let place = option("destination", &self.name) + &crate::instance::option(instance);
         let commands = self.operator_holds.iter().map(|hold| {
-            if hold.reason == ordo_core::REPAIR_HOLD_REASON {
+            if hold.is_of_repair {
                 return about("resend", interface, "", " --finish");
             }
             let options = place.clone() + &hold_with(&hold.reason);

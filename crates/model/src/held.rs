@@ -201,6 +201,24 @@ impl HeldRow {
         })
     }
 
+    /// The same for those that a repair holds.
+    pub fn of_repair_holds(prefix: &str, interfaces: &[proto::Interface]) -> Option<Self> {
+        let held = interfaces.iter().filter(|interface| {
+            interface
+                .destinations
+                .iter()
+                .any(|state| state.repair_hold.is_some())
+        });
+        Some(Self {
+            command: format!(
+                "ordo repair show{}",
+                crate::command::option("prefix", prefix)
+            ),
+            reason: "a repair holds delivery".to_owned(),
+            ..Self::of_operator_holds(prefix, held.count() as u64)?
+        })
+    }
+
     /// Names what is held: `#17`, `#17 for lab`, `key 4711, by #17`, `orders: 2`.
     fn what(&self) -> String {
         if self.ingest_held + self.delivery_held > 0 {

@@ -641,6 +641,9 @@ impl Interface {
                     destination.held_keys, destination.name
                 ));
             }
+            if destination.repair_hold.is_some() {
+                states.push(format!("{} held by a repair", destination.name));
+            }
             if destination.operator_hold.is_some() {
                 states.push(format!("{} on operator hold", destination.name));
             }

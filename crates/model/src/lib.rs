@@ -34,6 +34,7 @@ pub mod outcome;
 pub mod pipeline;
 pub mod query;
 pub mod reasons;
+pub mod repairs;
 pub mod resend;
 pub mod restored;
 pub mod resume;

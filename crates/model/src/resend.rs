@@ -1,25 +1,29 @@
-//! Resends, reprocesses or edits messages of many interfaces: first a plan that can be shown, then its execution.
+//! Resends, reprocesses, edits or redrives messages of many interfaces: first a plan that can be shown, then its execution.
 //!
 //! The leader plans each interface. The plan's id is also the repair's id there, so executing it again only continues it.
 
 mod before_level_6;
+mod execution;
 mod report;
+mod selection;
+mod sentences;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::{
     MessageEdit, OutcomeFilter, RepairKind, RepairMessagesRequest, RepairMessagesResponse,
-    RepairSelection,
+    RepairReason, RepairSelection,
 };
 use ordo_client::{Admin, CallError, Reason, Uuid};
-use ordo_core::REPAIR_HOLD_REASON;
+use ordo_core::FeatureLevel;
 use ordo_wire::status::Failure;
 
 pub use self::report::{Report, Step, reason_text};
-use crate::browse::{Filter, Listing, Paging};
-use crate::calls::{self, is_futile};
+use self::selection::{Matches, in_scope, interfaces_of};
+use crate::browse::Filter;
+use crate::repairs::OpenRepairs;
 use crate::{instance, iso_time, refused};
 
 /// Most messages that one plan selects.
@@ -28,8 +32,6 @@ pub const MESSAGES_MAX: u32 = ordo_core::limits::REPAIR_SEQUENCES_MAX as u32;
 const INTERFACES_AT_ONCE: usize = 64;
 /// The time-out from which that of a dry run for warnings is derived.
 const WARNED_WITHIN: Duration = Duration::from_secs(1);
-/// Calls that the repair of one interface may take.
-const CALLS_MAX: usize = 1_000;
 
 /// What an operator asks for, apart from the messages.
 #[derive(Clone, Debug, Default)]
@@ -40,8 +42,10 @@ pub struct Repair {
     pub destinations: Vec<String>,
     /// Also send the later delivered messages of each affected key again.
     pub repeat_later: bool,
-    /// The new contents of an edit.
-    pub edit: MessageEdit,
+    /// The new contents, or for a redrive the original.
+    pub edit: Option<MessageEdit>,
+    /// The key of the new contents; empty keeps the old one.
+    pub key: Vec<u8>,
     /// The id of the plan that is confirmed or continued. Planning fails if the plan is another one by now.
     pub plan_id: Option<String>,
 }
@@ -55,6 +59,52 @@ impl From<RepairKind> for Repair {
     }
 }
 
+impl Repair {
+    /// What an operator has written.
+    fn contents(&self) -> Option<&MessageEdit> {
+        self.edit.as_ref().filter(|edit| !edit.from_original)
+    }
+
+    fn redrives_original(&self) -> bool {
+        self.kind == RepairKind::Redrive
+            && self.edit.as_ref().is_some_and(|edit| edit.from_original)
+    }
+
+    fn request(&self, selected: Selected, selection: RepairSelection) -> RepairMessagesRequest {
+        let contents = self.contents().cloned().unwrap_or_default();
+        let mut destinations = self.destinations.clone();
+        let mut dead_letter_places = Vec::new();
+        for place in &selected.places {
+            if !place.is_empty() && !destinations.contains(place) {
+                destinations.push(place.clone());
+            }
+            dead_letter_places.push(
+                destinations
+                    .iter()
+                    .position(|name| name == place)
+                    .map_or(0, |index| index as u32 + 1),
+            );
+        }
+        RepairMessagesRequest {
+            interface: selected.interface,
+            kind: self.kind.into(),
+            destinations,
+            sequences: selected.sequences,
+            dead_letter_places,
+            selection: selection.into(),
+            repeat_later: self.repeat_later,
+            payload: contents.payload,
+            headers: contents.headers,
+            key: self.key.clone().into(),
+            has_contents: self.kind != RepairKind::Edit && self.contents().is_some(),
+            from_original: self.redrives_original(),
+            id: self.plan_id.clone().unwrap_or_default(),
+            finish: self.kind == RepairKind::Unspecified,
+            ..RepairMessagesRequest::default()
+        }
+    }
+}
+
 /// The sequences of one interface.
 #[derive(Debug, Default)]
 pub struct Selected {
@@ -64,6 +114,8 @@ pub struct Selected {
     pub instance: String,
     /// The sequences.
     pub sequences: Vec<u64>,
+    /// For dead letters, the destination of each; empty for that of a stage.
+    pub places: Vec<String>,
 }
 
 /// What will be sent again.
@@ -78,6 +130,7 @@ pub struct Plan {
     /// What the search could not examine.
     notes: Vec<String>,
     has_level_6: bool,
+    has_level_7: bool,
 }
 
 /// The plan of one interface, and what has come of it.
@@ -104,6 +157,11 @@ pub fn time_range_of(plan_id: &str) -> Option<(u64, u64)> {
     Some((from, from.checked_add(next()?)?))
 }
 
+/// Returns true if the cluster stores repairs, checks their results, and can redrive as a repair.
+pub async fn has_checked_repairs(admin: &Admin) -> Result<bool, CallError> {
+    admin.has_level(FeatureLevel::V7.0).await
+}
+
 /// Warns of named sequences that are outdated, for a caller that sends them by the calls without an id.
 pub async fn outdated(
     admin: &Admin,
@@ -114,36 +172,147 @@ pub async fn outdated(
 ) -> Vec<String> {
     let selected = Selected {
         interface: interface.to_owned(),
-        instance: String::new(),
         sequences,
+        ..Selected::default()
     };
-    let mut plan = Plan {
-        repair: Repair {
-            kind,
+    Plan::for_warnings(
+        admin,
+        vec![selected],
+        Repair {
             destinations,
-            ..Repair::default()
+            ..kind.into()
         },
-        has_level_6: true,
-        ..Plan::default()
+    )
+    .await
+    .outdated()
+}
+
+/// The sequence that has the newest version of a message at these destinations, or at any. It is `None` if that is
+/// unknown, because a record has expired.
+pub async fn newest_version(
+    admin: &Admin,
+    interface: &str,
+    sequence: u64,
+    destinations: &[String],
+) -> Result<Option<u64>, CallError> {
+    let request = RepairMessagesRequest {
+        interface: interface.to_owned(),
+        kind: RepairKind::Resend.into(),
+        sequences: vec![sequence],
+        destinations: destinations.to_vec(),
+        selection: RepairSelection::Named.into(),
+        dry_run: true,
+        ..RepairMessagesRequest::default()
     };
-    // The call itself reports a cluster that is down, in its usual time.
-    match plan
-        .add(
-            &admin.clone().timeout(WARNED_WITHIN),
-            vec![selected],
-            RepairSelection::Named,
-        )
-        .await
-    {
-        Ok(()) => plan.outdated(),
-        Err(error) if error.refusal().code == tonic::Code::Unimplemented => Vec::new(),
-        Err(error) => vec![format!(
-            "It was not checked whether the messages are outdated: {error}"
-        )],
-    }
+    let response = admin.repair_messages(request).await?;
+    let named = response
+        .destinations
+        .iter()
+        .filter(|destination| destinations.is_empty() || destinations.contains(&destination.name));
+    let newest = named.map(|destination| destination.newest_sequence).max();
+    let has_expired = response
+        .outdated
+        .iter()
+        .any(|finding| finding.reason() == RepairReason::HistoryExpired);
+    Ok((!has_expired).then(|| newest.filter(|newest| *newest > 0).unwrap_or(sequence)))
 }
 
 impl Plan {
+    /// Plans only to warn a caller that sends by the calls without an id. A failure becomes one of the warnings.
+    pub async fn for_warnings(admin: &Admin, selected: Vec<Selected>, repair: Repair) -> Self {
+        let mut plan = Self {
+            repair,
+            has_level_6: true,
+            ..Self::default()
+        };
+        // The call itself reports a cluster that is down, in its usual time.
+        let admin = admin.clone().timeout(WARNED_WITHIN);
+        if let Err(error) = plan.add(&admin, selected, RepairSelection::Named).await
+            && error.refusal().code != tonic::Code::Unimplemented
+        {
+            plan.notes.push(format!(
+                "It was not checked whether the messages are outdated: {error}"
+            ));
+        }
+        plan
+    }
+
+    /// The same for a redrive that is no repair. It is empty below feature level 7.
+    pub async fn of_plain_redrive(
+        admin: &Admin,
+        dead_letters: Vec<Selected>,
+        is_from_original: bool,
+    ) -> Result<Self, CallError> {
+        if !has_checked_repairs(admin).await? {
+            return Ok(Self::default());
+        }
+        let repair = Repair {
+            edit: is_from_original.then(crate::dead_letters::from_original),
+            ..RepairKind::Redrive.into()
+        };
+        Ok(Self::for_warnings(admin, dead_letters, repair).await)
+    }
+
+    /// Plans again with the later messages, if it would pass some. Not if a message has no key, since all would follow that.
+    pub async fn keep_order_of_keys(&mut self, admin: &Admin) -> Result<(), CallError> {
+        if !self.has_level_7
+            || self.repair.repeat_later
+            || self.without_key() > 0
+            || self.total(|counts| counts.out_of_order) == 0
+        {
+            return Ok(());
+        }
+        self.repair.repeat_later = true;
+        let selection = self.parts[0].request.selection();
+        let selected = self
+            .parts
+            .drain(..)
+            .map(|part| Selected {
+                interface: part.request.interface,
+                instance: part.instance,
+                sequences: part.request.sequences,
+                places: Vec::new(),
+            })
+            .collect();
+        self.add(admin, selected, selection).await?;
+        self.identify(time_range_of(&self.id))
+    }
+
+    /// Plans for sequences that were found on the interface or prefix of a filter, and that their repair takes off that list.
+    pub async fn of_listed(
+        admin: &Admin,
+        scope: &Filter,
+        selected: Vec<Selected>,
+        selection: RepairSelection,
+        repair: Repair,
+    ) -> Result<Self, CallError> {
+        let mut plan = Self::new(admin, repair).await?;
+        plan.add(admin, selected, selection).await?;
+        plan.identify_in(admin, scope, None).await?;
+        Ok(plan)
+    }
+
+    /// Sets its id. What an earlier run has repaired may no longer be selected, so it asks the other interfaces if need be.
+    async fn identify_in(
+        &mut self,
+        admin: &Admin,
+        scope: &Filter,
+        time_range: Option<(u64, u64)>,
+    ) -> Result<(), CallError> {
+        if self.has_level_6 && self.identify(time_range).is_err() {
+            let planned: BTreeSet<_> = self
+                .parts
+                .iter()
+                .map(|part| part.request.interface.clone())
+                .collect();
+            let others =
+                in_scope(admin, scope, |interface| !planned.contains(&interface.name)).await?;
+            self.add(admin, others, RepairSelection::Unspecified)
+                .await?;
+        }
+        self.identify(time_range)
+    }
+
     /// Plans for all messages that a filter matches, and fails if those are more than [`MESSAGES_MAX`]. With one
     /// destination, the filter's outcome refers to it.
     pub async fn matching(
@@ -180,15 +349,8 @@ impl Plan {
         plan.notes = found.notes;
         plan.add(admin, found.by_interface.into_values().collect(), selection)
             .await?;
-        let range = confirmed.or(found.time_range);
-        if plan.has_level_6 && confirmed.is_some() && plan.identify(range).is_err() {
-            // What an earlier run has repaired may no longer match.
-            let planned =
-                BTreeSet::from_iter(plan.parts.iter().map(|it| it.request.interface.clone()));
-            let others = in_scope(admin, &filter, |it| !planned.contains(&it.name)).await?;
-            plan.add(admin, others, selection).await?;
-        }
-        plan.identify(range)?;
+        plan.identify_in(admin, &filter, confirmed.or(found.time_range))
+            .await?;
         Ok(plan)
     }
 
@@ -235,28 +397,41 @@ impl Plan {
         Self::of(admin, selected, RepairSelection::Missing, repair).await
     }
 
-    /// Plans the rest of the repairs that have begun on the interface or prefix of a filter.
+    /// Plans the rest of the repairs that are stored or have begun on the interface or prefix of a filter.
     pub async fn unfinished(admin: &Admin, scope: &Filter) -> Result<Self, CallError> {
-        let held = in_scope(admin, scope, |interface| {
-            interface
-                .destinations
-                .iter()
-                .flat_map(|it| &it.operator_holds)
-                .any(|it| it.reason == REPAIR_HOLD_REASON)
-        });
+        let selected = if has_checked_repairs(admin).await? {
+            OpenRepairs::read(admin, scope).await?.unfinished()
+        } else {
+            in_scope(admin, scope, |interface| {
+                interface
+                    .destinations
+                    .iter()
+                    .all(|state| state.operator_hold.is_some())
+            })
+            .await?
+        };
         let mut plan = Self {
             has_level_6: true,
             ..Self::default()
         };
-        plan.add(admin, held.await?, RepairSelection::Unspecified)
+        plan.add(admin, selected, RepairSelection::Unspecified)
             .await?;
         Ok(plan)
     }
 
     async fn new(admin: &Admin, repair: Repair) -> Result<Self, CallError> {
+        let has_level_7 = has_checked_repairs(admin).await?;
+        if !has_level_7
+            && (repair.kind == RepairKind::Redrive
+                || repair.kind == RepairKind::Reprocess && repair.contents().is_some())
+        {
+            let text = "this kind of repair needs feature level 7; upgrade all nodes, then run `ordo cluster level raise`";
+            return Err(refused(Failure::new(Reason::FeatureLevel, text)));
+        }
         Ok(Self {
             repair,
-            has_level_6: admin.has_repairs().await?,
+            has_level_7,
+            has_level_6: has_level_7 || admin.has_repairs().await?,
             ..Self::default()
         })
     }
@@ -268,23 +443,14 @@ impl Plan {
         selection: RepairSelection,
     ) -> Result<(), CallError> {
         let repair = &self.repair;
-        let planning = Vec::from_iter(selected.into_iter().map(|it| Part {
-            request: RepairMessagesRequest {
-                interface: it.interface,
-                kind: repair.kind.into(),
-                destinations: repair.destinations.clone(),
-                sequences: it.sequences,
-                selection: selection.into(),
-                repeat_later: repair.repeat_later,
-                payload: repair.edit.payload.clone(),
-                headers: repair.edit.headers.clone(),
-                id: repair.plan_id.clone().unwrap_or_default(),
-                finish: repair.kind == RepairKind::Unspecified,
-                ..RepairMessagesRequest::default()
-            },
-            instance: it.instance,
-            ..Part::default()
-        }));
+        let planning: Vec<Part> = selected
+            .into_iter()
+            .map(|selected| Part {
+                instance: selected.instance.clone(),
+                request: repair.request(selected, selection),
+                ..Part::default()
+            })
+            .collect();
         let has_level_6 = self.has_level_6;
         let planned = stream::iter(planning).map(|part| part.planned(admin, has_level_6));
         let planned: Vec<_> = planned
@@ -321,16 +487,24 @@ impl Plan {
     /// Sets its id, and fails if another one was confirmed.
     fn identify(&mut self, time_range: Option<(u64, u64)>) -> Result<(), CallError> {
         let repair = &self.repair;
-        let payload = Uuid::new_v5(&Uuid::nil(), &repair.edit.payload);
-        let what = format!(
-            "{:?}",
+        let contents = repair.contents().map(|edit| {
+            let headers: Vec<_> = edit
+                .headers
+                .iter()
+                .map(|header| (&header.name, &header.value[..]))
+                .collect();
             (
-                repair.kind,
-                repair.repeat_later,
-                payload,
-                &repair.edit.headers
+                Uuid::new_v5(&Uuid::nil(), &edit.payload).to_string(),
+                headers,
+                &repair.key,
             )
-        );
+        });
+        let what = instance::step((
+            i32::from(repair.kind),
+            repair.repeat_later,
+            repair.redrives_original(),
+            contents,
+        ));
         let parts = self
             .parts
             .iter()
@@ -378,51 +552,6 @@ impl Plan {
             .filter(|it| !it.response.is_finished)
             .count()
     }
-
-    /// Repairs the interfaces, and returns the first error. A refusal does not stop the others. `goes_on` is called after
-    /// each interface; once it has returned false, no other one is begun.
-    ///
-    /// With `as_previewed`, an interface whose messages have changed since the plan is refused.
-    pub async fn execute(
-        &mut self,
-        admin: &Admin,
-        as_previewed: bool,
-        mut goes_on: impl FnMut() -> bool,
-    ) -> Result<(), CallError> {
-        let has_level_6 = self.has_level_6;
-        let mut parts = Vec::from_iter(self.parts.iter_mut().filter(|it| !it.response.is_finished));
-        for part in &mut parts {
-            part.request.id.clone_from(&self.id);
-            part.request.preview.clone_from(&part.response.preview);
-            part.request.only_as_previewed = as_previewed;
-            "not attempted".clone_into(&mut part.error);
-        }
-        let mut results = Vec::new();
-        calls::run(
-            parts.len(),
-            INTERFACES_AT_ONCE,
-            |index| parts[index].run(admin, has_level_6),
-            |index, (response, result): (_, Result<(), CallError>)| {
-                let stops = !goes_on() || result.as_ref().is_err_and(is_futile);
-                results.push((index, response, result));
-                stops
-            },
-        )
-        .await;
-        let mut first = Ok(());
-        for (index, response, result) in results {
-            let part = &mut *parts[index];
-            part.response = response;
-            part.is_unknown = result.as_ref().is_err_and(is_futile);
-            part.error = result
-                .as_ref()
-                .err()
-                .map(CallError::to_string)
-                .unwrap_or_default();
-            first = first.and(result);
-        }
-        first
-    }
 }
 
 impl Part {
@@ -444,153 +573,5 @@ impl Part {
         })?;
         self.appended_before = self.response.appended;
         Ok(self)
-    }
-
-    /// Returns the response with what is known to be appended, also after an error.
-    async fn run(
-        &self,
-        admin: &Admin,
-        has_level_6: bool,
-    ) -> (RepairMessagesResponse, Result<(), CallError>) {
-        let admin = admin
-            .clone()
-            .for_instance(&self.request.interface, &self.instance);
-        let mut response = self.response.clone();
-        let result = if has_level_6 {
-            self.call_until_finished(&admin, &mut response).await
-        } else {
-            before_level_6::execute(&admin, &self.request, &mut response).await
-        };
-        (response, result)
-    }
-
-    async fn call_until_finished(
-        &self,
-        admin: &Admin,
-        response: &mut RepairMessagesResponse,
-    ) -> Result<(), CallError> {
-        for _ in 0..CALLS_MAX {
-            let next = admin.repair_messages(self.request.clone()).await?;
-            if next.was_known || self.request.finish {
-                // Its other counts are only about the rest.
-                response.is_finished = next.is_finished;
-                response.appended = response.appended.max(next.appended);
-                for planned in &mut response.destinations {
-                    let done = next.destinations.iter().find(|it| it.name == planned.name);
-                    planned.first_sequence = done.map_or(0, |it| it.first_sequence);
-                }
-            } else {
-                *response = next;
-            }
-            if response.is_finished {
-                return Ok(());
-            }
-        }
-        let text = format!(
-            "the repair is not finished after {CALLS_MAX} calls, because its messages keep changing"
-        );
-        Err(refused(Failure::new(Reason::Stale, text)))
-    }
-}
-
-/// What a filter has matched.
-#[derive(Default)]
-struct Matches {
-    by_interface: BTreeMap<String, Selected>,
-    time_range: Option<(u64, u64)>,
-    notes: Vec<String>,
-}
-
-impl Matches {
-    async fn find(admin: &Admin, filter: &Filter, calls_max: usize) -> Result<Self, CallError> {
-        // Each list of keys would leave an audit row.
-        let reader = if filter.has_contents() {
-            admin.clone()
-        } else {
-            admin.clone().without_contents()
-        };
-        let mut listing = Listing::new(
-            filter,
-            &Paging {
-                limit: u32::MAX,
-                ..Paging::default()
-            },
-        )?;
-        let mut found = Self::default();
-        let mut count = 0;
-        for _ in 0..calls_max {
-            let has_more = listing.advance(&reader).await?;
-            for row in listing.take_rows() {
-                let at = row.listed_at_ms();
-                found.time_range = Some(found.time_range.map_or((at, at + 1), |(from, before)| {
-                    (from.min(at), before.max(at + 1))
-                }));
-                let new = Selected {
-                    interface: row.interface.clone(),
-                    instance: row.instance,
-                    sequences: Vec::new(),
-                };
-                found
-                    .by_interface
-                    .entry(row.interface)
-                    .or_insert(new)
-                    .sequences
-                    .push(row.sequence);
-                count += 1;
-            }
-            if count > MESSAGES_MAX {
-                let text = format!(
-                    "more than {MESSAGES_MAX} messages match, and at most {MESSAGES_MAX} are allowed at once; select fewer \
-                     interfaces, or narrow the time range and begin with the oldest part"
-                );
-                return Err(refused(Failure::field("filter", text)));
-            }
-            if !has_more {
-                break;
-            }
-        }
-        let page = listing.into_page();
-        found.notes = page.notes;
-        if !page.continue_cursor.is_empty() {
-            let text = "The search stopped before the end of the time range, so older messages may match as well. \
-                        Narrow the time range.";
-            found.notes.push(text.to_owned());
-        }
-        Ok(found)
-    }
-}
-
-async fn interfaces_of(
-    admin: &Admin,
-    filter: &Filter,
-) -> Result<Vec<ordo_client::proto::Interface>, CallError> {
-    match filter.interface.as_str() {
-        "" => admin.all_interfaces(&filter.prefix).await,
-        name => Ok(vec![admin.get_interface(name).await?]),
-    }
-}
-
-/// Some of the interfaces that a filter covers, without sequences.
-async fn in_scope(
-    admin: &Admin,
-    filter: &Filter,
-    is_wanted: impl Fn(&ordo_client::proto::Interface) -> bool,
-) -> Result<Vec<Selected>, CallError> {
-    Ok(interfaces_of(admin, filter)
-        .await?
-        .into_iter()
-        .filter(is_wanted)
-        .map(|it| Selected::of(&it, Vec::new()))
-        .collect())
-}
-
-impl Selected {
-    /// Sequences of an interface that was read.
-    pub fn of(interface: &ordo_client::proto::Interface, sequences: Vec<u64>) -> Self {
-        Self {
-            interface: interface.name.clone(),
-            instance: instance::of(interface),
-            sequences,
-        }
     }
 }

@@ -95,6 +95,10 @@ pub fn overtaken(count: u64) -> String {
     format!("warning: out of order within a key: {later} delivered first")
 }
 
+/// The warning for a message that is sent again after later records have expired.
+pub const ORDER_UNKNOWN: &str = "Later records have expired, so it is unknown whether later messages with the same key were \
+                                 delivered. Check at the receiver that no canceled order comes back.";
+
 #[cfg(test)]
 mod tests {
     use super::*;

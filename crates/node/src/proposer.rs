@@ -25,8 +25,8 @@ use crate::level::ClusterLevel;
 use crate::metrics::Metrics;
 use crate::resources::admission::AdmissionPermit;
 use ordo_core::{
-    Command, Decision, Edit, FeatureLevel, Outcome, RedriveDeadLetter, RepairPart, Reply, Resolve,
-    ResolveKey, WallTime,
+    Command, Decision, Edit, FeatureLevel, Outcome, RedriveDeadLetter, RepairPart, RepairStep,
+    Reply, Resolve, ResolveKey, WallTime,
 };
 use ordo_wire::lease::BootClock;
 use std::future::Future;
@@ -397,11 +397,19 @@ fn encoded_bytes(command: &Command) -> usize {
                 .iter()
                 .map(|(_, edit)| 2 * FIXED + edit_bytes(edit))
                 .sum(),
+            Command::ManageRepair(command) => match &command.step {
+                RepairStep::Store { request, .. } => FIXED + request.len(),
+                RepairStep::Checked(_, verdict) => FIXED + verdict.differences.len(),
+                RepairStep::Abandon(_) | RepairStep::Accept(_) => FIXED,
+            },
             Command::RepairMessages(repair) => {
                 if let RepairPart::Begin(request) = &repair.part {
                     return FIXED + request.len();
                 }
-                let edits = repair.copies().filter_map(|it| it.edit.as_ref());
+                let edits = repair
+                    .changes
+                    .iter()
+                    .filter_map(|(_, change)| change.edit());
                 repair.changes.len() * 2 * FIXED + edits.map(edit_bytes).sum::<usize>()
             }
             _ => FIXED,

@@ -15,6 +15,7 @@ mod history;
 mod interface_history;
 mod name;
 mod recorder;
+pub mod repairs;
 
 pub use checks::{ALL, Check, Completeness, UNREADABLE, Violation, check};
 pub use history::{

@@ -448,6 +448,8 @@ unused! {
     hold_delivery HoldDeliveryRequest => HoldDeliveryResponse;
     end_delivery_hold EndDeliveryHoldRequest => EndDeliveryHoldResponse;
     reprocess_messages ReprocessMessagesRequest => ReprocessMessagesResponse;
+    list_repairs ListRepairsRequest => ListRepairsResponse;
+    end_repair EndRepairRequest => EndRepairResponse;
     repair_messages RepairMessagesRequest => RepairMessagesResponse;
     dismiss_rejections DismissRejectionsRequest => DismissRejectionsResponse;
     set_first_sequence SetFirstSequenceRequest => SetFirstSequenceResponse;

@@ -37,6 +37,7 @@ mod messages;
 mod migration;
 mod orders;
 mod producers;
+mod repairs;
 mod settings;
 mod status;
 #[cfg(test)]
@@ -95,6 +96,7 @@ fn operations() -> OpenApiRouter<App> {
         dead_letters::routes(),
         deliveries::routes(),
         holds::routes(),
+        repairs::routes(),
         ingest::routes(),
         interfaces::routes(),
         messages::routes(),

@@ -9,6 +9,7 @@ mod download;
 mod editable;
 mod holds;
 mod message;
+mod repairs;
 mod revealed;
 mod search;
 mod selection;
@@ -36,6 +37,7 @@ pub(crate) fn routes() -> Router<App> {
         .route("/dead-letters", get(dead_letters::show))
         .route("/dead-letters.csv", get(dead_letters::export))
         .route("/holds", get(holds::show))
+        .route("/repairs", get(repairs::show))
         .merge(actions::routes())
         .merge(browse::routes())
 }

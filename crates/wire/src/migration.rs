@@ -82,6 +82,7 @@ pub fn operator_hold_to_proto(hold: &OperatorHold) -> v1::OperatorHold {
     v1::OperatorHold {
         since_ms: hold.since.0,
         reason: hold.reason.clone(),
+        is_of_repair: false,
     }
 }
 

@@ -95,6 +95,15 @@ pub const RESOLVE_KEY: Shape = Shape::of(&[(tags::resolve_key_request::EDIT, Par
 /// `RedriveDeadLetterRequest`: the headers of an edit.
 pub const REDRIVE: Shape =
     Shape::of(&[(tags::redrive_dead_letter_request::EDIT, Part::Nested, &EDIT)]);
+/// `RepairMessagesRequest`: its destinations, and the headers of an edit.
+pub const REPAIR: Shape = Shape::of(&[
+    (
+        tags::repair_messages_request::DESTINATIONS,
+        Part::Header,
+        &FLAT,
+    ),
+    (tags::repair_messages_request::HEADERS, Part::Header, &FLAT),
+]);
 const EDIT: Shape = Shape::of(&[(tags::message_edit::HEADERS, Part::Header, &FLAT)]);
 
 /// `ChangeInterfacesRequest`: its changes, and the lists in their configurations.

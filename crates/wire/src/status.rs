@@ -50,11 +50,14 @@ pub const fn reason_of(refusal: &Refusal) -> Reason {
         Refusal::DeferredTooLong { .. } => Reason::InvalidField,
         Refusal::OvertakesHeld(_)
         | Refusal::RepairUnfinished
+        | Refusal::RepairAbandoned
         | Refusal::ReleasesHeld(_)
         | Refusal::KeyIsHeld(_)
         | Refusal::StillHeld(_) => Reason::Held,
         Refusal::NotFailed(_) | Refusal::KeyNotHeld => Reason::NotHeld,
-        Refusal::StaleHold { .. } | Refusal::RepairOutdated => Reason::Stale,
+        Refusal::StaleHold { .. } | Refusal::RepairOutdated | Refusal::DifferencesChanged => {
+            Reason::Stale
+        }
         Refusal::Acknowledged { .. } => Reason::Acknowledged,
         Refusal::EditsFull(_) | Refusal::BlockTooLarge { .. } => Reason::CapReached,
         Refusal::NotFinished(_) => Reason::NotAcknowledged,

@@ -9,12 +9,12 @@ use ordo_core::{
     Decision, DeleteInterface, DestinationConfig, DestinationNumber, Digest, DiscardDeadLetter,
     DismissRejections, Edit, EndDeliveryHold, Entry, Epoch, ExpireDeadline, ExpireOrder,
     FinishOrder, ForgetFinished, Grant, GrantEnd, Header, HoldDelivery, Incarnation, Ingest,
-    InterfaceConfig, InterfaceId, InterfaceStart, Loss, MarkReceived, MessageId, MessageKey,
-    NewItem, NoteDelivery, OnFailure, Operate, Outcome, ProbeStage, ProducerSession,
+    InterfaceConfig, InterfaceId, InterfaceStart, Loss, ManageRepair, MarkReceived, MessageId,
+    MessageKey, NewItem, NoteDelivery, OnFailure, Operate, Outcome, ProbeStage, ProducerSession,
     QuarantineInterface, ReceiverReply, RecordAction, RedriveDeadLetter, RedriveDeadLetters,
     RefuseIngest, ReleaseInterfaces, RepairBasis, RepairChange, RepairCopy, RepairInterface,
-    RepairMessages, RepairPart, Report, Reprocess, Resend, ResendMessage, Resolve, ResolveKey,
-    Restore, ResumeDelivery, RunPosition, Sequence, SetFirstSequence, SetForwarding,
+    RepairMessages, RepairPart, RepairStep, Report, Reprocess, Resend, ResendMessage, Resolve,
+    ResolveKey, Restore, ResumeDelivery, RunPosition, Sequence, SetFirstSequence, SetForwarding,
     SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageConfig, StageNumber,
     Turn, UpdateInterface, WallTime,
 };
@@ -479,6 +479,7 @@ fn decisions() -> impl Strategy<Value = Command> {
                 replaces: vec![(at, 2)],
             };
             Command::RepairMessages(Box::new(RepairMessages {
+                key: MessageKey::new(b"P1"),
                 mends: Some(DestinationNumber(0)),
                 interface,
                 id: "id".to_owned(),
@@ -492,11 +493,39 @@ fn decisions() -> impl Strategy<Value = Command> {
                 changes: vec![
                     (Sequence(1), RepairChange::Append(copy)),
                     (Sequence(2), RepairChange::Move(at)),
+                    (
+                        Sequence(3),
+                        RepairChange::Redrive(ordo_core::RepairRedrive {
+                            at,
+                            edits: 1,
+                            in_place: true,
+                            edit: None,
+                        }),
+                    ),
                 ],
                 possibly_sent: [at].into(),
             }))
         },
     );
+    let steps = prop::sample::select(vec![
+        RepairStep::Store {
+            id: "id".to_owned(),
+            request: "request".into(),
+        },
+        RepairStep::Abandon("id".to_owned()),
+        RepairStep::Checked(
+            7,
+            ordo_core::RepairVerdict {
+                counts: [("lis".to_owned(), 2)].into(),
+                differences: vec![1],
+            },
+        ),
+        RepairStep::Accept(7),
+    ]);
+    let manage = (interface(), steps).prop_map(|(interface, step)| {
+        Command::ManageRepair(Box::new(ManageRepair { interface, step }))
+    });
+    let repair = prop_oneof![repair, manage];
     let reprocess =
         (interface(), 0u8..16, delivered()).prop_map(move |(interface, number, message)| {
             Command::Reprocess(Reprocess {
@@ -703,6 +732,21 @@ fn delivered() -> impl Strategy<Value = ResendMessage> {
     let numbers = any::<(u64, u32, u64)>();
     (sequence(), uuid(), any::<[u8; 16]>(), body, numbers).prop_map(
         |(sequence, message_id, digest, body, numbers)| ResendMessage {
+            lineage: (sequence.0 % 2 == 0).then(|| {
+                Box::new(ordo_core::Lineage {
+                    is_rekeyed: true,
+                    producer_key: MessageKey::new(b"P1"),
+                    planned_as: Sequence(9),
+                    edit: Some(Box::new(ordo_core::OperatorEdit {
+                        number: 2,
+                        key: None,
+                        start: ordo_core::EditStart::Stage {
+                            name: "map".to_owned(),
+                            chosen: ordo_core::DestinationSet::ALL,
+                        },
+                    })),
+                })
+            }),
             sequence,
             message_id: MessageId(message_id),
             digest: Digest(digest),

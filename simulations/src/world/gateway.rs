@@ -9,6 +9,7 @@ use crate::node::NodeSetup;
 use crate::operator::{Job, Operator};
 use crate::points::Down;
 use crate::run::Notes;
+use crate::workload::Clients;
 use ordo_node::config::RaftTiming;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -19,8 +20,14 @@ use std::time::Duration;
 const FAULTS_MS: u64 = 30_000;
 const WITHIN_MS: u64 = 400_000;
 
-impl World<'_, Rc<Hospital>> {
-    pub(super) fn with_gateways(seed: u64, root: &Path, notes: &Notes) -> Self {
+impl<C: Clients> World<'_, C> {
+    /// Three nodes with default settings, and the clients that `open` adds, given the nodes' names and a seed.
+    pub(super) fn with_clients(
+        seed: u64,
+        root: &Path,
+        notes: &Notes,
+        open: fn(&mut turmoil::Sim<'_>, &[String], u64, &Notes) -> C,
+    ) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let latency_max = Duration::from_millis(rng.random_range(1..20));
         let mut sim = network(seed, latency_max);
@@ -33,10 +40,12 @@ impl World<'_, Rc<Hospital>> {
         let operator = Operator::new(&names, rng.random(), None, notes.clone());
         let hosted = operator.clone();
         sim.host("operator", move || hosted.clone().run());
-        let hospital = Hospital::open(&mut sim, &names, rng.random(), notes);
-        Self::of((sim, latency_max), watch, rng, hosts, hospital, operator)
+        let clients = open(&mut sim, &names, rng.random(), notes);
+        Self::of((sim, latency_max), watch, rng, hosts, clients, operator)
     }
+}
 
+impl World<'_, Rc<Hospital>> {
     /// Runs all phases; returns the time that the cluster took to converge, or `None` if a guarantee was broken.
     pub(super) fn carry_orders(&mut self) -> Option<u64> {
         let hospital = Rc::clone(&self.workload);

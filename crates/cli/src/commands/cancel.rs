@@ -43,6 +43,18 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         (to, false) => format!("{name} is cancelled for {to}; it was never sent there"),
         (to, true) => format!("{name} is cancelled for {to}, which may already have received it"),
     };
+    let cancelled = admin
+        .without_contents()
+        .get_message(&args.interface, MessageSelector::Sequence(answer.sequence))
+        .await;
+    if let Ok(message) = cancelled
+        && message.resend_of > 0
+    {
+        crate::output::note(&format!(
+            "this withdraws only a copy of #{}; a version that was delivered stays in force",
+            message.origin
+        ));
+    }
     let object = json!({
         "interface": args.interface,
         "sequence": answer.sequence,

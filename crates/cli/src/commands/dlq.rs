@@ -2,6 +2,7 @@
 
 mod across;
 mod filter;
+pub mod in_order;
 mod originals;
 
 use anyhow::{Context, Result, bail};
@@ -13,13 +14,15 @@ use ordo_client::proto::{
 };
 use ordo_client::{Admin, CallError, Reason, proto};
 use ordo_model::dead_letters::{Action, from_original};
+use ordo_model::resend::Plan;
 use serde_json::json;
 
 use self::filter::{Filter, Interfaces, Name, OF_MANY, Selection, all};
+use self::in_order::InOrder;
 use super::resolve::{Edit, edited_dead_letter};
-use super::{needs_reader, require_interfaces};
+use super::{needs_reader, planned, require_interfaces};
 use crate::args::Global;
-use crate::commands::expected::ExpectedInstance;
+use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::exit::UsageError;
 use crate::output::{self, Output};
 use crate::views::{DeadLetter, DeadLetterRow, RedriveRow, overtaken};
@@ -96,6 +99,10 @@ pub struct Redrive {
     /// most 10,000 dead letters. Needs feature level 5, and --keep-original on an interface whose stages replace payloads.
     #[arg(long, conflicts_with = "limit")]
     from_original: bool,
+    /// Keep the order of each key: move its later waiting messages behind the redriven one, and send its later delivered
+    /// ones again. The output is then that of `ordo resend`. Needs feature level 7.
+    #[arg(long)]
+    repeat_later: bool,
     /// Show how the redrive would affect message order, without changing anything.
     #[arg(long)]
     dry_run: bool,
@@ -115,9 +122,22 @@ pub struct EditArgs {
     name: Name,
     /// Act only if the message is still at this turn, as shown by `ordo dlq show`.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(conflicts_with_all = ["repeat_later", "set_key", "dry_run", "plan_id"])]
     turn: Option<u32>,
     #[command(flatten)]
     edit: Edit,
+    /// Keep the order of each key: move its later waiting messages behind the redriven one, and send its later delivered
+    /// ones again. The output is then that of `ordo resend`. Needs feature level 7.
+    #[arg(long)]
+    repeat_later: bool,
+    /// Give the message this key, as when the patient was wrong. Needs feature level 7.
+    #[arg(long, value_name = "KEY", value_parser = crate::values::key, conflicts_with = "from_original")]
+    set_key: Option<bytes::Bytes>,
+    /// Show what would be sent, without changing anything. Needs feature level 7.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    plan: ExpectedPlan,
     #[command(flatten)]
     expected: ExpectedInstance,
 }
@@ -202,7 +222,11 @@ pub async fn run(global: &Global, mut command: Command) -> Result<()> {
             redrive
                 .selection
                 .check_confirmed(redrive.yes || redrive.dry_run)?;
+            if redrive.is_repair() {
+                return redrive.repair(&admin, output).await;
+            }
             let admin = redrive.selection.admin(&admin, redrive.dry_run).await?;
+            redrive.confirm(&admin).await?;
             match redrive.selection.sequence {
                 Some(sequence) => redrive_one(&admin, output, redrive, sequence).await,
                 None if redrive.from_original && !redrive.dry_run => {
@@ -224,11 +248,29 @@ pub async fn run(global: &Global, mut command: Command) -> Result<()> {
             turn,
             edit,
             expected,
+            repeat_later,
+            set_key,
+            dry_run,
+            plan,
         }) => {
             let admin = expected.pin(&admin, &name.interface, false).await?;
             let destination = name.destination(&admin).await?;
             let (interface, sequence) = (&name.interface, name.sequence);
             let edit = edited_dead_letter(&admin, interface, sequence, &destination, edit).await?;
+            let selected = in_order::one(&admin, interface, sequence, &destination).await?;
+            let in_order = InOrder {
+                repeat_later,
+                dry_run,
+                plan: &plan,
+                key: set_key,
+            };
+            if in_order.is_wanted() {
+                expected.check(&admin, interface).await?;
+                return in_order.run(&admin, output, selected, Some(edit)).await;
+            }
+            let forecast =
+                Plan::of_plain_redrive(&admin, vec![selected], edit.from_original).await?;
+            planned::confirm(&forecast.risks_without_moves()).await?;
             let request = RedriveDeadLetterRequest {
                 interface: name.interface,
                 sequence,
@@ -323,6 +365,7 @@ async fn redriven(admin: &Admin, output: Output, request: RedriveDeadLetterReque
         "in_place": answer.in_place,
         "sequence": answer.sequence,
         "overtaken_by_key": answer.overtaken_by_key,
+        "is_order_unknown": answer.is_order_unknown,
     });
     output.done(&sentence, &object)
 }

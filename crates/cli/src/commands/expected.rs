@@ -57,6 +57,14 @@ impl ExpectedInstance {
         Ok(admin.clone().for_instance(interface, &current))
     }
 
+    /// Fails unless the interface has the given instance now. For a plan, which is tied to the instance that it reads.
+    pub async fn check(&self, admin: &Admin, interface: &str) -> Result<()> {
+        if let Some(expected) = &self.instance {
+            instance::check(expected, &admin.get_interface(interface).await?)?;
+        }
+        Ok(())
+    }
+
     /// Refuses the option in a command about many interfaces.
     pub fn forbid(&self) -> Result<()> {
         if self.instance.is_some() {

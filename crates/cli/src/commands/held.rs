@@ -61,6 +61,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let is_held = |it: &&Interface| it.destinations.iter().any(|at| at.operator_hold.is_some());
     let by_operator =
         HeldRow::of_operator_holds(&prefix, interfaces.iter().filter(is_held).count() as u64);
+    let by_repair = HeldRow::of_repair_holds(&prefix, &interfaces);
     let mut dead_letters = dead_letter_rows(&held, interfaces);
     let output = Output::new(global.output);
     if !output.is_json() {
@@ -71,7 +72,11 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         false => shorten_receivers_ahead(&mut held, &prefix),
     };
     let rows = held.into_iter().map(HeldRow::from).chain(dead_letters);
-    let rows = restore.into_iter().chain(by_operator).chain(rows);
+    let rows = restore
+        .into_iter()
+        .chain(by_operator)
+        .chain(by_repair)
+        .chain(rows);
     output.rows(
         &rows.collect::<Vec<_>>(),
         "nothing is waiting for an operator",

@@ -83,6 +83,9 @@ pub struct Read {
     /// Print the receiver's last reply that was not a plain acceptance, up to 16 KiB.
     #[arg(long)]
     reply: bool,
+    /// Print the newest version, which an edit or a repair may have made under another sequence. Needs the role operator too.
+    #[arg(long, conflicts_with_all = ["original", "reply"])]
+    newest: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -236,6 +239,21 @@ impl Read {
     async fn run(mut self, admin: &Admin, output: Output) -> Result<()> {
         if self.reply && self.destination.is_none() {
             self.destination = Some(self.only_replier(admin).await?);
+        }
+        if self.newest {
+            self.sequence = ordo_model::resend::newest_version(
+                admin,
+                &self.interface,
+                self.sequence,
+                self.destination.as_slice(),
+            )
+            .await?
+            .ok_or_else(|| {
+                crate::exit::NotFound(
+                    "a record has expired, so the newest version is unknown".to_owned(),
+                )
+            })?;
+            output::note(&format!("the newest version is #{}", self.sequence));
         }
         let part = match (self.original, self.reply) {
             (true, _) => MessagePart::Original,

@@ -1,34 +1,30 @@
 //! `ordo resend`.
 
-use std::cell::Cell;
 use std::path::PathBuf;
-use std::pin::pin;
 
-use anyhow::{Result, anyhow, bail, ensure};
-use ordo_cli_support::shutdown::Signals;
+use anyhow::{Result, bail};
+use bytes::Bytes;
+use ordo_client::Admin;
 use ordo_client::proto::{
-    Header, MessageEdit, ReadMessageRequest, RepairKind, RepairReason, ResendMessagesRequest,
+    Header, MessageEdit, MessagePart, ReadMessageRequest, RepairKind, RepairReason,
+    ResendMessagesRequest,
 };
-use ordo_client::{Admin, Reason};
+use ordo_model::ORDER_UNKNOWN;
 use ordo_model::browse::Filter;
-use ordo_model::refused;
-use ordo_model::resend::{Plan, Repair, Report, Selected, outdated, time_range_of};
-use ordo_wire::status::Failure;
-use ordo_wire::units::counted;
+use ordo_model::resend::{Plan, Repair, Selected, newest_version, time_range_of};
 use serde_json::json;
 
 use crate::args::{self, Global};
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::commands::message::Filters;
-use crate::commands::{needs_reader, resolve};
+use crate::commands::{needs_reader, planned, resolve};
 use crate::exit::{NotFound, UsageError};
-use crate::output::{self, Output};
+use crate::output::Output;
+use crate::values;
 use crate::views::overtaken;
 
 /// Most sequences of a range.
 const RANGE_MAX: u64 = 10_000;
-/// Steps that are printed, apart from JSON.
-const STEPS_SHOWN_MAX: usize = 20;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -64,14 +60,24 @@ pub struct Args {
     #[arg(long)]
     repeat_later: bool,
     /// Edit one delivered message: send it with the payload in this file, or - for standard input. It passes no stage.
-    /// Needs feature level 6 and the role reader.
-    #[arg(long, value_name = "FILE", requires = "first", conflicts_with_all = ["through", "reprocess"])]
+    /// Needs feature level 6 and the role reader. With --reprocess and feature level 7, it takes the place of the original
+    /// and passes all stages.
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "first",
+        conflicts_with = "through"
+    )]
     payload: Option<PathBuf>,
-    /// Edit one delivered message: set this header, or remove it with an empty value. Other headers are kept.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = args::header, requires = "first", conflicts_with_all = ["through", "reprocess"])]
+    /// Edit one delivered message: set this header, or remove it with an empty value. The rest is that of the newest
+    /// version.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = args::header, requires = "first", conflicts_with = "through")]
     set_header: Vec<Header>,
-    /// Complete the interrupted repairs that hold the interface, those with the prefix, or any. It does not begin the
-    /// interfaces that their command had not reached.
+    /// Edit one delivered message: give it this key, as when the patient was wrong. Needs feature level 7.
+    #[arg(long, value_name = "KEY", value_parser = values::key, requires = "first", conflicts_with = "through")]
+    set_key: Option<Bytes>,
+    /// Complete the interrupted repairs of the interface, of those with the prefix, or of any. Below feature level 7, it
+    /// does not begin the interfaces that their command had not reached.
     #[arg(long, conflicts_with_all = ["first", "destination", "repeat_later", "plan_id"])]
     finish: bool,
     /// Send a receiver that is behind the messages that it has lost, move all waiting ones behind them, and end its hold.
@@ -80,7 +86,7 @@ pub struct Args {
     missing: bool,
     #[command(flatten)]
     filters: Filters,
-    /// Show what would be sent and what is left out, without changing anything. Not for a plain resend of sequences.
+    /// Show what would be sent and what is left out, without changing anything.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -96,7 +102,18 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         None => args.expected.forbid().map(|()| admin)?,
     };
     let interface = args.interface.clone().unwrap_or_default();
-    let is_edit = args.payload.is_some() || !args.set_header.is_empty();
+    let is_edit = args.payload.is_some() || !args.set_header.is_empty() || args.set_key.is_some();
+    if is_edit && args.reprocess && args.payload.is_none() {
+        bail!(UsageError(
+            "with --reprocess, --set-header and --set-key need --payload".to_owned()
+        ));
+    }
+    let is_planned = is_edit
+        || args.reprocess
+        || args.repeat_later
+        || args.dry_run
+        || args.plan.is_given()
+        || args.destination.len() > 1;
     let mut repair = Repair {
         kind: if args.reprocess {
             RepairKind::Reprocess
@@ -105,7 +122,8 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         },
         destinations: args.destination.clone(),
         repeat_later: args.repeat_later,
-        edit: MessageEdit::default(),
+        edit: None,
+        key: args.set_key.clone().unwrap_or_default().into(),
         plan_id: args.plan.id(),
     };
     let mut filter = Filter {
@@ -113,15 +131,24 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         prefix: args.prefix.clone().unwrap_or_default(),
         ..args.filters.filter()?
     };
+    if is_planned || args.first.is_none() {
+        args.expected.check(&admin, &interface).await?;
+    }
     let plan = match (args.first, args.filters != Filters::default()) {
         (None, false) if args.missing => {
             if repair.destinations.is_empty() {
                 repair.destinations.push("default".to_owned());
             }
-            Plan::missing(&admin, &filter, repair).await?
+            let plan = Plan::missing(&admin, &filter, repair).await?;
+            if plan.parts.is_empty() {
+                let text = "no receiver is known to be behind at --destination, which is \
+                            `default` if omitted; nothing was sent";
+                bail!(NotFound(text.to_owned()));
+            }
+            plan
         }
         (None, false) if args.finish => Plan::unfinished(&admin, &filter).await?,
-        (Some(first), false) if !args.reprocess && !args.repeat_later && !is_edit => {
+        (Some(first), false) if !is_planned => {
             return range(&admin, output, &args, interface, first).await;
         }
         (Some(first), false) => {
@@ -132,7 +159,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                     "THROUGH is {through}; allowed: {first} to {last}, which is at most {RANGE_MAX} sequences"
                 )));
             }
-            let selected = Selected::of(
+            let mut selected = Selected::of(
                 &admin.get_interface(&interface).await?,
                 (first..=through).collect(),
             );
@@ -140,8 +167,18 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 repair.destinations.push("default".to_owned());
             }
             if is_edit {
-                repair.kind = RepairKind::Edit;
-                repair.edit = edited(&admin, &args, interface, first).await?;
+                let mut base = first;
+                if !args.reprocess {
+                    repair.kind = RepairKind::Edit;
+                    base = newest_version(&admin, &interface, first, &repair.destinations)
+                        .await?
+                        .unwrap_or(first);
+                }
+                // A file may have been read from the named sequence, so the plan has to say if that is replaced.
+                if args.payload.is_none() {
+                    selected.sequences = vec![base];
+                }
+                repair.edit = Some(edited(&admin, &args, interface, base).await?);
             }
             Plan::named(&admin, vec![selected], repair).await?
         }
@@ -151,6 +188,11 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             {
                 filter.accepted_from_ms = from;
             }
+            if u128::from(filter.accepted_before_ms) > super::now().as_millis() && args.reprocess {
+                crate::output::note(
+                    "--before is in the future; messages that are accepted from now on are not repaired",
+                );
+            }
             Plan::matching(&admin, filter, repair, usize::MAX).await?
         }
         _ => bail!(UsageError(
@@ -158,7 +200,16 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 .to_owned()
         )),
     };
-    planned(&admin, output, &args, plan).await
+    let mut outdated = plan.parts.iter().flat_map(|part| &part.response.outdated);
+    if is_edit
+        && args.payload.is_none()
+        && outdated.any(|finding| finding.reason() == RepairReason::Replaced)
+    {
+        let text = "a destination has a newer version, and this would send the old \
+                    payload; use --payload, or repair that version first";
+        bail!(UsageError(text.to_owned()));
+    }
+    planned::run(&admin, output, plan, args.dry_run).await
 }
 
 async fn edited(
@@ -171,6 +222,11 @@ async fn edited(
         .read_message(ReadMessageRequest {
             interface,
             sequence,
+            part: if args.reprocess {
+                MessagePart::Original.into()
+            } else {
+                0
+            },
             ..Default::default()
         })
         .await?;
@@ -187,141 +243,6 @@ async fn edited(
     })
 }
 
-async fn planned(admin: &Admin, output: Output, args: &Args, mut plan: Plan) -> Result<()> {
-    let not_kept = plan.left_out(|it| it == RepairReason::NotKept);
-    let has_nothing = plan.interfaces_left() == 0 && plan.appended_before() == 0 && !args.finish;
-    if has_nothing || not_kept > 0 && !args.dry_run && !args.plan.is_given() && args.reprocess {
-        plan.findings().iter().for_each(|it| output::note(it));
-        bail!(NotFound(match plan.parts.len() {
-            0 if args.missing => "no receiver is known to be behind at --destination, which is `default` if omitted; nothing was sent",
-            0 => "no message matches; nothing was sent",
-            _ if has_nothing => "every selected message was left out; nothing was sent",
-            _ => "some originals are not kept, so nothing was sent; to go on without them, confirm a dry run",
-        }.to_owned()));
-    }
-    let mut warnings = plan.parts.iter().flat_map(|it| &it.response.outdated);
-    let keeps_payload = args.payload.is_none() && !args.set_header.is_empty();
-    if keeps_payload && warnings.any(|it| it.reason() == RepairReason::Replaced) {
-        bail!(UsageError(
-            "a newer version has replaced this sequence, and --set-header would send the old payload; \
-             give the newest sequence, or --payload"
-                .to_owned()
-        ));
-    }
-    let executed = if args.dry_run {
-        Ok(())
-    } else {
-        execute(admin, args, &mut plan).await
-    };
-    let report = plan.report();
-    let text = [
-        step_lines(args, &report),
-        plan.effects(),
-        report.warnings.clone(),
-    ]
-    .concat()
-    .join("\n");
-    let mut object = json!(report);
-    object["dry_run"] = json!(args.dry_run);
-    // A closed pipe must not hide a failure.
-    let printed = output.done(&text, &object);
-    executed?;
-    if args.dry_run && !args.finish {
-        if !args.repeat_later
-            && plan.can_be_continued()
-            && report.steps.iter().any(|it| it.out_of_order > 0)
-        {
-            output::note("to send the later messages again too, add --repeat-later");
-        }
-        ExpectedPlan::offer(output, &plan.id);
-    } else if not_kept > 0 && !args.plan.is_given() {
-        bail!(refused(Failure::new(
-            Reason::Trimmed,
-            format!(
-                "not sent, because no longer kept: {}",
-                counted(not_kept, "message")
-            )
-        )));
-    }
-    printed
-}
-
-/// After a first signal, it completes the interfaces that it has begun, so that none stays held.
-async fn execute(admin: &Admin, args: &Args, plan: &mut Plan) -> Result<()> {
-    let to_continue = if args.finish {
-        "repeat the command".to_owned()
-    } else {
-        format!("repeat the command with --plan-id {}", plan.id)
-    };
-    let mut signals = Signals::new()?;
-    if plan.can_be_continued() && plan.messages() > 1 && !args.plan.is_given() {
-        output::note(&format!("if this is interrupted, {to_continue}"));
-    }
-    let is_interrupted = Cell::new(false);
-    let result = {
-        let mut work = pin!(plan.execute(admin, args.plan.is_given(), || !is_interrupted.get()));
-        loop {
-            tokio::select! {
-                result = &mut work => break result,
-                () = signals.arrived() => {
-                    if is_interrupted.replace(true) {
-                        return Err(anyhow!("interrupted, and some messages may have been sent; to continue, {to_continue}"));
-                    }
-                    signals.settled().await;
-                    output::note("interrupted: completing the interfaces that are begun; interrupt again to stop at once");
-                }
-            }
-        }
-    };
-    let left = plan.interfaces_left() as u64;
-    let is_stale = result
-        .as_ref()
-        .is_err_and(|it| it.refusal().reason == Reason::Stale);
-    if left > 0 && !is_stale && plan.can_be_continued() {
-        output::note(&format!(
-            "not finished: {}. Keep their deliveries held; to continue, {to_continue}",
-            counted(left, "interface")
-        ));
-    }
-    result?;
-    ensure!(left == 0, "interrupted");
-    Ok(())
-}
-
-/// Failed steps come first.
-fn step_lines(args: &Args, report: &Report) -> Vec<String> {
-    let verb = match (args.dry_run, report.reprocess) {
-        (true, _) if args.finish => "would complete",
-        (false, _) if args.finish => "completing",
-        (true, true) => "would reprocess",
-        (true, false) => "would resend",
-        (false, true) => "reprocessing",
-        (false, false) => "resending",
-    };
-    let (done, failed): (Vec<_>, Vec<_>) = report.steps.iter().partition(|it| it.error.is_empty());
-    let lines = failed
-        .iter()
-        .map(|it| format!("failed: {}: {}", it.sentence(), it.error));
-    let lines = lines.chain(done.iter().map(|it| format!("{verb} {}", it.sentence())));
-    let mut lines = Vec::from_iter(lines.take(STEPS_SHOWN_MAX));
-    if report.steps.len() > STEPS_SHOWN_MAX {
-        let messages = counted(done.iter().map(|it| it.messages).sum(), "message");
-        lines.push(format!(
-            "{} more lines are only in -o json; {verb} {messages} in all",
-            report.steps.len() - STEPS_SHOWN_MAX
-        ));
-    }
-    if report.sent_before > 0 {
-        lines.push(format!(
-            "already sent by an earlier run of this plan: {}",
-            counted(report.sent_before, "message")
-        ));
-    } else if lines.is_empty() {
-        lines.push("nothing is left to send".to_owned());
-    }
-    lines
-}
-
 /// Resends a range in one call, which nodes of every version have.
 async fn range(
     admin: &Admin,
@@ -330,10 +251,6 @@ async fn range(
     interface: String,
     from: u64,
 ) -> Result<()> {
-    if args.dry_run || args.plan.is_given() || args.destination.len() > 1 {
-        let text = "--dry-run, --plan-id and several destinations need filters, --reprocess, --repeat-later or an edit";
-        bail!(UsageError(text.to_owned()));
-    }
     let destination = args.destination.first().map_or("default", String::as_str);
     let through = args.through.unwrap_or(from);
     let request = ResendMessagesRequest {
@@ -344,14 +261,21 @@ async fn range(
         sequences: Vec::new(),
     };
     let sequences = (from..=through).take(RANGE_MAX as usize).collect();
-    let warnings = outdated(
-        admin,
-        &interface,
+    let selected = Selected {
+        interface: interface.clone(),
         sequences,
-        RepairKind::Resend,
-        vec![destination.to_owned()],
-    )
-    .await;
+        ..Selected::default()
+    };
+    let repair = Repair {
+        destinations: vec![destination.to_owned()],
+        ..RepairKind::Resend.into()
+    };
+    let plan = Plan::for_warnings(admin, vec![selected], repair).await;
+    let mut warnings = plan.risks_without_moves();
+    if planned::is_interactive() {
+        planned::confirm(&warnings).await?;
+    }
+    warnings.extend(plan.outdated());
     let answer = admin.resend_messages(request).await?;
     let first = answer.first_sequence;
     let mut sentence = match answer.messages {
@@ -373,6 +297,11 @@ async fn range(
     if answer.overtaken_by_key > 0 {
         sentence.push_str(&format!("\n{}", overtaken(answer.overtaken_by_key)));
     }
+    if answer.is_order_unknown {
+        warnings.push(ORDER_UNKNOWN.to_owned());
+    }
+    warnings.sort_unstable();
+    warnings.dedup();
     sentence.extend(warnings.iter().map(|it| format!("\nwarning: {it}")));
     let object = json!({
         "interface": interface,
@@ -382,6 +311,7 @@ async fn range(
         "left_out": left_out,
         "warnings": warnings,
         "overtaken_by_key": answer.overtaken_by_key,
+        "is_order_unknown": answer.is_order_unknown,
     });
     output.done(&sentence, &object)
 }

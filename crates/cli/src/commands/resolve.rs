@@ -12,12 +12,14 @@ use ordo_client::proto::{
 };
 use ordo_client::{Admin, MessageSelector, proto};
 use ordo_model::dead_letters::{PARKED_KEEP_RESULTS, from_original};
+use ordo_model::resend::Plan;
 use serde_json::json;
 
-use super::needs_reader;
+use super::dlq::in_order::{self, InOrder};
+use super::{needs_reader, planned};
 use crate::args::{self, Global};
 use crate::commands::expected::ExpectedInstance;
-use crate::exit::{NotFound, UsageError};
+use crate::exit::{Conflict, NotFound, UsageError};
 use crate::input;
 use crate::output::Output;
 use crate::values::{self, key_text};
@@ -49,6 +51,10 @@ pub struct Args {
     /// Without --key, this alone identifies the hold, and the role reader is not needed to retry or skip.
     #[arg(long, global = true)]
     generation: Option<u64>,
+    /// To retry or edit a held key: also send the later delivered messages of the key again. The output is then that of
+    /// `ordo resend`, as with --dry-run and --plan-id. Needs feature level 7.
+    #[arg(long, global = true)]
+    repeat_later: bool,
     #[command(flatten)]
     bulk: bulk::Bulk,
     #[command(flatten)]
@@ -91,10 +97,26 @@ pub struct Edit {
 pub async fn run(global: &Global, args: Args) -> Result<()> {
     let admin = global.admin()?;
     let output = Output::new(global.output);
-    if args.bulk.is_given() {
-        return bulk::run(&admin, output, args).await;
+    let is_of_one_key = !args.bulk.is_given()
+        && args.sequence.is_none()
+        && (args.key.is_some() || args.generation.is_some());
+    if !is_of_one_key || matches!(args.decision, Decision::Skip) {
+        if args.repeat_later {
+            bail!(UsageError(
+                "--repeat-later is for the retry or edit of one held key".to_owned()
+            ));
+        }
+        if args.bulk.is_given() || args.bulk.dry_run {
+            return bulk::run(&admin, output, args).await;
+        }
+        args.bulk.plan.forbid()?;
     }
-    args.bulk.plan.forbid()?;
+    let in_order = InOrder {
+        repeat_later: args.repeat_later,
+        dry_run: args.bulk.dry_run,
+        plan: &args.bulk.plan,
+        key: None,
+    };
     let Args {
         interface,
         sequence,
@@ -112,6 +134,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         (Some(_), Decision::Retry | Decision::Skip) => expected.on(&admin, &interface),
         _ => expected.pin(&admin, &interface, false).await?,
     };
+    if in_order.is_wanted() {
+        expected.check(&admin, &interface).await?;
+    }
     match (sequence, key) {
         (Some(sequence), None) if generation.is_none() => {
             let message = Failed {
@@ -126,11 +151,11 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             let destination = destination.as_deref();
             let held =
                 held_key(&admin, &interface, &key, destination, generation.is_some()).await?;
-            resolve_key(&admin, output, held, generation, decision).await
+            resolve_key(&admin, output, held, generation, decision, in_order).await
         }
         (None, None) if turn.is_none() && generation.is_some() => {
             let held = held_generation(&admin, &interface, generation, destination).await?;
-            resolve_key(&admin, output, held, generation, decision).await
+            resolve_key(&admin, output, held, generation, decision, in_order).await
         }
         _ => Err(UsageError(
             "specify either a sequence (optionally with --turn), or --key, --generation or both"
@@ -183,6 +208,14 @@ impl Failed {
     /// The contents after an edit. Also notes the turn, so that no concurrent change by another operator is lost.
     async fn edited(&mut self, admin: &Admin, edit: Edit) -> Result<MessageEdit> {
         if edit.from_original {
+            let selected =
+                in_order::one(admin, &self.interface, self.sequence, &self.destination).await?;
+            planned::confirm(
+                &Plan::of_plain_redrive(admin, vec![selected], true)
+                    .await?
+                    .risks(),
+            )
+            .await?;
             return Ok(from_original());
         }
         let selector = MessageSelector::Sequence(self.sequence);
@@ -266,6 +299,7 @@ async fn resolve_key(
     held: Held,
     generation: Option<u64>,
     decision: Decision,
+    in_order: InOrder<'_>,
 ) -> Result<()> {
     let Held {
         interface,
@@ -280,7 +314,35 @@ async fn resolve_key(
         }
         Decision::Retry | Decision::Skip => None,
     };
-    let keeps_mapping = held.behind > 0 && edit.as_ref().is_some_and(|it| it.from_original);
+    let is_from_original = edit.as_ref().is_some_and(|edit| edit.from_original);
+    if held.behind > 0 && is_from_original {
+        planned::warn(&[PARKED_KEEP_RESULTS.to_owned()]);
+    }
+    if held.sequence == 0 && in_order.is_wanted() {
+        bail!(Conflict(
+            "this hold has only parked messages left; retry it without \
+             --repeat-later, --dry-run and --plan-id"
+                .to_owned()
+        ));
+    }
+    if kind != proto::Decision::Skip && held.sequence > 0 {
+        let selected = in_order::one(admin, interface, held.sequence, destination).await?;
+        if in_order.is_wanted() {
+            if generation.is_some_and(|given| given != held.generation) {
+                bail!(Conflict(format!(
+                    "the hold is now at generation {}; see `ordo held`",
+                    held.generation
+                )));
+            }
+            return in_order.run(admin, output, selected, edit).await;
+        }
+        planned::confirm(
+            &Plan::of_plain_redrive(admin, vec![selected], is_from_original)
+                .await?
+                .risks(),
+        )
+        .await?;
+    }
     let request = ResolveKeyRequest {
         interface: interface.to_owned(),
         key: key.clone(),
@@ -299,9 +361,6 @@ async fn resolve_key(
         "first_sequence": answer.first_sequence,
         "messages": answer.messages,
     });
-    if keeps_mapping {
-        crate::output::note(&format!("warning: {PARKED_KEEP_RESULTS}"));
-    }
     output.done(&key_sentence(interface, &held, kind, &answer), &object)
 }
 

@@ -7,8 +7,9 @@ use crate::bytes_of;
 use crate::error::CallError;
 use ordo_wire::v1::{
     AccountForMessagesRequest, AccountForMessagesResponse, CancelMessageRequest,
-    CancelMessageResponse, FindMessagesRequest, FindMessagesResponse, GetMessageRequest,
-    GetMessageResponse, Message, RepairMessagesRequest, RepairMessagesResponse,
+    CancelMessageResponse, EndRepairRequest, EndRepairResponse, FindMessagesRequest,
+    FindMessagesResponse, GetMessageRequest, GetMessageResponse, ListRepairsRequest,
+    ListRepairsResponse, Message, RepairMessagesRequest, RepairMessagesResponse,
     ReprocessMessagesRequest, ReprocessMessagesResponse, ResendMessagesRequest,
     ResendMessagesResponse,
 };
@@ -116,8 +117,34 @@ impl Admin {
         &self,
         request: RepairMessagesRequest,
     ) -> Result<RepairMessagesResponse, CallError> {
+        if request.has_contents || !request.key.is_empty() {
+            self.require_level(super::levels::LEVEL_7, "this kind of edit")
+                .await?;
+        }
         let admin = self.clone().timeout(self.timeout.saturating_mul(6));
         admin.call(Kind::Repeatable, request).await
+    }
+
+    /// Lists one page of the repairs that are unfinished, await their check, or differ from their previews.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Nodes before version 0.6 do not have the call.
+    pub async fn list_repairs(
+        &self,
+        request: ListRepairsRequest,
+    ) -> Result<ListRepairsResponse, CallError> {
+        self.call(Kind::Repeatable, request).await
+    }
+
+    /// Abandons a repair, or accepts its differences. Needs feature level 7.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn end_repair(
+        &self,
+        request: EndRepairRequest,
+    ) -> Result<EndRepairResponse, CallError> {
+        self.call(Kind::Repeatable, request).await
     }
 
     /// Returns true if the cluster has feature level 6, which [`Self::repair_messages`] needs.

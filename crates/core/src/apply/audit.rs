@@ -7,7 +7,7 @@ use super::CommandContext;
 use crate::audit::AuditRow;
 use crate::command::{
     Command, Decision, InterfaceStart, Operate, RecordAction, RepairMessages, RepairPart,
-    ResendMessage, UpdateInterface,
+    RepairStep, ResendMessage, UpdateInterface,
 };
 use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, Sequence};
 use crate::interface::Interface;
@@ -210,6 +210,14 @@ impl CommandContext<'_> {
                 ("reprocess", format!("sequences {first} to {last} for {to}"))
             }
             Command::RepairMessages(c) => repair_action(c, name),
+            Command::ManageRepair(c) => match &c.step {
+                RepairStep::Store { id, .. } => ("plan-repair", format!("repair {id}")),
+                RepairStep::Abandon(id) => ("abandon-repair", format!("repair {id}")),
+                RepairStep::Checked(..) | RepairStep::Accept(_) => (
+                    "accept-repair",
+                    accepted_differences(self.state, c.interface),
+                ),
+            },
             Command::DismissOverdue(c) => (
                 "dismiss",
                 format!("overdue replies of {}", name(c.destination)),
@@ -318,6 +326,26 @@ const fn decision(decision: &Decision) -> &'static str {
     }
 }
 
+fn accepted_differences(state: &State, id: crate::InterfaceId) -> String {
+    let Some(check) = state
+        .interface(id)
+        .and_then(|interface| interface.repairs.open.check.as_ref())
+    else {
+        return String::new();
+    };
+    let counts: Vec<String> = check
+        .verdict
+        .counts
+        .iter()
+        .map(|(name, count)| format!("{count} at {name}"))
+        .collect();
+    format!(
+        "differences through sequence {}: {}",
+        check.waits_for,
+        counts.join(", ")
+    )
+}
+
 /// The action and detail of one part of a repair.
 fn repair_action<N: ToString>(
     command: &RepairMessages,
@@ -330,7 +358,7 @@ fn repair_action<N: ToString>(
         RepairPart::End { .. } => " ends",
         RepairPart::Whole => "",
     };
-    let moved = command.changes.len() - command.copies().count();
+    let moved = command.changes.len() - command.copies().count() - command.redrives().count();
     let mut detail = format!("repair {id}{part}, {moved} moved");
     let sequences = || command.copies().map(|it| it.source.sequence);
     if let Some((first, last)) = sequences().min().zip(sequences().max()) {
@@ -342,6 +370,17 @@ fn repair_action<N: ToString>(
         detail = format!(
             "sequences {first} to {last} for {to}, {} copies; {detail}",
             sequences().count()
+        );
+    }
+    let redriven = || command.redrives().map(|redrive| redrive.at.sequence);
+    if let Some((first, last)) = redriven().min().zip(redriven().max()) {
+        let is_edit = command
+            .redrives()
+            .any(|redrive| redrive.edit.as_ref().is_some_and(|edit| !edit.is_original));
+        let contents = if is_edit { ", edited" } else { "" };
+        detail = format!(
+            "{} dead letters, sequences {first} to {last}{contents}; {detail}",
+            redriven().count()
         );
     }
     (command.action(), detail)

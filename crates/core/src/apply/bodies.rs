@@ -11,6 +11,7 @@ use crate::level::FeatureLevel;
 use crate::limits::{EDITS_MAX, FORGOTTEN_AT_ONCE, STAGES_MAX};
 use crate::mutation::{Key, Mutation, PayloadRow, Row};
 use crate::reply::Refusal;
+use bytes::Bytes;
 
 /// Bit set of all header rows that a body can have.
 const ALL_ROWS: u64 = (1 << (STAGES_MAX + 1)) - 1;
@@ -61,6 +62,14 @@ impl InterfaceContext<'_> {
             self.put_headers(sequence, body, 0, edit.headers);
         }
         Ok(contents)
+    }
+
+    /// Keeps the payload of an edit where the stages do not replace it, so that it can be reprocessed.
+    pub(super) fn keep_original_of_edit(&mut self, body: BodyId, payload: Bytes) {
+        if self.interface.config.keep_original {
+            let key = Key::Payload(self.interface.id, body.original());
+            self.put(key, Row::Payload(PayloadRow { row: 0, payload }));
+        }
     }
 
     /// Releases one reference to the bodies of an origin.
@@ -115,7 +124,11 @@ impl InterfaceContext<'_> {
         };
         self.forget_edits(origin);
         for edits in 0..=edits {
-            self.delete_body(BodyId::of(origin).edited(edits), ALL_ROWS);
+            let body = BodyId::of(origin).edited(edits);
+            self.delete_body(body, ALL_ROWS);
+            if edits > 0 && self.level >= FeatureLevel::V7 {
+                self.delete_body(body.original(), 0);
+            }
         }
     }
 

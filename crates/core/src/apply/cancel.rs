@@ -41,8 +41,7 @@ impl InterfaceContext<'_> {
     /// Resolves the dead letter in which a message waits for its key.
     fn cancel_kept(&mut self, at: DeadLetterKey) {
         let (sequence, scope) = (at.sequence, at.destination);
-        let place = scope.map_or("", |number| self.interface.destination_name(number));
-        self.cancelled(sequence, place.to_owned());
+        self.cancelled(at);
         let Ok(dead_letter) = self.dead_letter(at) else {
             return self.broken(COUNTED);
         };
@@ -58,8 +57,17 @@ impl InterfaceContext<'_> {
         self.release();
     }
 
-    fn cancelled(&mut self, sequence: Sequence, place: String) {
-        self.event(sequence, EventKind::Cancelled, place, String::new());
+    fn cancelled(&mut self, at: DeadLetterKey) {
+        self.note_withdrawal(at);
+        let place = at
+            .destination
+            .map_or("", |number| self.interface.destination_name(number));
+        self.event(
+            at.sequence,
+            EventKind::Cancelled,
+            place.to_owned(),
+            String::new(),
+        );
     }
 
     /// Makes a message a skip marker, whatever a worker is doing with it. Cancelling it once more changes nothing.
@@ -88,7 +96,7 @@ impl InterfaceContext<'_> {
             stage,
             turn,
         });
-        self.cancelled(sequence, String::new());
+        self.cancelled(DeadLetterKey::of(sequence));
         if matches!(status, Status::Failed(_)) {
             self.remove_dead_letter(DeadLetterKey::of(sequence));
         }
@@ -122,8 +130,10 @@ impl InterfaceContext<'_> {
             return Err(Refusal::SkipMarker(sequence));
         }
         self.withdraw_delivery(number, sequence, |details| &mut details.cancelled_for);
-        let place = self.interface.destination_name(number).to_owned();
-        self.cancelled(sequence, place);
+        self.cancelled(DeadLetterKey {
+            sequence,
+            destination: Some(number),
+        });
         // Screening may have stopped before it.
         if self.interface.screens(number) {
             self.release();

@@ -186,7 +186,13 @@ impl InterfaceContext<'_> {
         }
         let derived = slot.origin() != sequence;
         if self.interface.config.keep_payload_hours > 0 {
-            if derived && slot.status == Status::Ready {
+            // A repair may have to be repeated, and the dead letter that kept the original is gone.
+            let is_of_repair = || {
+                slot.details
+                    .as_ref()
+                    .is_some_and(|details| details.planned_as().is_some())
+            };
+            if derived && (slot.status == Status::Ready || is_of_repair()) {
                 self.keep_body(sequence, &slot);
             }
         } else if self.interface.bodies_forgotten_through.next() == sequence

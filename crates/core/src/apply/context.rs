@@ -16,6 +16,7 @@ use crate::rules::Rules;
 use crate::state::{State, Totals};
 use crate::timings::Timings;
 use crate::watch::WatchGroup;
+use std::collections::BTreeSet;
 
 /// Context in which a command is applied.
 pub(super) struct CommandContext<'a> {
@@ -33,6 +34,8 @@ pub(super) struct CommandContext<'a> {
     pub(super) broken: Option<&'static str>,
     pub(super) store: &'a dyn DeadLetterStore,
     pub(super) steps: Steps,
+    /// The interfaces whose repair checks have changed. Their rows are large, so each is written once for the entry.
+    pub(super) outdated_checks: BTreeSet<InterfaceId>,
     /// Why an operator gave the current command; empty for other commands.
     pub(super) why: String,
 }
@@ -58,6 +61,7 @@ pub(super) struct InterfaceContext<'a> {
     pub(super) store: &'a dyn DeadLetterStore,
     pub(super) dead_letter_cache: &'a mut DeadLetterCache,
     pub(super) steps: &'a mut Steps,
+    pub(super) outdated_checks: &'a mut BTreeSet<InterfaceId>,
     /// True while appending a message releases nothing, because a release follows or is under way.
     pub(super) defers_release: bool,
 }
@@ -113,6 +117,7 @@ impl CommandContext<'_> {
             store: self.store,
             dead_letter_cache: &mut self.state.dead_letter_cache,
             steps: &mut self.steps,
+            outdated_checks: &mut self.outdated_checks,
             defers_release: false,
         })
     }
@@ -187,6 +192,7 @@ impl InterfaceContext<'_> {
 
     /// Records an event that may have happened earlier.
     pub(super) fn put_event(&mut self, sequence: Sequence, row: EventRow) {
+        self.note_event(&row);
         let key = Key::Event(self.interface.id, sequence, self.index, *self.events);
         *self.events += 1;
         self.put(key, Row::Event(row));

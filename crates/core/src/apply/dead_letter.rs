@@ -40,7 +40,7 @@ impl CommandContext<'_> {
             false => context.derived_id(old)?,
         };
         let terms = match command.edit {
-            Some(edit) => context.edit_dead_letter(key, edit)?,
+            Some(edit) => context.edit_dead_letter(key, edit, None)?,
             None => Vec::new(),
         };
         if in_place {
@@ -207,6 +207,14 @@ impl InterfaceContext<'_> {
             }
             if is_ready {
                 slot.status = Status::Ready;
+            }
+            if let Some(edited) = dead_letter
+                .details
+                .as_ref()
+                .filter(|details| details.lineage.is_some())
+            {
+                slot.details_mut().key.clone_from(&edited.key);
+                slot.details_mut().lineage.clone_from(&edited.lineage);
             }
             // A redrive from the original has none.
             if let Some((own, kept)) = slot

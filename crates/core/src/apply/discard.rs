@@ -62,6 +62,7 @@ impl InterfaceContext<'_> {
     }
 
     pub(super) fn discard_one(&mut self, key: DeadLetterKey, dead_letter: &DeadLetter) {
+        self.note_withdrawal(key);
         let place = self.place_of(key);
         self.event(key.sequence, EventKind::Discarded, place, String::new());
         let event = self.dead_letter_event(key.sequence, dead_letter, WatchKind::Discarded);

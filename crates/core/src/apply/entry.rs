@@ -68,6 +68,7 @@ impl State {
             level,
             rules,
             broken: None,
+            outdated_checks: Default::default(),
             store,
             steps: Steps::of_entry(rules),
         };
@@ -75,6 +76,7 @@ impl State {
             context.state.interfaces.read_ahead_for(commands);
             replies.extend(commands.iter_mut().map(|command| context.run(command)));
         }
+        context.save_outdated_checks();
         context.expire_audit_rows();
         self.put_watched(index);
         self.clock.wall_time = latest;

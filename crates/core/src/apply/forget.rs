@@ -27,6 +27,9 @@ impl CommandContext<'_> {
             return Ok(Reply::Done);
         }
         context.forget_known();
+        if context.interface.repairs.keep_messages(context.level) {
+            return Ok(Reply::Done);
+        }
         let (interface, now) = (&*context.interface, context.clock.cluster_time);
         let old = interface.bodies_over_through(now);
         context.forget_bodies(old);

@@ -57,7 +57,7 @@ impl CommandContext<'_> {
         }
         let block = context.block(scope, members)?;
         let terms = match command.decision {
-            Decision::Edit(edit) => context.edit_dead_letter(failed, edit)?,
+            Decision::Edit(edit) => context.edit_dead_letter(failed, edit, None)?,
             _ => Vec::new(),
         };
         let first = context.interface.last_sequence.next();
@@ -140,6 +140,33 @@ impl InterfaceContext<'_> {
             Row::HeldKey(held.clone()),
         );
         self.interface.insert_hold(scope, key, held);
+    }
+
+    /// Frees the failed message of a hold, and appends the parked ones that belong before it. The hold goes on as if that
+    /// message had been canceled.
+    pub(super) fn detach_failed(&mut self, at: DeadLetterKey, key: &MessageKey) {
+        let scope = at.destination;
+        let origin_of = |sequence| {
+            self.origin_and_id(DeadLetterKey { sequence, ..at })
+                .map(|(origin, _)| origin)
+        };
+        let earlier = self
+            .interface
+            .parked(scope, key)
+            .filter(|parked| origin_of(*parked) <= origin_of(at.sequence))
+            .collect();
+        // Without free ids they stay parked, and so the key stays held.
+        if let Ok(block) = self.block(scope, earlier) {
+            self.reenter(block);
+        }
+        if let Some(mut held) = self.interface.holds(scope).get(key).cloned() {
+            held.failed = Sequence::ZERO;
+            self.put(
+                self.hold_row(scope, key.clone()),
+                Row::HeldKey(held.clone()),
+            );
+            self.interface.insert_hold(scope, key.clone(), held);
+        }
     }
 
     fn hold_row(&self, scope: Option<DestinationNumber>, key: MessageKey) -> Key {

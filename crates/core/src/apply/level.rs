@@ -21,6 +21,9 @@ impl CommandContext<'_> {
             if self.state.level < FeatureLevel::V6 && command.level >= FeatureLevel::V6 {
                 self.note_unknown_keys();
             }
+            if self.state.level < FeatureLevel::V7 && command.level >= FeatureLevel::V7 {
+                self.convert_repair_holds();
+            }
             self.state.level = command.level;
             self.level = command.level;
             let row = Row::Level(command.level);

@@ -36,7 +36,9 @@ impl CommandContext<'_> {
         }
         let reason = command.reason.as_deref();
         if context.interface.repairs.unfinished.is_some()
-            && reason.is_none_or(|it| it == REPAIR_HOLD_REASON)
+            && reason.is_none_or(|reason| {
+                context.level < FeatureLevel::V7 && reason == REPAIR_HOLD_REASON
+            })
         {
             return Err(Refusal::RepairUnfinished);
         }

@@ -5,8 +5,8 @@
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Edit, RedriveDeadLetters, Reprocess, Resend, ResendMessage};
-use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, MessageId, Turn};
-use crate::interface::{Details, Saved, Slot, SlotHistory, Status};
+use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, MessageId, Sequence, Turn};
+use crate::interface::{Details, EditStart, Saved, Slot, SlotHistory, Status};
 use crate::level::FeatureLevel;
 use crate::limits::EDITS_MAX;
 use crate::mutation::EventKind;
@@ -72,8 +72,10 @@ impl CommandContext<'_> {
         context.close_rejections_at_once(destinations, command.messages.iter());
         context.as_one_block(|context| {
             let mut copies = command.messages.iter().zip(ids);
-            copies
-                .try_for_each(|(message, id)| context.append_copy(message, None, destinations, id))
+            copies.try_for_each(|(message, id)| {
+                let slot = context.copy_of(message, id, destinations);
+                context.append_copy(message.sequence, slot, None)
+            })
         })?;
         Ok(Reply::Reentered {
             first,
@@ -109,7 +111,11 @@ impl CommandContext<'_> {
                         is_original: true,
                         ..edit
                     };
-                    context.append_copy(&message, Some(original), destinations, id)
+                    let mut slot = context.copy_of(&message, id, destinations);
+                    if let Some(lineage) = &mut slot.details_mut().lineage {
+                        lineage.edit = None;
+                    }
+                    context.append_copy(message.sequence, slot, Some(original))
                 })
         })?;
         Ok(Reply::Reentered { first, messages })
@@ -123,41 +129,68 @@ impl InterfaceContext<'_> {
     /// If its origin was edited too often.
     pub(super) fn append_copy(
         &mut self,
-        message: &ResendMessage,
+        source: Sequence,
+        mut slot: Slot,
         edit: Option<Edit>,
-        destinations: DestinationSet,
-        message_id: MessageId,
     ) -> Result<(), Refusal> {
         let next = self.interface.last_sequence.next();
-        let mut slot = self.copy_of(message, message_id, destinations);
-        let is_original = edit.as_ref().is_some_and(|it| it.is_original);
+        let is_original = edit.as_ref().is_some_and(|edit| edit.is_original);
         let mut terms = Vec::new();
         if let Some(edit) = edit {
             terms = self.terms_of_edit(&edit);
-            slot.set_contents(self.store_edit(next, message.body.origin(), edit)?);
-            if !is_original {
+            let payload = edit.payload.clone();
+            let contents = self.store_edit(next, slot.origin(), edit)?;
+            slot.set_contents(contents);
+            let details = slot.details_mut();
+            if is_original {
+                details.rekey(details.starting_key().cloned());
+            }
+            let is_new_original = details.edit().is_some_and(|edit| edit.number == 0);
+            if is_new_original {
+                self.keep_original_of_edit(contents.body, payload);
+                details.note_edit(contents.body.edits(), EditStart::FirstStage);
+            } else if !is_original && self.level >= FeatureLevel::V7 {
+                details.note_edit(contents.body.edits(), EditStart::Delivery);
+            }
+            if is_new_original || !is_original {
                 self.event(next, EventKind::Edited, String::new(), String::new());
             }
         }
         if is_original {
-            self.copied(
-                message.sequence,
-                EventKind::Reprocessed,
-                String::new(),
-                next,
-            );
-            slot.details_mut().only_for = destinations;
+            self.copied(source, EventKind::Reprocessed, String::new(), next);
+            slot.details_mut().only_for = slot.destinations;
             slot.details_mut().stage_list = self.interface.stage_lists.current_version();
+            self.skip_stages_before_edit(&mut slot);
         } else {
-            for number in destinations.numbers() {
+            for number in slot.destinations.numbers() {
                 let place = self.interface.destination_name(number).to_owned();
-                self.copied(message.sequence, EventKind::Resent, place, next);
+                self.copied(source, EventKind::Resent, place, next);
             }
             slot.stage = self.interface.end_of_stages();
         }
         self.index(next, terms);
         self.append(slot);
         Ok(())
+    }
+
+    /// An edit that was made in a later stage already has the results of those before it.
+    fn skip_stages_before_edit(&self, slot: &mut Slot) {
+        let Some(EditStart::Stage { name, chosen }) =
+            slot.details_mut().edit().map(|edit| edit.start.clone())
+        else {
+            return;
+        };
+        slot.destinations = slot.destinations.intersection(chosen);
+        let earlier = self
+            .interface
+            .config
+            .stages
+            .iter()
+            .position(|stage| stage.name == name);
+        for _ in 0..earlier.unwrap_or(0) {
+            let next = self.interface.stage_after(slot, slot.stage);
+            slot.advance_stage(next, self.interface.end_of_stages(), self.clock.wall_time);
+        }
     }
 
     /// Below feature level 6, a late rejection ends when a copy is appended instead of when it is delivered.
@@ -205,7 +238,7 @@ impl InterfaceContext<'_> {
     }
 
     /// A copy of a finished message, in the first stage.
-    fn copy_of(
+    pub(super) fn copy_of(
         &self,
         message: &ResendMessage,
         message_id: MessageId,
@@ -217,6 +250,10 @@ impl InterfaceContext<'_> {
                 .key
                 .clone()
                 .filter(|_| self.level >= FeatureLevel::V3),
+            lineage: message.lineage.clone().map(|mut lineage| {
+                lineage.planned_as = Sequence::ZERO;
+                lineage
+            }),
             ..Details::default()
         };
         Slot {

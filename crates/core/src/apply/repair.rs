@@ -5,17 +5,15 @@
 //! anything else has changed the messages, the command is refused as a whole and the leader plans again.
 
 use super::{CommandContext, InterfaceContext};
-use crate::command::{RepairChange, RepairCopy, RepairMessages, RepairPart};
+use crate::command::{RepairChange, RepairMessages, RepairPart, RepairRedrive};
 use crate::ids::{
     DeadLetterKey, DestinationNumber, DestinationSet, MessageId, MessageKey, Sequence,
 };
-use crate::interface::{
-    Attempts, Decider, Details, REPAIR_HOLD_REASON, RepairProgress, Repairs, ReplyKind, Saved,
-    Settlement, SlotHistory, Status, UnfinishedRepair, WaitingPlace,
-};
+use crate::interface::{REPAIR_HOLD_REASON, RepairProgress, Repairs, Status, UnfinishedRepair};
+use crate::invariants::COUNTED;
 use crate::level::FeatureLevel;
 use crate::limits::{EDITS_MAX, REPAIR_ARRIVALS_MAX, REPAIRS_REMEMBERED};
-use crate::mutation::{EventKind, EventRow, Key, Row};
+use crate::mutation::{Key, Row};
 use crate::reply::{Refusal, Reply};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -52,41 +50,44 @@ impl CommandContext<'_> {
         }
         let ids = changes.iter().map(|(_, change)| context.id_for(change));
         let ids = ids.collect::<Result<Vec<_>, _>>()?;
-        if matches!(command.part, RepairPart::Begin(_)) {
+        if context.level >= FeatureLevel::V7 {
+            context.take_over_holds();
+        } else if matches!(command.part, RepairPart::Begin(_)) {
             context.add_operator_holds(None, REPAIR_HOLD_REASON)?;
         }
         let began_after = context.interface.last_sequence;
         context.as_one_block(|context| {
             let mut counted = Sequence::ZERO;
+            let mut runs_stages = false;
             for ((origin, change), message_id) in changes.into_iter().zip(ids) {
                 progress.through_origin = origin;
-                for at in change
-                    .withdrawn()
-                    .filter(|at| command.possibly_sent.contains(at))
+                let selected = context.place_of_selected(&change);
+                if context
+                    .execute_change(command, origin, change, message_id)
+                    .is_err()
                 {
-                    context.note_possibly_sent(at);
+                    // `check_repair` has ruled this out, and the changes so far cannot be taken back.
+                    return context.broken(COUNTED);
                 }
-                match change {
-                    RepairChange::Move(at) => context.move_to_tail(at, message_id),
-                    RepairChange::Append(copy) => {
-                        if !copy.is_repeat {
-                            progress.messages +=
-                                u64::from(std::mem::replace(&mut counted, origin) != origin);
-                            let next = context.interface.last_sequence.next();
-                            for number in copy.destinations.numbers() {
-                                progress.destinations.entry(number).or_insert((next, 0)).1 += 1;
-                            }
-                        }
-                        let rejected = copy.rejected.iter().filter(|it| **it != origin);
-                        context
-                            .interface
-                            .rare
-                            .repairs
-                            .rejected_copies
-                            .extend(rejected.map(|it| (origin, *it)));
-                        context.append_replacement(copy, message_id);
-                    }
+                let Some((sequence, destinations)) = selected else {
+                    continue;
+                };
+                if std::mem::replace(&mut counted, origin) != origin {
+                    progress.messages += 1;
                 }
+                for number in destinations.numbers() {
+                    progress
+                        .destinations
+                        .entry(number)
+                        .or_insert((sequence, 0))
+                        .1 += 1;
+                }
+                let appended = context.interface.slot(context.interface.last_sequence);
+                runs_stages |= sequence > began_after
+                    && appended.is_some_and(|slot| slot.status == Status::Pending);
+            }
+            if runs_stages && context.level >= FeatureLevel::V7 {
+                context.check_copies(began_after.next(), context.interface.last_sequence);
             }
             context.record_repair(&command.part, progress.clone(), began_after);
         });
@@ -104,14 +105,74 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
+    /// The sequence and the destinations that a selected message is about to get.
+    fn place_of_selected(&mut self, change: &RepairChange) -> Option<(Sequence, DestinationSet)> {
+        let next = self.interface.last_sequence.next();
+        match change {
+            RepairChange::Move(_) => None,
+            RepairChange::Append(copy) => (!copy.is_repeat).then_some((next, copy.destinations)),
+            RepairChange::Redrive(redrive) => {
+                let sequence = if redrive.in_place {
+                    redrive.at.sequence
+                } else {
+                    next
+                };
+                Some((sequence, self.destinations_awaiting(redrive.at)))
+            }
+        }
+    }
+
+    fn execute_change(
+        &mut self,
+        command: &RepairMessages,
+        origin: Sequence,
+        change: RepairChange,
+        message_id: MessageId,
+    ) -> Result<(), Refusal> {
+        for at in change
+            .withdrawn()
+            .filter(|at| command.possibly_sent.contains(at))
+        {
+            self.note_possibly_sent(at);
+        }
+        match change {
+            RepairChange::Move(at) => {
+                self.move_to_tail(at, message_id);
+                Ok(())
+            }
+            RepairChange::Redrive(redrive) => {
+                self.redrive_planned(redrive, command.key.clone(), message_id)
+            }
+            RepairChange::Append(copy) => {
+                let rejected = copy.rejected.iter().filter(|sequence| **sequence != origin);
+                self.interface
+                    .rare
+                    .repairs
+                    .rejected_copies
+                    .extend(rejected.map(|sequence| (origin, *sequence)));
+                self.append_replacement(copy, command.key.clone(), message_id)
+            }
+        }
+    }
+
+    /// Refuses a repair that is abandoned, or has to wait for another one.
+    pub(super) fn check_repair_id(&self, id: &str) -> Result<(), Refusal> {
+        let repairs = &self.interface.repairs;
+        if repairs.open.abandoned.as_deref() == Some(id) {
+            return Err(Refusal::RepairAbandoned);
+        }
+        if repairs.current().is_some_and(|(current, _)| current != id) {
+            return Err(Refusal::RepairUnfinished);
+        }
+        Ok(())
+    }
+
     /// Checks that the command is the next part of its repair and still valid. Returns what the earlier parts did.
     fn check_repair(&self, command: &RepairMessages) -> Result<RepairProgress, Refusal> {
         let interface = &*self.interface;
         let is_first = matches!(command.part, RepairPart::Whole | RepairPart::Begin(_));
+        self.check_repair_id(&command.id)?;
         let progress = match &interface.repairs.unfinished {
-            Some(other) if other.progress.id != command.id => {
-                return Err(Refusal::RepairUnfinished);
-            }
             Some(own) if !is_first => own.progress.clone(),
             None if is_first && interface.repairs.finished(&command.id).is_none() => {
                 // The backlog of a receiver that is behind cannot drain without its repair.
@@ -141,7 +202,18 @@ impl InterfaceContext<'_> {
                 command.basis.derived_ids == interface.redrives
             }
         };
+        let do_edits_fit = command
+            .changes
+            .chunk_by(|a, b| a.0 == b.0)
+            .all(|of_origin| {
+                let edits = of_origin
+                    .iter()
+                    .filter_map(|(_, change)| change.edit())
+                    .count();
+                usize::from(interface.edit_count(of_origin[0].0)) + edits <= usize::from(EDITS_MAX)
+            });
         let is_valid = is_current
+            && do_edits_fit
             && command.changes.is_sorted_by_key(|(origin, _)| *origin)
             && command.changes.iter().all(|(origin, change)| {
                 *origin > progress.through_origin && self.is_possible(*origin, change)
@@ -162,6 +234,16 @@ impl InterfaceContext<'_> {
         };
         match change {
             RepairChange::Move(at) => waits(*at, None),
+            RepairChange::Redrive(redrive) => {
+                let at = redrive.at;
+                interface
+                    .dead_letters
+                    .get(at)
+                    .is_some_and(|dead_letter| !dead_letter.parked)
+                    && interface.dead_letters.redriven_as(at).is_none()
+                    && waits(at, Some(redrive.edits))
+                    && (!redrive.in_place || at.is_in_place(interface.watermark))
+            }
             RepairChange::Append(copy) => {
                 copy.source.body.origin() == origin
                     && interface.has_body(copy.source.body)
@@ -169,7 +251,6 @@ impl InterfaceContext<'_> {
                     && copy.destinations != DestinationSet::NONE
                     && copy.destinations.intersection(interface.all_destinations())
                         == copy.destinations
-                    && (copy.edit.is_none() || interface.edit_count(origin) < EDITS_MAX)
                     && copy
                         .replaces
                         .iter()
@@ -195,189 +276,11 @@ impl InterfaceContext<'_> {
     fn id_for(&mut self, change: &RepairChange) -> Result<MessageId, Refusal> {
         let old = match change {
             RepairChange::Append(copy) => copy.source.message_id,
-            RepairChange::Move(at) => self.origin_and_id(*at).ok_or(Refusal::RepairOutdated)?.1,
+            RepairChange::Move(at) | RepairChange::Redrive(RepairRedrive { at, .. }) => {
+                self.origin_and_id(*at).ok_or(Refusal::RepairOutdated)?.1
+            }
         };
         self.derived_id(old)
-    }
-
-    /// Records that a delivery may have arrived, on it and on the copy that is about to take its place.
-    fn note_possibly_sent(&mut self, at: DeadLetterKey) {
-        let is_released = self
-            .interface
-            .waiting_copy(at)
-            .is_some_and(|it| it.place == WaitingPlace::Released);
-        let Some(number) = at.destination.filter(|_| is_released) else {
-            return;
-        };
-        let now = self.clock.wall_time;
-        let destination = self.destination(number);
-        // The attempts at the head are recorded when it is withdrawn.
-        if at.sequence != destination.checkpoint.next() || destination.head_attempts().sent == 0 {
-            let attempts = Attempts {
-                sent: 1,
-                reply: ReplyKind::None,
-            };
-            self.settle(
-                at.sequence,
-                Settlement {
-                    destination: number,
-                    by: Decider::Operator,
-                    attempts,
-                    at: now,
-                },
-            );
-        }
-        let place = self.interface.destination_name(number).to_owned();
-        let reason = format!(
-            "it may have arrived as sequence {}, which a repair withdrew",
-            at.sequence
-        );
-        let row = EventRow {
-            copy: at.sequence,
-            ..EventRow::new(EventKind::DeliveryUnavailable, now, place, reason)
-        };
-        self.put_event(self.interface.last_sequence.next(), row);
-    }
-
-    fn append_replacement(&mut self, copy: RepairCopy, message_id: MessageId) {
-        let mut destinations = copy.destinations;
-        for (at, _) in &copy.replaces {
-            destinations = destinations.union(self.destinations_awaiting(*at));
-        }
-        let next = self.interface.last_sequence.next();
-        let kind = if copy.edit.as_ref().is_some_and(|it| it.is_original) {
-            EventKind::Reprocessed
-        } else {
-            EventKind::Resent
-        };
-        // First, because the copy keeps the bodies of a dead letter that it replaces.
-        if self
-            .append_copy(&copy.source, copy.edit, destinations, message_id)
-            .is_err()
-        {
-            return;
-        }
-        for (at, _) in copy.replaces {
-            let Some(waiting) = self.interface.waiting_copy(at) else {
-                continue;
-            };
-            if at.sequence != copy.source.sequence {
-                self.copied(at.sequence, kind, String::new(), next);
-            }
-            let held_key = self.key_held_with(at);
-            match at
-                .destination
-                .filter(|_| waiting.place == WaitingPlace::Released)
-            {
-                Some(number) => {
-                    self.withdraw_delivery(number, at.sequence, |details| &mut details.parked_for)
-                }
-                None => {
-                    self.leave(at.sequence);
-                    self.remove_dead_letter(at);
-                }
-            }
-            if let Some(key) = held_key {
-                self.end_empty_hold(at.destination, key);
-            }
-        }
-    }
-
-    /// The destinations that a waiting copy can reach.
-    fn destinations_awaiting(&mut self, at: DeadLetterKey) -> DestinationSet {
-        let end = self.interface.end_of_stages();
-        let awaiting = if let Some(number) = at.destination {
-            DestinationSet::of(number)
-        } else if let Some(slot) = self.interface.slot(at.sequence) {
-            Details::reachable(
-                slot.details.as_deref(),
-                slot.destinations,
-                slot.stage == end,
-            )
-        } else {
-            self.dead_letter(at).map_or(DestinationSet::NONE, |it| {
-                Details::reachable(it.details.as_deref(), it.destinations, it.stage == end)
-            })
-        };
-        awaiting.intersection(self.interface.all_destinations())
-    }
-
-    /// The key whose hold a dead letter belongs to.
-    fn key_held_with(&mut self, at: DeadLetterKey) -> Option<MessageKey> {
-        let dead_letter = self.dead_letter(at).ok()?;
-        self.interface.held_key_of(at, &dead_letter).cloned()
-    }
-
-    /// A dead letter stays, and so does a message that is parked behind one: they will come later anyway.
-    fn move_to_tail(&mut self, at: DeadLetterKey, message_id: MessageId) {
-        match (
-            self.interface.waiting_copy(at).map(|it| it.place),
-            at.destination,
-        ) {
-            (Some(WaitingPlace::Released), Some(number)) => {
-                self.move_delivery(number, at.sequence, message_id)
-            }
-            (Some(WaitingPlace::Unreleased), _) => {
-                self.leave(at.sequence);
-                self.append_again(at, message_id);
-            }
-            (Some(WaitingPlace::Parked), scope) => {
-                let Some(key) = self.key_held_with(at) else {
-                    return;
-                };
-                let failed = DeadLetterKey {
-                    sequence: self.interface.holds(scope)[&key].failed,
-                    ..at
-                };
-                if self.interface.dead_letters.get(failed).is_none() {
-                    self.append_again(at, message_id);
-                    self.end_empty_hold(scope, key);
-                }
-            }
-            _ => {}
-        }
-    }
-
-    /// Moves a released message to the tail for one destination, with an edit that was made for that one.
-    fn move_delivery(
-        &mut self,
-        number: DestinationNumber,
-        sequence: Sequence,
-        message_id: MessageId,
-    ) {
-        let Some(mut slot) = self.interface.slot(sequence).cloned() else {
-            return;
-        };
-        let destination = self.destination(number);
-        if let Some(edited) = destination
-            .edited
-            .filter(|_| destination.checkpoint.next() == sequence)
-        {
-            slot.set_contents(edited);
-        }
-        let only = DestinationSet::of(number);
-        let details = slot.details.take().unwrap_or_default();
-        *slot.details_mut() = Details {
-            key: details.key,
-            resend_of: details.resend_of,
-            stage_list: details.stage_list,
-            only_for: details.only_for.intersection(only),
-            ..Details::default()
-        };
-        slot.message_id = message_id;
-        slot.destinations = only;
-        slot.past = SlotHistory::default();
-        slot.session = None;
-        slot.saved = Saved::Never;
-        let place = self.interface.destination_name(number).to_owned();
-        self.copied(
-            sequence,
-            EventKind::Redriven,
-            place,
-            self.interface.last_sequence.next(),
-        );
-        self.append(slot);
-        self.withdraw_delivery(number, sequence, |details| &mut details.parked_for);
     }
 
     fn record_repair(
@@ -386,7 +289,7 @@ impl InterfaceContext<'_> {
         progress: RepairProgress,
         began_after: Sequence,
     ) {
-        if matches!(part, RepairPart::End { .. }) {
+        if self.level < FeatureLevel::V7 && matches!(part, RepairPart::End { .. }) {
             self.end_operator_holds(None, Some(REPAIR_HOLD_REASON));
         }
         let late = self
@@ -400,6 +303,7 @@ impl InterfaceContext<'_> {
             .repairs
             .rejected_copies
             .retain(|(_, sequence)| open.contains(sequence));
+        self.interface.rare.repairs.open.stored = None;
         self.change_repairs(|repairs| match (part, &mut repairs.unfinished) {
             (RepairPart::Begin(request), unfinished) => {
                 *unfinished = Some(Box::new(UnfinishedRepair {
@@ -419,6 +323,9 @@ impl InterfaceContext<'_> {
                     .drain(..repairs.finished.len().saturating_sub(REPAIRS_REMEMBERED));
             }
         });
+        if self.level >= FeatureLevel::V7 {
+            self.update_repair_holds();
+        }
     }
 
     /// Notes that a stage gives a message this key.
@@ -451,8 +358,12 @@ impl InterfaceContext<'_> {
         }
     }
 
-    fn change_repairs(&mut self, change: impl FnOnce(&mut Repairs)) {
+    pub(super) fn change_repairs(&mut self, change: impl FnOnce(&mut Repairs)) {
         change(&mut self.interface.rare.repairs);
+        self.save_repairs();
+    }
+
+    pub(super) fn save_repairs(&mut self) {
         let row = Row::Repairs(Box::new(self.interface.repairs.clone()));
         self.put(Key::Repairs(self.interface.id), row);
     }

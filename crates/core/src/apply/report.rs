@@ -210,8 +210,14 @@ impl InterfaceContext<'_> {
         }
         if let Some(key) = key {
             self.note_key_of_stage(sequence, &key);
-            self.interface
-                .change_made(sequence, |slot| slot.details_mut().key = Some(key));
+            let level = self.level;
+            self.interface.change_made(sequence, |slot| {
+                if level >= FeatureLevel::V7 {
+                    slot.details_mut().rekey(Some(key));
+                } else {
+                    slot.details_mut().key = Some(key);
+                }
+            });
         }
         if let Some(payload) = payload {
             let payload = Row::Payload(PayloadRow { row, payload });

@@ -6,8 +6,8 @@
 use super::answer::{GIVEN_UP, RejectedBy};
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Decision, Edit, Resolve};
-use crate::ids::{DeadLetterKey, DestinationNumber, Sequence, Turn};
-use crate::interface::{FailCause, GivenUp, Refused, Slot, Status, Wait};
+use crate::ids::{DeadLetterKey, DestinationNumber, MessageKey, Sequence, Turn};
+use crate::interface::{DeadLetter, EditStart, FailCause, GivenUp, Refused, Slot, Status, Wait};
 use crate::invariants::UNFINISHED;
 use crate::level::FeatureLevel;
 use crate::mutation::EventKind;
@@ -56,7 +56,7 @@ impl InterfaceContext<'_> {
             }
             Decision::Edit(edit) => {
                 self.idle_dead_letter(at)?;
-                let terms = self.edit_dead_letter(at, edit)?;
+                let terms = self.edit_dead_letter(at, edit, None)?;
                 self.index(sequence, terms);
                 self.redrive_in_place(at);
             }
@@ -156,21 +156,69 @@ impl InterfaceContext<'_> {
         &mut self,
         at: DeadLetterKey,
         edit: Edit,
+        key: Option<MessageKey>,
     ) -> Result<Vec<IndexKey>, Refusal> {
         let mut dead_letter = self.dead_letter(at)?;
-        let (terms, place) = (self.terms_of_edit(&edit), self.place_of(at));
+        let mut terms = self.terms_of_edit(&edit);
+        let place = self.place_of(at);
         let mut reason = String::new();
         if edit.is_original && self.level >= FeatureLevel::V5 {
             dead_letter.restart_stages(at, self.interface);
             reason = "its original, from the first stage".to_owned();
         }
+        let written = (!edit.is_original).then(|| edit.payload.clone());
         let contents = self.store_edit(at.sequence, dead_letter.body.origin(), edit)?;
+        if self.level >= FeatureLevel::V7 {
+            let old_key = dead_letter.key().cloned();
+            if let Some(payload) = written {
+                let start = self.start_of_edit(&dead_letter);
+                if start != EditStart::Delivery {
+                    self.keep_original_of_edit(contents.body, payload);
+                }
+                let details = dead_letter.details.get_or_insert_default();
+                details.rekey(key.or(old_key.clone()));
+                details.note_edit(contents.body.edits(), start);
+            } else {
+                self.undo_edit_and_key(at, &mut dead_letter);
+            }
+            terms.extend(
+                dead_letter
+                    .key()
+                    .filter(|key| Some(*key) != old_key.as_ref())
+                    .map(IndexKey::key),
+            );
+        }
         let bytes = &mut self.interface.rare.dead_letter_bytes;
         *bytes = *bytes - u64::from(dead_letter.payload_bytes) + u64::from(contents.payload_bytes);
         dead_letter.set_contents(contents);
         self.put_dead_letter(at, dead_letter);
         self.event(at.sequence, EventKind::Edited, place, reason);
         Ok(terms)
+    }
+
+    fn start_of_edit(&self, dead_letter: &DeadLetter) -> EditStart {
+        if dead_letter.stage == self.interface.end_of_stages() {
+            EditStart::Delivery
+        } else if dead_letter.stage_times.is_empty() {
+            EditStart::FirstStage
+        } else {
+            EditStart::Stage {
+                name: self.stage_name(dead_letter.stage),
+                chosen: dead_letter.destinations,
+            }
+        }
+    }
+
+    /// A dead letter that holds its key keeps that key, because only the key keeps the parked messages behind it.
+    fn undo_edit_and_key(&self, at: DeadLetterKey, dead_letter: &mut DeadLetter) {
+        let holds_key = self.interface.held_key_of(at, dead_letter).is_some();
+        let details = dead_letter.details.get_or_insert_default();
+        if let Some(lineage) = &mut details.lineage {
+            lineage.edit = None;
+        }
+        if !holds_key {
+            details.key = details.producer_key().cloned();
+        }
     }
 
     /// Decides about checkpoint + 1 of a destination. Returns the destination's turn.

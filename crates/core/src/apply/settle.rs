@@ -27,6 +27,13 @@ impl CommandContext<'_> {
         if all {
             context.note_dismissal_of_all(number);
         }
+        let late = context.destination(number).extension.replies.late.clone();
+        for (sequence, _) in late
+            .into_iter()
+            .filter(|(sequence, _)| all || named.contains(sequence))
+        {
+            context.note_dismissal(sequence);
+        }
         for sequence in context.close_rejections(number, all, &named) {
             if context.interface.has_history(sequence) {
                 let place = context.interface.destination_name(number).to_owned();

@@ -170,6 +170,8 @@ pub struct ResendMessage {
     pub header_rows: u64,
     /// Its key.
     pub key: Option<MessageKey>,
+    /// What it passes on to a copy.
+    pub lineage: Option<Box<crate::Lineage>>,
 }
 
 impl ResendMessage {
@@ -185,6 +187,10 @@ impl ResendMessage {
             payload_bytes: slot.payload_bytes,
             header_rows: slot.header_rows,
             key: slot.key().cloned(),
+            lineage: slot
+                .details
+                .as_ref()
+                .and_then(|details| details.lineage.clone()),
         }
     }
 
@@ -203,6 +209,10 @@ impl ResendMessage {
                 .details
                 .as_ref()
                 .and_then(|details| details.key.clone()),
+            lineage: record
+                .details
+                .as_ref()
+                .and_then(|details| details.lineage.clone()),
         }
     }
 }

@@ -1,7 +1,10 @@
-//! The command that executes a repair which the leader has planned, or one part of it.
+//! The commands of a repair.
 
 use super::{Edit, ResendMessage};
-use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, InterfaceId, Sequence};
+use crate::ids::{
+    DeadLetterKey, DestinationNumber, DestinationSet, InterfaceId, MessageKey, Sequence,
+};
+use crate::interface::RepairVerdict;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -24,6 +27,8 @@ pub struct RepairMessages {
     pub possibly_sent: BTreeSet<DeadLetterKey>,
     /// The destination whose receiver is behind, and gets all that it lacks. Since feature level 7.
     pub mends: Option<DestinationNumber>,
+    /// The key that its edit sets. Since feature level 7.
+    pub key: Option<MessageKey>,
 }
 
 impl RepairMessages {
@@ -31,7 +36,15 @@ impl RepairMessages {
     pub fn copies(&self) -> impl Iterator<Item = &RepairCopy> {
         self.changes.iter().filter_map(|(_, change)| match change {
             RepairChange::Append(copy) => Some(copy),
-            RepairChange::Move(_) => None,
+            RepairChange::Move(_) | RepairChange::Redrive(_) => None,
+        })
+    }
+
+    /// The dead letters that it redrives.
+    pub fn redrives(&self) -> impl Iterator<Item = &RepairRedrive> {
+        self.changes.iter().filter_map(|(_, change)| match change {
+            RepairChange::Redrive(redrive) => Some(redrive),
+            RepairChange::Move(_) | RepairChange::Append(_) => None,
         })
     }
 
@@ -41,6 +54,7 @@ impl RepairMessages {
         match self.copies().find_map(|it| it.edit.as_ref()) {
             Some(edit) if edit.is_original => "reprocess",
             Some(_) => "edit",
+            None if self.redrives().next().is_some() => "redrive",
             None if self.copies().next().is_some() => "resend",
             None => "reorder",
         }
@@ -81,13 +95,27 @@ pub enum RepairChange {
     Append(RepairCopy),
     /// Moves a waiting copy to the tail as it is.
     Move(DeadLetterKey),
+    /// Redrives a dead letter, also one that holds its key. Since feature level 7.
+    Redrive(RepairRedrive),
 }
 
 impl RepairChange {
+    /// The new contents that it brings.
+    #[must_use]
+    pub const fn edit(&self) -> Option<&Edit> {
+        match self {
+            Self::Move(_) => None,
+            Self::Append(RepairCopy { edit, .. }) | Self::Redrive(RepairRedrive { edit, .. }) => {
+                edit.as_ref()
+            }
+        }
+    }
+
     /// The waiting copies that become skip markers.
     pub fn withdrawn(&self) -> impl Iterator<Item = DeadLetterKey> {
         let (moved, replaced) = match self {
             Self::Move(at) => (Some(*at), &[][..]),
+            Self::Redrive(_) => (None, &[][..]),
             Self::Append(copy) => (None, &copy.replaces[..]),
         };
         replaced.iter().map(|(at, _)| *at).chain(moved)
@@ -99,7 +127,8 @@ impl RepairChange {
 pub struct RepairCopy {
     /// The message that it is made from.
     pub source: ResendMessage,
-    /// Its new contents, if any. Only an original passes the stages.
+    /// Its new contents, if any. Only an original passes the stages. If the source has an edit in its lineage, the
+    /// original is that edit.
     pub edit: Option<Edit>,
     /// Its destinations. It also goes to every one that loses a waiting copy.
     pub destinations: DestinationSet,
@@ -109,4 +138,44 @@ pub struct RepairCopy {
     pub rejected: Vec<Sequence>,
     /// True if it was not selected, and is sent again only to stay behind an earlier message.
     pub is_repeat: bool,
+}
+
+/// A dead letter that a repair redrives.
+#[derive(Clone, Debug)]
+pub struct RepairRedrive {
+    /// The dead letter.
+    pub at: DeadLetterKey,
+    /// The number of edits that the planner saw.
+    pub edits: u16,
+    /// True if it is unreleased and keeps its sequence.
+    pub in_place: bool,
+    /// Its new contents, if any.
+    pub edit: Option<Edit>,
+}
+
+/// Changes the state of a repair, and no message. Since feature level 7.
+#[derive(Clone, Debug)]
+pub struct ManageRepair {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The change.
+    pub step: RepairStep,
+}
+
+/// What happens to a repair before or after its copies are appended.
+#[derive(Clone, Debug)]
+pub enum RepairStep {
+    /// Stores a confirmed repair, so that anyone can continue it.
+    Store {
+        /// Its id.
+        id: String,
+        /// Its encoded request.
+        request: Bytes,
+    },
+    /// Gives up what is left of the repair with this id.
+    Abandon(String),
+    /// Records what the leader has found about this revision of the check.
+    Checked(u64, RepairVerdict),
+    /// Accepts the differences of this revision.
+    Accept(u64),
 }

@@ -3,7 +3,7 @@
 //! The attempts are replicated, so that a new leader neither resets their count nor sends during a pause. What only a
 //! failing destination needs is boxed, which keeps the others small.
 
-use super::{Contents, DestinationReplies, FailCause, Receiver};
+use super::{Contents, DestinationReplies, FailCause, Receiver, RepairHold};
 use crate::ids::{ClusterTime, ConsumerId, DestinationNumber, Epoch, Sequence, Turn, WallTime};
 use crate::limits::{RENUMBERINGS_MAX, TRIES_MAX, TRY_REASON_BYTES_MAX};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -91,6 +91,9 @@ pub struct DestinationExtension {
     /// What the receiver lost last. Since feature level 7.
     #[serde(skip)]
     pub gap: Option<Gap>,
+    /// Only its repair ends it. Since feature level 7.
+    #[serde(skip)]
+    pub repair_hold: Option<RepairHold>,
 }
 
 /// Sequences whose messages a receiver has acknowledged and lost.
@@ -161,6 +164,7 @@ static NONE: DestinationDetails = DestinationDetails {
         vacant_since: WallTime(0),
         replies: DestinationReplies::NONE,
         gap: None,
+        repair_hold: None,
     },
 };
 
@@ -244,10 +248,14 @@ impl Destination {
         self.holder.is_some() && self.suspended_until <= now && self.operator_hold().is_none()
     }
 
-    /// The oldest hold that an operator has put on it. It is independent of [`Self::is_held`].
+    /// The oldest hold that an operator has put on it, or else that of a repair. It is independent of [`Self::is_held`].
     #[must_use]
     pub fn operator_hold(&self) -> Option<&OperatorHold> {
-        self.extension.operator_holds.first()
+        let of_repair = self.extension.repair_hold.as_ref();
+        self.extension
+            .operator_holds
+            .first()
+            .or(of_repair.map(|repair| &repair.hold))
     }
 
     /// True while nothing is sent until an operator decides, or its head is acknowledged after all.

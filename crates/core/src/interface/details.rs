@@ -2,7 +2,7 @@
 //!
 //! They are boxed together, so that each of the millions of other messages pays for one pointer only.
 
-use super::Settlement;
+use super::{Lineage, Settlement};
 use crate::ids::{DestinationSet, MessageKey, Sequence, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +46,9 @@ pub struct Details {
     /// level 6.
     #[serde(skip)]
     pub stage_list: u64,
+    /// Since feature level 7.
+    #[serde(skip)]
+    pub lineage: Option<Box<Lineage>>,
 }
 
 /// Who gave up a failed message.

@@ -34,6 +34,11 @@ impl RejectedMessages {
         self.by_sequence.contains_key(&sequence)
     }
 
+    /// True if one of them keeps the bodies of another message, from which it was made.
+    pub(crate) fn is_copy(&self, sequence: Sequence) -> bool {
+        matches!(self.by_sequence.get(&sequence), Some(Some(origin)) if *origin != sequence)
+    }
+
     /// The origins whose bodies they keep, ascending and each once.
     pub(crate) fn origins_from(&self, from: Sequence) -> impl Iterator<Item = Sequence> {
         let first_from = move |from| Some(self.by_origin.range((from, Sequence::ZERO)..).next()?.0);

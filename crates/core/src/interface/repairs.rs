@@ -1,12 +1,13 @@
 //! What an interface remembers of its repairs, and the copies of messages that a repair can withdraw or move.
 
-use super::{GivenUp, Interface, Status};
+use super::{Destination, GivenUp, Interface, OperatorHold, Status};
 use crate::command::RepairBasis;
 use crate::ids::{BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Sequence, WallTime};
+use crate::level::FeatureLevel;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The reason of the operator holds that an unfinished repair has on all destinations.
+/// How a repair's hold is displayed. At feature level 6 it is an operator hold with this reason.
 pub const REPAIR_HOLD_REASON: &str = "unfinished repair";
 
 /// The repairs of an interface. Since feature level 6.
@@ -24,6 +25,68 @@ pub struct Repairs {
     pub all_dismissed_at: BTreeMap<String, WallTime>,
     /// The origins and sequences of copies whose late rejections wait for a replacement.
     pub rejected_copies: BTreeSet<(Sequence, Sequence)>,
+    /// Since feature level 7; the row's extension.
+    #[serde(skip)]
+    pub open: OpenRepairs,
+}
+
+/// The life of repairs before and after they append their copies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenRepairs {
+    /// The one that is confirmed, and has not begun here.
+    pub stored: Option<Box<StoredRepair>>,
+    /// Lasts until it finds no difference, or an operator accepts what it has found. Further repairs join it.
+    pub check: Option<Box<RepairCheck>>,
+    /// The id of the last one that was abandoned halfway. Its command may still be running.
+    pub abandoned: Option<String>,
+}
+
+/// One interface's part of a repair of many.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredRepair {
+    /// Its id.
+    pub id: String,
+    /// When it was stored.
+    pub since: WallTime,
+    /// Its encoded request, which has no contents. Apply does not read it.
+    pub request: Vec<u8>,
+}
+
+/// The comparison of what has become of a repair's copies with what its preview announced.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepairCheck {
+    /// When it was opened.
+    pub since: WallTime,
+    /// The first and last sequences of runs that contain the copies.
+    pub runs: Vec<(Sequence, Sequence)>,
+    /// The leader compares once this sequence is released.
+    pub waits_for: Sequence,
+    /// The log index of the last change to the messages. A verdict or an acceptance counts only if it names this.
+    pub revision: u64,
+    /// True if `verdict` is about that revision.
+    pub is_current: bool,
+    /// The last origin that an abandoned repair had dealt with.
+    pub abandoned_after: Option<Sequence>,
+    /// What the leader found last.
+    pub verdict: RepairVerdict,
+}
+
+/// The result of a [`RepairCheck`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepairVerdict {
+    /// The number of differences at each destination that has any.
+    pub counts: BTreeMap<String, u64>,
+    /// An encoded list of the first ones. Apply does not read it.
+    pub differences: Vec<u8>,
+}
+
+/// A repair has stopped the deliveries to a destination.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepairHold {
+    /// How it is shown.
+    pub hold: OperatorHold,
+    /// True if it lasts until the check has passed, and not only while copies are appended.
+    pub awaits_check: bool,
 }
 
 /// What a repair has done so far.
@@ -60,7 +123,27 @@ impl Repairs {
         keys_unknown_through: Sequence::ZERO,
         all_dismissed_at: BTreeMap::new(),
         rejected_copies: BTreeSet::new(),
+        open: OpenRepairs {
+            stored: None,
+            check: None,
+            abandoned: None,
+        },
     };
+
+    /// True while no record or payload of the interface expires, because an open repair may need any of them.
+    pub(crate) fn keep_messages(&self, level: FeatureLevel) -> bool {
+        level >= FeatureLevel::V7 && (self.current().is_some() || self.open.check.is_some())
+    }
+
+    /// The id and the encoded request of the repair that is stored or unfinished.
+    #[must_use]
+    pub fn current(&self) -> Option<(&str, &[u8])> {
+        if let Some(unfinished) = &self.unfinished {
+            return Some((&unfinished.progress.id, &unfinished.request));
+        }
+        let stored = self.open.stored.as_ref()?;
+        Some((&stored.id, &stored.request))
+    }
 
     /// The repair with an id, if it has ended.
     #[must_use]
@@ -94,6 +177,44 @@ pub enum WaitingPlace {
 }
 
 impl Interface {
+    /// True if the leader has to compare the result of a repair now.
+    #[must_use]
+    pub fn is_repair_check_due(&self) -> bool {
+        self.repairs.open.check.as_ref().is_some_and(|check| {
+            !check.is_current
+                && check.waits_for <= self.watermark
+                && self.repairs.unfinished.is_none()
+                && self.quarantined().is_none()
+        })
+    }
+
+    /// The hold that a repair has on one of its destinations, at any feature level.
+    #[must_use]
+    pub fn repair_hold<'a>(&self, destination: &'a Destination) -> Option<&'a OperatorHold> {
+        if let Some(repair) = &destination.extension.repair_hold {
+            return Some(&repair.hold);
+        }
+        self.repairs.unfinished.as_ref()?;
+        destination
+            .extension
+            .operator_holds
+            .iter()
+            .find(|hold| hold.reason == REPAIR_HOLD_REASON)
+    }
+
+    /// The holds of one of its destinations that an operator can end.
+    pub fn holds_of_operators<'a>(
+        &self,
+        destination: &'a Destination,
+    ) -> impl Iterator<Item = &'a OperatorHold> + use<'a> {
+        let of_repair = self.repair_hold(destination);
+        destination
+            .extension
+            .operator_holds
+            .iter()
+            .filter(move |hold| of_repair.is_none_or(|other| !std::ptr::eq(*hold, other)))
+    }
+
     /// The counters on which a plan that is made now is based.
     #[must_use]
     pub fn repair_basis(&self) -> RepairBasis {

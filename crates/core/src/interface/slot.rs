@@ -223,7 +223,8 @@ impl Slot {
     }
 
     /// True if it is meant for a destination, and is a message there rather than a skip marker.
-    pub(crate) fn is_message_for(&self, destination: DestinationNumber) -> bool {
+    #[must_use]
+    pub fn is_message_for(&self, destination: DestinationNumber) -> bool {
         self.destinations.contains(destination) && self.status_for(destination) == Status::Ready
     }
 

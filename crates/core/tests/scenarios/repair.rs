@@ -206,3 +206,27 @@ fn messages_from_below_level_6_may_have_keys_of_stages_until_they_finish() {
     play_on(&mut scenario, "ack default 1 -> checkpoint 1");
     assert!(!scenario.interface().may_have_keys_of_stages());
 }
+
+#[test]
+fn a_repair_that_is_abandoned_halfway_keeps_all_destinations_held() {
+    let abandoned = ordo_core::Refusal::RepairAbandoned;
+    let scenario = play(&format!(
+        "
+        raise to=6                       -> done
+        interface lab to=his,ris granted -> version 1
+        ingest a,b key=k                 -> 1, 2
+        repair r begin                   -> 0 repaired
+        raise                            -> done
+        repair r middle replace=1/his    -> 1 repaired
+        repair other abandon             -> changed false
+        repair r abandon                 -> changed true
+        repair r whole move=2/his        -> refused: {abandoned}
+        end_hold                         -> unchanged
+    "
+    ));
+    let interface = scenario.interface();
+    assert!(interface.is_repair_check_due());
+    for destination in &interface.destinations {
+        assert!(interface.repair_hold(destination).is_some());
+    }
+}

@@ -158,6 +158,9 @@ const fn troubleshooting(kind: ProblemKind) -> &'static str {
             "messages-are-late"
         }
         ProblemKind::ReceiverBehind => "a-receiver-is-behind",
+        ProblemKind::RepairUnfinished
+        | ProblemKind::RepairUnchecked
+        | ProblemKind::RepairDiffers => "a-repair-is-open",
         ProblemKind::BridgeDown => "a-bridge-is-down",
         ProblemKind::ShadowUnread => "a-shadow-interface-is-not-read",
         ProblemKind::OperatorHold => "operator-hold",

@@ -48,6 +48,12 @@ pub(super) const fn advice(kind: ProblemKind) -> &'static str {
         ProblemKind::ReceiverBehind => {
             "Its database or broker may have failed over. Ordo can send again only what is kept."
         }
+        ProblemKind::RepairUnchecked => {
+            "The leader compares it with the preview once the copies have passed their stages."
+        }
+        ProblemKind::RepairDiffers => {
+            "A destination that was held for the repair stays held. Any other may have wrong orders now."
+        }
         ProblemKind::NoConsumer => "Start the consumer or the gateway of this destination.",
         ProblemKind::DeliveryStuck => {
             "Check the consumer and its network, and restart it if it hangs."
@@ -175,13 +181,27 @@ impl Commands<'_> {
                 ]
             }
             ProblemKind::HeadHeld => self.retry().into_iter().chain([self.held()]).collect(),
-            ProblemKind::OperatorHold if self.problem.reason == ordo_core::REPAIR_HOLD_REASON => {
-                let command = format!("ordo resend --finish{}", option("prefix", self.prefix));
-                vec![Remedy::new(
+            ProblemKind::RepairUnfinished => vec![
+                self.for_repairs(
                     "Unless its command is still running, complete the repair",
-                    command,
-                )]
-            }
+                    "resend",
+                    " --finish",
+                ),
+                self.for_repairs("See what is left, and how to abandon it", "repair show", ""),
+            ],
+            ProblemKind::RepairUnchecked => vec![why()],
+            ProblemKind::RepairDiffers => vec![
+                self.for_repairs(
+                    "List the differences, and the command that accepts them",
+                    "repair show",
+                    "",
+                ),
+                self.for_repairs(
+                    "Once the cause is fixed, preview their repair",
+                    "repair again",
+                    " --dry-run",
+                ),
+            ],
             ProblemKind::OperatorHold => vec![self.end_hold()],
             ProblemKind::OrdersExpired => vec![self.held()],
             ProblemKind::ReceiverBehind => self.mend_behind(),
@@ -269,6 +289,24 @@ impl Commands<'_> {
         }
     }
 
+    const fn in_order(&self) -> &'static str {
+        if self.problem.can_be_repaired {
+            " --repeat-later"
+        } else {
+            ""
+        }
+    }
+
+    fn for_repairs(&self, purpose: &str, command: &str, options: &str) -> Remedy {
+        if self.is_single {
+            return self.for_first(purpose, command, options);
+        }
+        Remedy::new(
+            purpose,
+            format!("ordo {command}{}{options}", option("prefix", self.prefix)),
+        )
+    }
+
     fn mend_behind(&self) -> Vec<Remedy> {
         let destination = &self.problem.destination;
         let [mut resend, resume] = Behind::commands(
@@ -290,7 +328,7 @@ impl Commands<'_> {
             );
             Remedy::new("See what each receiver lacks", format!("ordo held{prefix}"))
         };
-        if self.problem.reason.ends_with("whose payloads are not kept") {
+        if !self.problem.can_be_repaired {
             return vec![other];
         }
         vec![
@@ -416,9 +454,9 @@ impl Commands<'_> {
             let oldest = format!(" {}{destination}{instance}", self.first.sequence);
             remedies.extend([
                 self.for_first(
-                    "Once the cause is fixed, preview their resend (--repeat-later keeps the order of a key)",
+                    "Once the cause is fixed, preview their resend",
                     "resend",
-                    &format!("{list}{instance} --dry-run"),
+                    &format!("{list}{}{instance} --dry-run", self.in_order()),
                 ),
                 self.for_first(
                     "Or record that the oldest needs no resend",
@@ -464,7 +502,7 @@ impl Commands<'_> {
         remedies.push(dlq(
             "Once the cause is fixed, redrive them (--dry-run shows the effect on order)",
             "dlq redrive",
-            &instance,
+            &format!("{}{instance}", self.in_order()),
         ));
         if has_similar_reasons(self.problem) {
             let purpose = "Count them by exact reason, to act on only one";

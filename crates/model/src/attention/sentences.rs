@@ -96,6 +96,11 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
         ProblemKind::ReceiverBehind => {
             at_destination("whose receiver has lost acknowledged messages, and which is held")
         }
+        ProblemKind::RepairUnfinished => format!("{who} {have} had an unfinished repair{lasting}"),
+        ProblemKind::RepairUnchecked => {
+            format!("{who} {have} a repair whose result is not checked yet")
+        }
+        ProblemKind::RepairDiffers => has("difference") + " between a repair and its preview",
         ProblemKind::StageSuspended => in_stage("suspended"),
         ProblemKind::MessageSuspendsStage => {
             let message = match &problem.examples[..] {

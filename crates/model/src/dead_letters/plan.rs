@@ -55,6 +55,8 @@ pub struct Effect {
     pub at_tail: u64,
     /// Number of redrives that are delivered after a later message with the same key.
     pub overtaken_by_key: u64,
+    /// Number of redrives for which that is not known, because later records have expired.
+    pub unknown_order: u64,
     /// Number of discards of unreleased messages. An interface that one of them holds continues without it.
     pub unblocks: u64,
     /// Number of dead letters that are left out because their key is held.
@@ -133,7 +135,7 @@ impl Plan {
             let bounds = (it.dead_letters, it.last_failed_at_ms);
             (
                 it.instance.as_str(),
-                format!("{action:?} {group} {bounds:?}"),
+                instance::step((action, group, bounds)),
             )
         }))
     }
@@ -289,6 +291,9 @@ impl Plan {
         stages.extend(answer.stages);
         for redrive in &answer.redrives {
             effect.count_redrive(redrive.in_place, redrive.overtaken_by_key);
+            if redrive.is_order_unknown {
+                effect.unknown_order += 1;
+            }
         }
         effect.key_held = answer.key_held;
         Ok((effect, answer.more))
@@ -333,6 +338,10 @@ impl Effect {
                 self.unblocks,
                 "Unreleased, so an interface that they hold continues without them",
             ),
+            (
+                self.unknown_order,
+                "Perhaps out of order, which is unknown because later records have expired",
+            ),
             (self.key_held, "Left out because their key is held"),
             (
                 self.unavailable,
@@ -351,6 +360,7 @@ impl Effect {
         self.in_place += other.in_place;
         self.at_tail += other.at_tail;
         self.overtaken_by_key += other.overtaken_by_key;
+        self.unknown_order += other.unknown_order;
         self.unblocks += other.unblocks;
         self.key_held += other.key_held;
         self.unavailable += other.unavailable;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{HOLDS_MAX, HoldReason, HoldSelection, Holds, is_decidable, reason_id};
+use crate::resend::{Plan, Selected};
 use crate::resume::PlanError;
 use crate::{calls, instance, unless_zero};
 
@@ -140,6 +141,28 @@ impl HoldSelection {
 }
 
 impl HoldPlan {
+    /// Says if the retry of a held key passes a later message that was delivered, as after an earlier resend.
+    pub async fn risks(&self, admin: &Admin) -> Result<Vec<String>, CallError> {
+        let mut failed = Vec::new();
+        for hold in self
+            .holds
+            .iter()
+            .filter(|hold| hold.generation > 0 && hold.sequence > 0)
+        {
+            Selected::dead_letter(
+                &hold.interface,
+                &hold.instance,
+                hold.sequence,
+                &hold.destination,
+            )
+            .add_to(&mut failed);
+        }
+        if failed.is_empty() || self.decision == HoldAction::Skip {
+            return Ok(Vec::new());
+        }
+        Ok(Plan::of_plain_redrive(admin, failed, false).await?.risks())
+    }
+
     /// The plan for what [`HoldSelection::decidable`] has read.
     pub fn new(holds: Holds, decision: HoldAction) -> Self {
         let by_interface = holds.held.chunk_by(|a, b| a.interface == b.interface);
@@ -147,7 +170,7 @@ impl HoldPlan {
         let behind = holds.held.iter().map(|held| held.behind).sum();
         let plan_id = instance::plan_id(holds.held.iter().map(|it| {
             let hold = (it.sequence, &it.destination, it.turn, it.generation);
-            (it.instance.as_str(), format!("{decision:?} {hold:?}"))
+            (it.instance.as_str(), instance::step((decision, hold)))
         }));
         let planned = holds.held.into_iter().map(|held| PlannedHold {
             reason_id: reason_id(&held.reason),

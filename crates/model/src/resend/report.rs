@@ -1,6 +1,6 @@
-//! What the plan of a repair says to programs and to people, before and after its execution.
+//! What the plan of a repair says to programs, before and after its execution.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ordo_client::proto::{
     DestinationRepair, RepairFinding, RepairKind, RepairMessagesResponse, RepairReason,
@@ -9,11 +9,8 @@ use ordo_wire::units::counted;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{Part, Plan, before_level_6};
+use super::{Part, Plan};
 use crate::word;
-
-/// Messages that one sentence names.
-const NAMED_MAX: usize = 5;
 
 /// A repair's plan, and what has come of it.
 #[derive(Debug, Serialize, ToSchema)]
@@ -35,7 +32,9 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// What the search could not examine.
     pub notes: Vec<String>,
-    /// All that an operator has to know, for people.
+    /// What it does, for people.
+    pub effects: Vec<String>,
+    /// What is unusual about it.
     pub warnings: Vec<String>,
 }
 
@@ -65,6 +64,8 @@ pub struct Step {
     pub repeated: u64,
     /// Later delivered messages that are not, so that the receiver ends with an earlier message.
     pub out_of_order: u64,
+    /// Messages after which records have expired, so that the three counts before may be too low.
+    pub unknown_order: u64,
     /// Waiting, parked or failed copies that are replaced.
     pub withdrawn: u64,
     /// Later undelivered messages that move behind the repaired ones.
@@ -93,10 +94,10 @@ pub struct Finding {
     pub sequences: Vec<u64>,
 }
 
-type Findings = fn(&RepairMessagesResponse) -> &[RepairFinding];
+pub(super) type Findings = fn(&RepairMessagesResponse) -> &[RepairFinding];
 
 /// The lists of a response: their names for programs, and how their sentences begin.
-const EFFECTS: [(&str, &str, Findings); 3] = [
+pub(super) const EFFECTS: [(&str, &str, Findings); 3] = [
     ("left_out", "Left out, because", |it| &it.left_out),
     (
         "partly_left_out",
@@ -126,6 +127,19 @@ pub const fn reason_text(reason: RepairReason) -> &'static str {
         RepairReason::OtherOutcome => "their newest copy does not match at these destinations",
         RepairReason::LaterCopy => "a later copy of them is selected too",
         RepairReason::NoDestination => "their interface has none of these destinations",
+        RepairReason::HistoryExpired => {
+            "a record has expired, so it is unknown whether they were withdrawn or replaced"
+        }
+        RepairReason::CopyCancelled => {
+            "an operator has canceled the copies that an earlier repair made of them"
+        }
+        RepairReason::EditSkipsStages => {
+            "they were edited in a later stage, and the stages before that one do not run again"
+        }
+        RepairReason::NoDeadLetter => "they have no dead letter that can be redriven now",
+        RepairReason::KeyUnknown => {
+            "a stage may yet set their keys, so their order can be kept only by --repeat-later under a delivery hold"
+        }
     }
 }
 
@@ -163,6 +177,7 @@ impl Plan {
             left_out,
             findings,
             notes: self.notes.clone(),
+            effects: self.effects(),
             warnings: self.warnings(),
         }
     }
@@ -174,174 +189,6 @@ impl Plan {
             .filter(|it| is_meant(it.reason()))
             .map(|it| it.messages)
             .sum()
-    }
-
-    /// Says what is left out or outdated, and what the search could not examine.
-    pub fn findings(&self) -> Vec<String> {
-        let sentences = EFFECTS
-            .iter()
-            .flat_map(|(_, start, list)| self.sentences(start, *list));
-        sentences.chain(self.notes.iter().cloned()).collect()
-    }
-
-    /// Says only what is outdated.
-    pub(super) fn outdated(&self) -> Vec<String> {
-        let [.., (_, start, list)] = EFFECTS;
-        self.sentences(start, list)
-    }
-
-    fn sentences(&self, start: &str, list: Findings) -> Vec<String> {
-        let mut by_reason = BTreeMap::<_, (u64, Vec<String>)>::new();
-        for part in &self.parts {
-            for finding in list(&part.response) {
-                let (count, named) = by_reason.entry(finding.reason()).or_default();
-                *count += finding.messages;
-                let sequences = finding.sequences.iter().take(NAMED_MAX - named.len());
-                named.extend(sequences.map(|it| format!("{} #{it}", part.request.interface)));
-            }
-        }
-        Vec::from_iter(by_reason.into_iter().map(|(reason, (count, named))| {
-            let which = match named.len() as u64 {
-                0 => String::new(),
-                all if all == count => format!(" ({})", named.join(", ")),
-                _ => format!(" ({} and others)", named.join(", ")),
-            };
-            format!(
-                "{start} {}: {}{which}.",
-                reason_text(reason),
-                counted(count, "message")
-            )
-        }))
-    }
-
-    /// A sentence for each destination's name that has a count.
-    fn by_destination(
-        &self,
-        count: fn(&DestinationRepair) -> u64,
-        sentence: fn(&str, u64) -> String,
-    ) -> Vec<String> {
-        let mut sums = BTreeMap::<&str, u64>::new();
-        for destination in self
-            .parts
-            .iter()
-            .filter(|it| it.error.is_empty())
-            .flat_map(|it| &it.response.destinations)
-        {
-            *sums.entry(&destination.name).or_default() += count(destination);
-        }
-        sums.into_iter()
-            .filter(|(_, sum)| *sum > 0)
-            .map(|(name, sum)| sentence(name, sum))
-            .collect()
-    }
-
-    /// Says what happens to undelivered messages.
-    pub fn effects(&self) -> Vec<String> {
-        [
-            self.by_destination(
-                |it| it.withdrawn,
-                |name, count| {
-                    format!(
-                        "{name} gets only the new version of {}.",
-                        counted(count, "waiting, parked or failed message")
-                    )
-                },
-            ),
-            self.by_destination(
-                |it| it.moved,
-                |name, count| {
-                    format!(
-                        "{name} gets {} behind them, unchanged.",
-                        counted(count, "later undelivered message")
-                    )
-                },
-            ),
-        ]
-        .concat()
-    }
-
-    /// What an operator has to know about repeats, order, and what is left out.
-    pub fn warnings(&self) -> Vec<String> {
-        let mut warnings = [
-            self.by_destination(
-                |it| it.already_delivered,
-                |name, count| {
-                    format!(
-                        "{name} already has {count} of these messages. It gets them a second \
-                     time, possibly after later messages about the same patient or order."
-                    )
-                },
-            ),
-            self.by_destination(
-                |it| it.possibly_delivered,
-                |name, count| {
-                    format!(
-                        "{name} may have been sent {} before, and would then get them twice.",
-                        counted(count, "unacknowledged message")
-                    )
-                },
-            ),
-            self.by_destination(
-                |it| it.repeated,
-                |name, count| {
-                    format!(
-                        "{name} also gets {} again, so that it ends in the right state.",
-                        counted(count, "later delivered message")
-                    )
-                },
-            ),
-            self.by_destination(
-                |it| it.out_of_order,
-                |name, count| {
-                    format!(
-                        "Out of order: {name} has {} of the same keys that it does not get \
-                     again. A canceled order can come back that way.",
-                        counted(count, "later message")
-                    )
-                },
-            ),
-            self.by_destination(
-                |it| it.later_dead_letters,
-                |name, count| {
-                    format!(
-                        "{name} still lacks {} of the same keys; redrive those afterward.",
-                        counted(count, "later dead letter")
-                    )
-                },
-            ),
-        ]
-        .concat();
-        if self.repair.kind == RepairKind::Reprocess && self.messages() > 0 {
-            warnings.push(
-                "The stages run again, so their side effects happen again. What they \
-                     filter now is not sent."
-                    .to_owned(),
-            );
-            let all = self
-                .parts
-                .iter()
-                .flat_map(|it| &it.response.destinations)
-                .map(|it| &it.name);
-            let named = &self.repair.destinations;
-            let unnamed =
-                BTreeSet::from_iter(all.filter(|it| !named.is_empty() && !named.contains(it)));
-            warnings.extend(unnamed.into_iter().take(NAMED_MAX).map(|name| {
-                format!(
-                    "{name} is not named: what was released for it is not repaired, and a \
-                     message that the stages now route only there may be filtered."
-                )
-            }));
-            if self.parts.iter().any(|it| it.response.stages_set_keys) {
-                warnings.push(
-                    "Stages may have set the keys. Copies keep them: if those were wrong too, a stage \
-                     must set the right ones, and all later delivered messages must be selected."
-                        .to_owned(),
-                );
-            }
-        }
-        warnings.extend((!self.has_level_6).then(|| before_level_6::WARNING.to_owned()));
-        warnings.extend(self.findings());
-        warnings
     }
 }
 
@@ -378,6 +225,7 @@ impl Part {
                 overtaken_by_key: sum(|it| it.overtaken_by_key),
                 repeated: sum(|it| it.repeated),
                 out_of_order: sum(|it| it.out_of_order),
+                unknown_order: sum(|destination| destination.unknown_order),
                 withdrawn: sum(|it| it.withdrawn),
                 moved: sum(|it| it.moved),
                 possibly_delivered: sum(|it| it.possibly_delivered),

@@ -7,6 +7,7 @@
 use super::deadlines::Deadlines;
 use crate::proposer::Tag;
 use ordo_core::{ClusterTime, Command, Continue, Interface, InterfaceId, State};
+use std::collections::BTreeSet;
 
 /// Interfaces in one proposal. The first one gets most of the entry's steps.
 const AT_ONCE: usize = 256;
@@ -23,11 +24,18 @@ pub(super) struct Continuations {
     proposed: Vec<InterfaceId>,
     /// Set after a proposal has failed.
     not_before: ClusterTime,
+    /// Those whose repairs are to be checked. A task does that, because it reads the store.
+    pub(super) repair_checks: BTreeSet<InterfaceId>,
 }
 
 impl Continuations {
     /// Puts an interface in line if it has work left and is not there yet.
     pub(super) fn follow(&mut self, interface: &Interface) {
+        if interface.is_repair_check_due() {
+            self.repair_checks.insert(interface.id);
+        } else {
+            self.repair_checks.remove(&interface.id);
+        }
         if has_work(interface) && !self.proposed.contains(&interface.id) {
             self.places += 1;
             self.waiting.set_earlier(interface.id, self.places);

@@ -10,7 +10,7 @@ use crate::ids::{DestinationKey, SubscriptionKey};
 use ordo_core::limits::PASSED_AT_ONCE;
 use ordo_core::{
     ClusterTime, ConsumerId, Destination, DestinationNumber, Epoch, FeatureLevel, Incarnation,
-    Interface, Sequence, Slot, Status,
+    Interface, Sequence, Slot,
 };
 use ordo_wire::convert::skip_reason;
 use ordo_wire::v1::Reason;
@@ -353,7 +353,7 @@ impl DeliveryQueue {
                 slot,
                 active.last_message,
             ));
-            if level >= FeatureLevel::V7 && slot.status_for(number) == Status::Ready {
+            if level >= FeatureLevel::V7 && slot.is_message_for(number) {
                 active.last_message = sequence;
             }
             if deliveries.len() == PUSH_MAX {

@@ -69,6 +69,15 @@ impl<'a> LeaderView<'a> {
 }
 
 impl LeaderView<'_> {
+    /// The interfaces whose repairs this node has to check.
+    pub(crate) fn repair_checks(&self) -> Vec<InterfaceId> {
+        self.loops
+            .iter()
+            .flat_map(|(_, releaser)| &releaser.continuations.repair_checks)
+            .copied()
+            .collect()
+    }
+
     /// The cluster's time.
     #[must_use]
     pub const fn cluster_time(&self) -> ClusterTime {

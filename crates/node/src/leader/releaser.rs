@@ -48,7 +48,7 @@ pub(crate) struct Releaser {
     sent: FixedMap<DestinationKey, Sequence>,
     suspended: Deadlines<ClusterTime, DestinationKey>,
     holds: Holds,
-    continuations: Continuations,
+    pub(super) continuations: Continuations,
     pub(super) replies: ReplyIndex,
     /// The next look at each holder, until it is found served: from then on its stream is watched.
     deadlines: Deadlines<Instant, DestinationKey>,
@@ -605,6 +605,7 @@ impl Releaser {
     /// Follows a changed configuration, or the end of an interface.
     pub(crate) fn interface(&mut self, state: &State, id: InterfaceId, now: Now) {
         self.holds.follow(state, (id, Period::Message));
+        self.continuations.repair_checks.remove(&id);
         let orders = state.interface(id).into_iter();
         orders
             .clone()

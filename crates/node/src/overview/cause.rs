@@ -41,7 +41,14 @@ impl ProblemId {
                     ProblemKind::RejectedLate | ProblemKind::RejectionUnmatched
                 ) => {}
             // An operator's words: "batch 1" and "batch 2" are different holds.
-            Reason::Text(text) if kind == ProblemKind::OperatorHold => hash.update(&**text),
+            Reason::Text(text)
+                if matches!(
+                    kind,
+                    ProblemKind::OperatorHold | ProblemKind::RepairUnfinished
+                ) =>
+            {
+                hash.update(&**text)
+            }
             Reason::Text(text) => {
                 let mut has_address = false;
                 for address in addresses(text) {
@@ -96,6 +103,8 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         | ProblemKind::DeliveryStuck
         | ProblemKind::HeadStuck
         | ProblemKind::ReplyOverdue
+        | ProblemKind::RepairUnfinished
+        | ProblemKind::RepairUnchecked
         | ProblemKind::KeysHeld
         | ProblemKind::OrdersExpired
         | ProblemKind::DeadLetters
@@ -105,6 +114,7 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         | ProblemKind::DestinationHeld
         | ProblemKind::ReceiverAhead
         | ProblemKind::ReceiverBehind
+        | ProblemKind::RepairDiffers
         | ProblemKind::NoConsumer
         | ProblemKind::StageSuspended
         | ProblemKind::MessageSuspendsStage

@@ -106,6 +106,7 @@ impl Examination<'_> {
         found.extend(self.restore_hold());
         found.extend(self.vacant_lock());
         found.extend(self.head());
+        self.add_repairs(&mut found);
         found.extend(self.suspect_messages());
         found.extend(self.suspended_stages());
         let destinations = (0..=u8::MAX).map(DestinationNumber);
@@ -151,6 +152,61 @@ impl Examination<'_> {
             (true, true) => ("ingest and delivery", self.undelivered()),
         };
         Some(Finding::new(ProblemKind::RestoreHold, 0, waiting).because(what))
+    }
+
+    fn add_repairs(&self, found: &mut Vec<Finding>) {
+        let interface = self.interface;
+        let repairs = &interface.repairs;
+        let held_back = |destination: &Destination| {
+            interface.repair_hold(destination).map_or(0, |_| {
+                interface
+                    .last_sequence
+                    .0
+                    .saturating_sub(destination.checkpoint.0)
+            })
+        };
+        let waiting = || {
+            interface
+                .destinations
+                .iter()
+                .map(held_back)
+                .max()
+                .unwrap_or(0)
+        };
+        if let Some((id, _)) = repairs.current() {
+            let holds = interface
+                .destinations
+                .iter()
+                .filter_map(|destination| interface.repair_hold(destination));
+            let since = repairs
+                .open
+                .stored
+                .as_ref()
+                .map(|stored| stored.since)
+                .or(holds.map(|hold| hold.since).max());
+            let since_ms = since.map_or(0, |at| self.view.time_ms(at));
+            found
+                .push(Finding::new(ProblemKind::RepairUnfinished, since_ms, waiting()).because(id));
+        } else if let Some(check) = &repairs.open.check {
+            let since_ms = self.view.time_ms(check.since);
+            if !check.is_current {
+                return found.push(Finding::new(
+                    ProblemKind::RepairUnchecked,
+                    since_ms,
+                    waiting(),
+                ));
+            }
+            for (name, count) in &check.verdict.counts {
+                let number = interface.config.destination_number(name);
+                let waiting = number
+                    .and_then(|number| interface.destination(number))
+                    .map_or(0, held_back);
+                found.push(Finding {
+                    place: number.map(DeadLetterPlace::Destination),
+                    ..Finding::new(ProblemKind::RepairDiffers, since_ms, waiting).counting(*count)
+                });
+            }
+        }
     }
 
     /// What keeps the first unreleased message.
@@ -274,10 +330,8 @@ impl Examination<'_> {
     ) -> impl Iterator<Item = Finding> {
         let (watermark, checkpoint) = (self.interface.watermark, destination.checkpoint);
         let waiting = watermark.0.saturating_sub(checkpoint.0);
-        destination
-            .extension
-            .operator_holds
-            .iter()
+        self.interface
+            .holds_of_operators(destination)
             .map(move |hold| {
                 let since_ms = self.view.time_ms(hold.since);
                 Finding {

@@ -99,6 +99,8 @@ fn is_in(row: &Row, state: InterfaceState) -> bool {
             ProblemKind::DestinationHeld,
             ProblemKind::ReceiverAhead,
             ProblemKind::ReceiverBehind,
+            ProblemKind::RepairUnfinished,
+            ProblemKind::RepairDiffers,
             ProblemKind::KeysHeld,
             ProblemKind::OrdersExpired,
             ProblemKind::RestoreHold,

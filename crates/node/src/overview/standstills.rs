@@ -98,10 +98,7 @@ fn heads(interface: &Interface) -> impl Iterator<Item = (Head, bool)> {
     let unreleased = interface.slot(sequence).map(|slot| {
         let place = DeadLetterPlace::Stage(slot.stage);
         let is_due = !interface.is_work_stopped()
-            && matches!(
-                interface.wait_of(slot),
-                Some(Wait::Stage | Wait::Repair) | None
-            );
+            && matches!(interface.wait_of(slot), Some(Wait::Stage) | None);
         (Head { place, sequence }, is_due)
     });
     let destinations = (0..=u8::MAX).zip(&interface.destinations);
@@ -115,7 +112,7 @@ fn heads(interface: &Interface) -> impl Iterator<Item = (Head, bool)> {
             };
             let is_held = interface.is_delivery_held()
                 || destination.is_held()
-                || destination.operator_hold().is_some() && interface.repairs.unfinished.is_none()
+                || destination.operator_hold().is_some()
                 || destination.ahead().is_some();
             (head, !is_held)
         }))

@@ -244,7 +244,7 @@ fn each_condition_has_its_kind() {
     let severities = Vec::from_iter(problems(&cluster).iter().map(|it| it.severity));
     assert!(severities.is_sorted_by(|a, b| a >= b), "{severities:?}");
     let counts = survey(&cluster).counts();
-    assert_eq!(counts.len(), 29);
+    assert_eq!(counts.len(), 32);
     let count = |kind| {
         let count = counts.iter().find(|it| it.kind == kind);
         count.map(|it| (it.problems, it.interfaces))

@@ -21,6 +21,7 @@ mod search;
 mod status;
 
 pub(super) use actions::Operator;
+pub(crate) use actions::check_repairs;
 pub(super) use actions::producer::Producer;
 pub(super) use arguments::limit_of;
 pub(super) use backup::Backups;
@@ -99,6 +100,7 @@ impl Admin {
         resend_messages(ResendMessagesRequest.interface) -> ResendMessagesResponse = resend;
         reprocess_messages(ReprocessMessagesRequest.interface) -> ReprocessMessagesResponse = reprocess;
         repair_messages(RepairMessagesRequest.interface) -> RepairMessagesResponse = repair_messages;
+        end_repair(EndRepairRequest.interface) -> EndRepairResponse = end_repair;
         dismiss_rejections(DismissRejectionsRequest.interface) -> DismissRejectionsResponse = dismiss;
         skip_delivery(SkipDeliveryRequest.interface) -> SkipDeliveryResponse = skip;
         resume_delivery(ResumeDeliveryRequest.interface) -> ResumeDeliveryResponse = resume;
@@ -249,6 +251,14 @@ impl Admin {
                 .discard_all(request.into_inner(), &disclosure)
                 .await,
         )
+    }
+
+    async fn list_repairs(
+        &self,
+        request: Request<v1::ListRepairsRequest>,
+    ) -> Answer<v1::ListRepairsResponse> {
+        let scope = Scope::seen_by(&Caller::of(&request), &request.get_ref().prefix);
+        respond(self.reader.repairs(scope, request.into_inner()).await)
     }
 
     async fn list_held(

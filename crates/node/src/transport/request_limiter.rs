@@ -73,6 +73,7 @@ pub(crate) fn public(path: &str) -> Rule {
         "/ordo.v1.AdminService/ResolveMessage" => (FRAME_BYTES_MAX, &decoded_size::RESOLVE_MESSAGE),
         "/ordo.v1.AdminService/ResolveKey" => (FRAME_BYTES_MAX, &decoded_size::RESOLVE_KEY),
         "/ordo.v1.AdminService/RedriveDeadLetter" => (FRAME_BYTES_MAX, &decoded_size::REDRIVE),
+        "/ordo.v1.AdminService/RepairMessages" => (FRAME_BYTES_MAX, &ordo_wire::shape::REPAIR),
         "/ordo.v1.OrderService/AddItems" => (FRAME_BYTES_MAX, &decoded_size::ADD_ITEMS),
         _ => (CALL_BYTES_MAX, &decoded_size::FLAT),
     };

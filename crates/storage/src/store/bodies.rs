@@ -107,7 +107,15 @@ impl StateStore {
         interface: InterfaceId,
         origin: Sequence,
     ) -> Result<Option<Bytes>, StoreError> {
-        for body in [BodyId::of(origin).original(), BodyId::of(origin)] {
+        self.payload_before_stages(interface, BodyId::of(origin))
+    }
+
+    fn payload_before_stages(
+        &self,
+        interface: InterfaceId,
+        body: BodyId,
+    ) -> Result<Option<Bytes>, StoreError> {
+        for body in [body.original(), body] {
             if let Some(Row::Payload(there)) = self.get(&Key::Payload(interface, body))? {
                 return Ok((there.row == 0).then_some(there.payload));
             }
@@ -124,12 +132,24 @@ impl StateStore {
         interface: InterfaceId,
         origin: Sequence,
     ) -> Result<Option<Body>, StoreError> {
+        self.body_before_stages(interface, BodyId::of(origin))
+    }
+
+    /// The same for any body, such as that of an edit.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn body_before_stages(
+        &self,
+        interface: InterfaceId,
+        body: BodyId,
+    ) -> Result<Option<Body>, StoreError> {
         // The headers first: a payload that is still there shows that they had not been removed.
-        let headers = match self.get(&Key::Headers(interface, BodyId::of(origin), 0))? {
+        let headers = match self.get(&Key::Headers(interface, body, 0))? {
             Some(Row::Headers(headers)) => headers,
             _ => Vec::new(),
         };
-        let payload = self.original_payload(interface, origin)?;
+        let payload = self.payload_before_stages(interface, body)?;
         Ok(payload.map(|payload| Body { payload, headers }))
     }
 

@@ -114,7 +114,7 @@ impl BodyCache {
     fn take(&mut self, mutation: &mut Mutation) {
         match *mutation {
             Mutation::Put(Key::Payload(id, at), Row::Payload(ref payload))
-                if at != at.original() =>
+                if at.edits() <= ordo_core::limits::EDITS_MAX =>
             {
                 self.payload((id, at), payload)
             }

@@ -12,12 +12,13 @@
 //! byte) and [`MARK`]; an ingested payload that happens to end in the mark is followed by 0 and the mark.
 
 mod level_6;
+mod level_7;
 
 use ordo_core::{
     BlockAbsence, ConfigRow, CountersRow, DeadLetter, Destination, DestinationDetails,
     DestinationExtension, DestinationReplies, DestinationSet, Details, EventRow, Key, PayloadRow,
-    Producer, Receiver, Record, Restored, Row, Sequence, Settlement, Slot, StageState, TimeOrder,
-    Unlisted, Variant, WallTime,
+    Producer, Receiver, Record, Repairs, Restored, Row, Sequence, Settlement, Slot, StageState,
+    TimeOrder, Unlisted, Variant, WallTime,
 };
 use ordo_wire::convert::{interface_config_from_entry, interface_config_to_proto};
 use ordo_wire::v1;
@@ -70,8 +71,8 @@ const CONFIG_PENDING: u8 = 5;
 const WITH_LEVEL_6: u8 = 9;
 /// Version of a destination that has optional unmatched rejections and its awaited replies behind the fields of version 7.
 const DESTINATION_WITH_AWAITED: u8 = 10;
-/// A destination's last acknowledged message and its receiver's gap, followed by its row in another version.
-const DESTINATION_WITH_ACKNOWLEDGED: u8 = 11;
+/// The same as version 9 for what level 7 added to a destination, slot, dead letter or record.
+const WITH_LEVEL_7: u8 = 11;
 /// The highest version of any kind.
 const HIGHEST: u8 = 11;
 /// Marks the end of a payload that is followed by a row number. Random bytes, drawn once.
@@ -100,7 +101,7 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
         Row::Config(row) => encode_config(row, out),
         Row::Restores(row) => encode_fields(row, out),
         Row::Restored(row) => encode_extended(row, &[], &row.forked, out),
-        Row::Repairs(row) => encode_fields(row, out),
+        Row::Repairs(row) => encode_extended(row, &[], &row.open, out),
         Row::LaterEdits(row) => encode_fields(row, out),
         Row::Quarantine(row) => encode_fields(row, out),
         Row::Counters(row) => encode_counters(row, out),
@@ -148,33 +149,20 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
         }
     }
     level_6::prepend(row, out);
-    if let Row::Destination(destination) = row
-        && has_acknowledged(destination)
-    {
-        let fields = (destination.last_acknowledged, destination.extension.gap);
-        prepend_fields(DESTINATION_WITH_ACKNOWLEDGED, &fields, out);
-    }
+    level_7::prepend(row, out);
 }
 
+/// Keeps the buffer, which the caller uses for many rows.
 fn prepend_fields(version: u8, fields: &impl Serialize, out: &mut Vec<u8>) {
-    let row = std::mem::take(out);
-    encode_fields(fields, out);
-    out[0] = version;
-    out.extend(row);
+    let row_bytes = out.len();
+    append_fields(version, fields, out);
+    out.rotate_left(row_bytes);
 }
 
-fn has_acknowledged(row: &Destination) -> bool {
-    row.last_acknowledged.0 > 0 || row.extension.gap.is_some()
-}
-
-fn decode_acknowledged(bytes: &[u8]) -> Option<Row> {
-    let ((last, gap), rest) = postcard::take_from_bytes(bytes).ok()?;
-    let mut row = decode_destination(rest).ok()?;
-    row.last_acknowledged = last;
-    if let Some(gap) = gap {
-        row.details.get_or_insert_default().extension.gap = Some(gap);
-    }
-    has_acknowledged(&row).then(|| Row::Destination(Box::new(row)))
+fn append_fields(version: u8, fields: &impl Serialize, out: &mut Vec<u8>) {
+    out.push(version);
+    *out = postcard::to_extend(fields, std::mem::take(out))
+        .expect("a row is plain data and memory takes all of it");
 }
 
 /// Reads the row stored under `key`.
@@ -184,12 +172,37 @@ fn decode_acknowledged(bytes: &[u8]) -> Option<Row> {
 pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
     match (key, bytes) {
         (
+            Key::Destination(..) | Key::Slot(..) | Key::DeadLetter(..) | Key::Record(..),
+            [WITH_LEVEL_7, rest @ ..],
+        ) => level_7::decode(key, rest).ok_or(RowError::Unreadable(bytes.len())),
+        _ => decode_below_level_7(key, bytes),
+    }
+}
+
+fn details_of(row: &Row) -> Option<&Details> {
+    match row {
+        Row::Slot(row) => row.details.as_deref(),
+        Row::DeadLetter(row) => row.details.as_deref(),
+        Row::Record(row) => row.details.as_deref(),
+        _ => None,
+    }
+}
+
+fn details_mut(row: &mut Row) -> Option<&mut Details> {
+    match row {
+        Row::Slot(row) => row.details.as_deref_mut(),
+        Row::DeadLetter(row) => row.details.as_deref_mut(),
+        Row::Record(row) => row.details.as_deref_mut(),
+        _ => None,
+    }
+}
+
+fn decode_below_level_7(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
+    match (key, bytes) {
+        (
             Key::Config(_) | Key::Slot(..) | Key::DeadLetter(..) | Key::Record(..),
             [WITH_LEVEL_6, rest @ ..],
         ) => level_6::decode(key, rest).ok_or(RowError::Unreadable(bytes.len())),
-        (Key::Destination(..), [DESTINATION_WITH_ACKNOWLEDGED, rest @ ..]) => {
-            decode_acknowledged(rest).ok_or(RowError::Unreadable(bytes.len()))
-        }
         _ => decode_plain(key, bytes),
     }
 }
@@ -206,7 +219,11 @@ fn decode_plain(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
             &[],
             |row: &mut Restored, forked| row.forked = forked,
         )?)),
-        Key::Repairs(..) => Row::Repairs(decode_fields(bytes)?),
+        Key::Repairs(..) => Row::Repairs(Box::new(decode_extended(
+            bytes,
+            &[],
+            |row: &mut Repairs, open| row.open = open,
+        )?)),
         Key::LaterEdits(..) => Row::LaterEdits(decode_fields(bytes)?),
         Key::Quarantine(..) => Row::Quarantine(decode_fields(bytes)?),
         Key::Counters(..) => Row::Counters(Box::new(decode_counters(bytes)?)),
@@ -520,17 +537,21 @@ fn encode_destination(row: &Destination, out: &mut Vec<u8>) {
         }
         return;
     }
-    if let Some(hold) = row.operator_hold() {
+    if let Some(hold) = row.extension.operator_holds.first() {
         encode_fields(&(row, &row.extension, receiver, hold), out);
         out[0] = DESTINATION_WITH_HOLD;
         return;
     }
     if *receiver == Receiver::default() {
-        let extension = DestinationExtension {
-            gap: None,
-            ..row.extension.clone()
-        };
-        return encode_extended(row, DESTINATION, &extension, out);
+        let extension = &row.extension;
+        let level_3 = (
+            extension.losses,
+            extension.failures_in_a_row,
+            extension.reported_through,
+            extension.screened_through,
+            &extension.earlier_numbers[..],
+        );
+        return encode_extended(row, DESTINATION, &level_3, out);
     }
     encode_fields(&(row, &row.extension, receiver), out);
     out[0] = DESTINATION_WITH_RECEIVER;
@@ -604,9 +625,7 @@ fn decode_destination(bytes: &[u8]) -> Result<Destination, RowError> {
 /// Replaces the contents of `out` by a version byte and the encoded `fields`.
 pub(crate) fn encode_fields<T: Serialize>(fields: &T, out: &mut Vec<u8>) {
     out.clear();
-    out.push(VERSION);
-    *out = postcard::to_extend(fields, std::mem::take(out))
-        .expect("a row is plain data and memory takes all of it");
+    append_fields(VERSION, fields, out);
 }
 
 /// The same, for a kind that grew.

@@ -217,6 +217,8 @@ pub struct Message {
     pub failed_at: u64,
     pub given_up: Option<GivenUp>,
     pub key: Option<MessageKey>,
+    /// The key before the first stage that has changed it at feature level 7.
+    pub producer_key: Option<Option<MessageKey>>,
     /// The destinations named; `None` for all.
     pub named: Option<Vec<u8>>,
     /// The destinations for which it was cancelled after its release.

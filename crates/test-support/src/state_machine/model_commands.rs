@@ -156,6 +156,7 @@ impl Model {
             | Command::MarkReceived(_)
             | Command::HashState(_)
             | Command::RepairMessages(_)
+            | Command::ManageRepair(_)
             | Command::CountUnmatched(_)
             | Command::DismissUnmatched(_)
             | Command::TrackReplies(_)
@@ -173,6 +174,15 @@ impl Model {
                 epoch,
                 checkpoint: Sequence(modelled.checkpoint(c.destination.0.into())),
             },
+            // Its release may have moved it to the tail at once, which takes a turn.
+            (Reply::Resolved { .. }, Command::Resolve(c))
+                if c.destination.is_none() && c.sequence.0 > modelled.finished() =>
+            {
+                Reply::Resolved {
+                    turn: ordo_core::Turn(modelled.message_mut(c.sequence.0).turn),
+                    released: modelled.watermark() - watermark,
+                }
+            }
             (Reply::Resolved { turn, .. }, _) => Reply::Resolved {
                 turn,
                 released: modelled.watermark() - watermark,
@@ -434,6 +444,7 @@ impl InterfaceModel {
             failed_at: 0,
             given_up: None,
             key: c.key.clone(),
+            producer_key: None,
             named: None,
             cancelled_for: Vec::new(),
             parked_for: Vec::new(),

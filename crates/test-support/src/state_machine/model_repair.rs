@@ -134,6 +134,7 @@ impl InterfaceModel {
         }
         message.stage = failed.stage;
         message.list = failed.list;
+        message.key = failed.key;
         message.named = failed.named;
         message.defer_state = failed.defer_state;
         message.events.push(EventKind::Redriven);
@@ -286,6 +287,7 @@ impl InterfaceModel {
     pub fn edit(&mut self, root: u64, edit: &Edit) -> (u16, Body) {
         let stored = self.stored.iter().filter(|(of, _, _)| *of == root);
         let number = stored
+            .filter(|(_, edit, _)| *edit <= ordo_core::limits::EDITS_MAX)
             .map(|(_, edit, _)| edit + 1)
             .max()
             .expect("it is stored");
@@ -303,6 +305,7 @@ impl InterfaceModel {
     fn edit_dead_letter(&mut self, at: At, edit: &Edit) {
         let root = self.dead_letter(at).expect("it is there").message.root;
         let (number, body) = self.edit(root, edit);
+        let holds_key = self.waits_for_its_key(at);
         let mut dead_letters = self.dead_letters.iter_mut();
         let dead_letter = dead_letters
             .find(|dead_letter| dead_letter.key == at)
@@ -318,6 +321,16 @@ impl InterfaceModel {
             message.named = message.only_for.clone();
             message.start_with(&self.list);
             message.defer_state = Bytes::new();
+            if let Some(key) = &message.producer_key
+                && !holds_key
+            {
+                message.key.clone_from(key);
+            }
+        } else if self.level >= FeatureLevel::V7
+            && self.config.keep_original
+            && !dead_letter.message.stages_left().is_empty()
+        {
+            self.stored.insert((root, u16::MAX - number, None));
         }
         self.message_mut(at.0).events.push(EventKind::Edited);
     }
@@ -600,6 +613,9 @@ impl InterfaceModel {
             again.headers_set = size_of(&original.headers);
             again.start_with(&self.list);
             again.only_for = Some(named.clone());
+            if let Some(key) = &again.producer_key {
+                again.key.clone_from(key);
+            }
             self.push_made(again);
         }
         Ok(reply)

@@ -171,6 +171,7 @@ impl InterfaceModel {
     }
 
     fn complete(&mut self, sequence: u64, done: &Done<'_>) -> Result<(), Refusal> {
+        let remembers_keys = self.level >= ordo_core::FeatureLevel::V7;
         let destinations = self.destinations.len();
         let message = self.message(sequence).expect("it is pending");
         let mut named = done.named.iter();
@@ -211,6 +212,9 @@ impl InterfaceModel {
             message.named = Some(named);
         }
         if let Some(key) = done.key {
+            if remembers_keys && message.key.as_ref() != Some(key) {
+                message.producer_key.get_or_insert(message.key.clone());
+            }
             message.key = Some(key.clone());
         }
         let passed = message.stages_passed() + 1;

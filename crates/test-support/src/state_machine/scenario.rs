@@ -586,6 +586,13 @@ impl Scenario {
     /// The named sequences must be unfinished origins. Replacements are asked for the first destination.
     fn repair(&self, words: &Words<'_>) -> Command {
         let interface = self.interface();
+        if words.at(2) == "abandon" {
+            let step = ordo_core::RepairStep::Abandon(words.at(1).to_owned());
+            return Command::ManageRepair(Box::new(ordo_core::ManageRepair {
+                interface: interface.id,
+                step,
+            }));
+        }
         let named = |name| words.list(name).into_iter().map(|it| self.key(it));
         let replaced = named("replace").map(|at| {
             (
@@ -612,6 +619,7 @@ impl Scenario {
             .map_or(basis.last_sequence, Sequence);
         Command::RepairMessages(Box::new(RepairMessages {
             mends: None,
+            key: None,
             interface: interface.id,
             id: words.at(1).to_owned(),
             preview: String::new(),
@@ -663,6 +671,7 @@ impl Scenario {
                 body: record.and_then(|r| r.body).unwrap_or(BodyId::of(sequence)),
                 payload_bytes: record.map_or(0, |r| r.payload_bytes),
                 header_rows: record.map_or(0, |r| r.header_rows),
+                lineage: record.and_then(|record| record.details.as_ref()?.lineage.clone()),
                 key: record.and_then(|r| r.details.as_ref()?.key.clone()),
             }
         };

@@ -301,6 +301,8 @@ struct DeadLetterRedriven {
     sequence: u64,
     /// Later messages of its key that are delivered before it.
     overtaken_by_key: u64,
+    /// True if later records have expired, so that `overtaken_by_key` may be too low.
+    is_order_unknown: bool,
 }
 
 /// Redrive a dead letter, optionally with new contents
@@ -324,6 +326,7 @@ async fn redrive_dead_letter(
         in_place: answer.in_place,
         sequence: answer.sequence,
         overtaken_by_key: answer.overtaken_by_key,
+        is_order_unknown: answer.is_order_unknown,
     }))
 }
 

@@ -358,6 +358,8 @@ struct MessagesResent {
     messages: u64,
     /// Later messages of the same keys that the destination receives before them.
     overtaken_by_key: u64,
+    /// True if later records have expired, so that `overtaken_by_key` may be too low.
+    is_order_unknown: bool,
     /// Says which of the messages are outdated.
     warnings: Vec<String>,
 }
@@ -394,6 +396,7 @@ async fn resend_messages(
         first_sequence: answer.first_sequence,
         messages: answer.messages,
         overtaken_by_key: answer.overtaken_by_key,
+        is_order_unknown: answer.is_order_unknown,
         warnings,
     }))
 }
@@ -429,6 +432,8 @@ struct MessagesReprocessed {
     dead_letters: u64,
     /// Later messages of the same keys that the destinations receive before them.
     overtaken_by_key: u64,
+    /// True if later records have expired, so that `overtaken_by_key` may be too low.
+    is_order_unknown: bool,
     /// Says which of the messages are outdated.
     warnings: Vec<String>,
 }
@@ -466,6 +471,7 @@ async fn reprocess_messages(
         cancelled: answer.cancelled,
         dead_letters: answer.dead_letters,
         overtaken_by_key: answer.overtaken_by_key,
+        is_order_unknown: answer.is_order_unknown,
         warnings,
     }))
 }
@@ -484,6 +490,9 @@ struct RepairMessages {
     /// Without it the messages are resent. With `from_original` they are reprocessed, also if they wait, are parked or
     /// have failed. With a payload, one delivered message is edited and resent.
     edit: Option<values::ContentsEdit>,
+    /// With a payload: the new key, as text. Without it the message keeps its old one. Needs feature level 7.
+    #[serde(default)]
+    key: String,
     /// Also send the later delivered messages of each affected key again.
     #[serde(default)]
     repeat_later: bool,
@@ -514,7 +523,8 @@ async fn repair_messages(caller: Caller, Json(body): Json<RepairMessages>) -> An
         },
         destinations: body.destinations,
         repeat_later: body.repeat_later,
-        edit: edit.unwrap_or_default(),
+        edit,
+        key: body.key.into(),
         plan_id: body.plan_id,
     };
     let selection = if body.even_if_outdated {

@@ -19,6 +19,10 @@ const ICONS: &[(&str, &str)] = &[
         "clients",
         "M6 1.5v3M10 1.5v3M4 4.5h8V7a4 4 0 0 1-8 0zM8 11v3.5",
     ),
+    (
+        "repairs",
+        "M2.75 8a5.25 5.25 0 1 0 1.6-3.8L2.5 6M2.5 2.75V6h3.25",
+    ),
     ("audit", "M3.5 1.75h6l3 3v9.5h-9zM6 7.5h4M6 10.5h4"),
     (
         "cluster",

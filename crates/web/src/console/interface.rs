@@ -190,6 +190,7 @@ mod tests {
             checkpoint: 5_000,
             turn: 4,
             operator_hold: Some(proto::OperatorHold {
+                is_of_repair: false,
                 since_ms: 1_000,
                 reason: MARKUP.to_owned(),
             }),

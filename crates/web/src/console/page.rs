@@ -51,12 +51,13 @@ const fn entry(section: &'static str, label: &'static str, path: &'static str, k
     }
 }
 
-pub(super) static NAVIGATION: [Entry; 8] = [
+pub(super) static NAVIGATION: [Entry; 9] = [
     entry("overview", "Overview", "/", 'o'),
     entry("interfaces", "Interfaces", "/interfaces", 'i'),
     entry("messages", "Messages", "/messages", 'm'),
     entry("dead-letters", "Dead letters", "/dead-letters", 'd'),
     entry("holds", "Holds", "/holds", 'h'),
+    entry("repairs", "Repairs", "/repairs", 'r'),
     entry("clients", "Workers, consumers", "/clients", 'w'),
     entry("audit", "Audit", "/audit", 'a'),
     entry("cluster", "Cluster", "/cluster", 'c'),

@@ -171,6 +171,9 @@ fn buttons(problem: &Problem) -> Vec<Button> {
             let unmatched = [deliveries.as_slice(), &[("unmatched", "true")]].concat();
             vec![button("Dismiss", "/actions/dismiss", &unmatched)]
         }
+        ("repair_unfinished" | "repair_unchecked" | "repair_differs", _) => {
+            vec![button("Show the repair", "/repairs", &[interface])]
+        }
         ("head_stuck", true) => vec![button("Show message", "/message", &message)],
         ("orders_expired" | "receiver_ahead" | "receiver_behind", _) => vec![holds()],
         ("dead_letters", _) if may_redrive => {

@@ -27,6 +27,7 @@ const TEMPLATES: &[(&str, &str)] = templates![
     "decisions/dead_letters.html",
     "decisions/edit.html",
     "decisions/holds.html",
+    "decisions/repairs.html",
     "decisions/message.html",
     "decisions/parts.html",
     "decisions/preview.html",

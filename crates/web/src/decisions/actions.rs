@@ -14,6 +14,7 @@ mod holds;
 mod interface;
 mod operator_holds;
 mod outcome;
+mod repairs;
 mod resend;
 mod stages;
 mod subject;
@@ -78,6 +79,8 @@ struct Preview {
     needs_key_decision: bool,
     /// True if the operator's reason also becomes that of a hold, which has a lower limit.
     is_reason_of_hold: bool,
+    /// The reason that the form suggests.
+    reason: String,
     /// Empty if it spans interfaces.
     interface: String,
     /// The instance of that interface. The action is refused on any other.
@@ -88,6 +91,8 @@ struct Preview {
     facts: Vec<(&'static str, String)>,
     effects: Vec<String>,
     warnings: Vec<String>,
+    /// Those about a redrive's effect on the order of keys.
+    order_warnings: Vec<String>,
     /// The headings of the rows' cells.
     columns: &'static [&'static str],
     rows: Vec<Row>,
@@ -286,7 +291,7 @@ async fn prepared(visitor: &Visitor, name: &str, uri: &Uri) -> Result<Action, Fa
         "stages" => stages::prepare(visitor, &target, uri).await,
         "pause" => interface::prepare(visitor, &target, true).await,
         "resume" => interface::prepare(visitor, &target, false).await,
-        _ => Err(Failure::not_found("There is no such action.")),
+        _ => repairs::prepare(visitor, name, uri).await,
     }
 }
 
@@ -305,7 +310,7 @@ async fn reviewed(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     let Review { id, .. } = parse_query(uri)?;
     let action = kept(visitor, &id)?;
     if !action.is_started() {
-        return Ok(action.preview_page(&id, "", ""));
+        return Ok(action.preview_page(&id, &action.preview.reason, ""));
     }
     let _ = tokio::time::timeout(RESULT_WAIT, action.finished()).await;
     Ok(action.result_page())
@@ -427,6 +432,8 @@ mod tests {
             cells: vec![text(), text()],
         }];
         let preview = Preview {
+            order_warnings: vec![MARKUP.to_owned()],
+            reason: MARKUP.to_owned(),
             needs_key_decision: false,
             is_reason_of_hold: true,
             title: text(),

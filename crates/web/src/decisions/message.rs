@@ -256,6 +256,7 @@ mod tests {
             checkpoint,
             held: true,
             operator_hold: Some(ordo_client::proto::OperatorHold {
+                is_of_repair: false,
                 since_ms: 1,
                 reason: text(),
             }),

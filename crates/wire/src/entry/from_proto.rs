@@ -254,6 +254,9 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                     .collect::<Result<_, _>>()?,
             }),
             From::Reprocess(c) => Command::Reprocess(reprocess_from_proto(c)?),
+            From::ManageRepair(c) => {
+                Command::ManageRepair(Box::new(super::repair::step_from_proto(c)?))
+            }
             From::RepairMessages(c) => {
                 Command::RepairMessages(Box::new(super::repair::from_proto(c)?))
             }
@@ -394,6 +397,11 @@ pub(super) fn resend_from_proto(
         payload_bytes: message.payload_bytes,
         header_rows: message.header_rows,
         key: message_key(&message.key)?,
+        lineage: message
+            .lineage
+            .as_ref()
+            .map(super::repair::lineage_from_proto)
+            .transpose()?,
     })
 }
 

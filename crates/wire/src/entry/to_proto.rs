@@ -245,6 +245,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             destination: c.destination.0.into(),
             messages: c.messages.iter().map(resend_to_proto).collect(),
         }),
+        Command::ManageRepair(c) => To::ManageRepair(super::repair::step_to_proto(c)),
         Command::RepairMessages(c) => To::RepairMessages(super::repair::to_proto(c)),
         Command::Reprocess(c) => To::Reprocess(proto::Reprocess {
             interface_id: id(c.interface.0),
@@ -358,6 +359,10 @@ pub(super) fn resend_to_proto(message: &ResendMessage) -> proto::ResendMessage {
         payload_bytes: message.payload_bytes,
         header_rows: message.header_rows,
         key: key_to_proto(message.key.as_ref()),
+        lineage: message
+            .lineage
+            .as_deref()
+            .map(super::repair::lineage_to_proto),
     }
 }
 

@@ -356,8 +356,5 @@ async fn a_group_shows_its_exact_reasons_and_status_selects_what_it_counted() {
     );
     shell.says(&discard, 0, "discarded 2 of 2").await;
     let redriven = shell.json(command(1)).await;
-    assert_eq!(
-        (redriven.as_array().unwrap().len(), &redriven[0]["sequence"]),
-        (1, &1.into())
-    );
+    assert_eq!(redriven["steps"][0]["origins"], serde_json::json!([[1]]));
 }

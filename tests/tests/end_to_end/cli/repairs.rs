@@ -3,4 +3,5 @@
 mod ledger;
 mod procedure;
 mod property;
+mod results;
 mod ward;

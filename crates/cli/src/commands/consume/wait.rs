@@ -100,15 +100,16 @@ impl Waiter {
             .await
             .ok()?
             .destinations;
-        let is_held = states
-            .iter()
-            .any(|it| it.name == name && it.operator_hold.is_some());
-        is_held.then(|| {
-            format!(
-                "waiting: {name} has an operator hold (`ordo why {}`)",
-                self.interface
-            )
-        })
+        let state = states.iter().find(|state| state.name == name)?;
+        let hold = match (&state.operator_hold, &state.repair_hold) {
+            (Some(_), _) => "has an operator hold",
+            (None, Some(_)) => "is held by a repair",
+            (None, None) => return None,
+        };
+        Some(format!(
+            "waiting: {name} {hold} (`ordo why {}`)",
+            self.interface
+        ))
     }
 
     /// Describes a hold that keeps messages from this destination. A failed question is not the command's failure.

@@ -17,6 +17,7 @@ use crate::commands::controls::{Request, no_such_hold, preview, report_failures}
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::commands::held::plan_error;
 use crate::commands::names::NamesFrom;
+use crate::commands::repair;
 use crate::exit::Conflict;
 use crate::output::{self, Output};
 use crate::views::Interface;
@@ -78,7 +79,17 @@ pub struct Args {
     plan: ExpectedPlan,
 }
 
-pub async fn run(admin: &Admin, output: Output, mut args: Args) -> Result<()> {
+pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
+    let scope = repair::Scope {
+        interface: args.interface.clone(),
+        prefix: args.prefix.clone(),
+    };
+    resume(admin, output, args).await?;
+    repair::note_holds(admin, &scope).await;
+    Ok(())
+}
+
+async fn resume(admin: &Admin, output: Output, mut args: Args) -> Result<()> {
     args.operator_holds |= args.reason.is_some();
     if let Some(interface) = &args.interface {
         args.plan.forbid()?;

@@ -202,7 +202,7 @@ pub struct Selection {
     #[arg(long)]
     all: bool,
     #[command(flatten)]
-    expected: ExpectedInstance,
+    pub expected: ExpectedInstance,
     #[command(flatten)]
     pub plan: ExpectedPlan,
 }
@@ -254,11 +254,11 @@ impl Selection {
         self.filter.group.is_some()
     }
 
-    /// What it selects without an interface's name.
+    /// What it selects without a sequence.
     pub fn across(&self) -> dead_letters::Selection {
         dead_letters::Selection {
             prefix: self.prefix.clone().unwrap_or_default(),
-            interface: String::new(),
+            interface: self.interface.clone().unwrap_or_default(),
             names: self.names.names_from.clone(),
             filter: self.filter.to_proto(),
         }

@@ -16,8 +16,7 @@ const DEAD_LETTERS_MAX: u64 = 10_000;
 
 /// Makes one call for each, in order of origin. It stops at an error, since later ones would overtake that message.
 pub async fn redrive(admin: &Admin, output: Output, selection: &Selection) -> Result<()> {
-    let mut matching = selection.across();
-    matching.interface = selection.interface.clone().unwrap_or_default();
+    let matching = selection.across();
     let filter = matching.filter.clone();
     let plan = Plan::new(admin, Action::Redrive, matching).await?;
     selection.plan.check(&plan.id())?;

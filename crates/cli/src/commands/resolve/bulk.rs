@@ -9,6 +9,7 @@ use super::Decision;
 use crate::args;
 use crate::commands::expected::ExpectedPlan;
 use crate::commands::held::plan_error;
+use crate::commands::planned;
 use crate::exit::UsageError;
 use crate::output::{self, Output};
 
@@ -29,17 +30,17 @@ pub struct Bulk {
     /// With --problem: only the holds with this reason or exact reason, as shown by --dry-run.
     #[arg(long, value_name = "ID", global = true, value_parser = args::not_blank)]
     reason_id: Option<String>,
-    /// With --problem: show the holds, their reasons and the effect on order, without changing anything.
+    /// With --problem, or to retry or edit a held key: show the effect on order, without changing anything.
     #[arg(long, global = true)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     #[command(flatten)]
     pub(super) plan: ExpectedPlan,
 }
 
 impl Bulk {
-    /// Returns true if any of its options is given.
+    /// Returns true if an option selects many holds.
     pub fn is_given(&self) -> bool {
-        self.problem.is_some() || self.prefix.is_some() || self.reason_id.is_some() || self.dry_run
+        self.problem.is_some() || self.prefix.is_some() || self.reason_id.is_some()
     }
 }
 
@@ -53,6 +54,12 @@ pub async fn run(admin: &Admin, output: Output, args: super::Args) -> Result<()>
     let holds = selection.decidable(admin).await.map_err(plan_error)?;
     let plan = HoldPlan::new(holds, action);
     expected.check(&plan.plan_id)?;
+    let risks = plan.risks(admin).await?;
+    if dry_run || expected.is_given() {
+        planned::warn(&risks);
+    } else {
+        planned::confirm(&risks).await?;
+    }
     if dry_run {
         output.done(&preview(&plan), &plan)?;
         ExpectedPlan::offer(output, &plan.plan_id);
@@ -158,7 +165,9 @@ mod tests {
         ] {
             let line = format!("ordo resolve {words}");
             let is_accepted = match Cli::try_parse_from(line.split(' ')).map(|cli| cli.command) {
-                Ok(Command::Resolve(args)) => !args.bulk.is_given() || request(args).is_ok(),
+                Ok(Command::Resolve(args)) => {
+                    !(args.bulk.is_given() || args.bulk.dry_run) || request(args).is_ok()
+                }
                 _ => false,
             };
             assert_eq!(is_accepted, is_valid, "{words}");

@@ -21,6 +21,8 @@ mod reprocess;
 mod resend;
 mod update;
 
+pub(crate) use repair::check_repairs;
+
 use super::arguments::check_level;
 use super::audit::Actor;
 use super::change::propose;

@@ -58,9 +58,10 @@ fn operation_of(command: &Command) -> Option<(&'static str, usize)> {
         Command::DiscardDeadLetters(command) => ("discard", command.keys.len()),
         Command::Resend(command) => ("resend", command.messages.len()),
         Command::Reprocess(command) => ("reprocess", command.messages.len()),
-        Command::RepairMessages(command) if !command.changes.is_empty() => {
-            (command.action(), command.copies().count())
-        }
+        Command::RepairMessages(command) if !command.changes.is_empty() => (
+            command.action(),
+            command.copies().count() + command.redrives().count(),
+        ),
         Command::SkipDelivery(_) => ("skip_delivery", 1),
         Command::ResumeDelivery(_) => ("resume_delivery", 1),
         Command::MarkReceived(_) => ("mark_received", 1),

@@ -114,16 +114,21 @@ classify! {
     }
     InterfaceDeadLetters { interface dead_letters through_sequence last_failed_at_ms instance }
     DiscardDeadLetterResponse {}
-    RedriveDeadLetterResponse { in_place sequence overtaken_by_key }
+    RedriveDeadLetterResponse { in_place sequence overtaken_by_key is_order_unknown }
     RedriveDeadLettersResponse { redrives more being_redriven key_held keys_counted_from stages }
     ResolveMessageResponse { turn released }
     ResolveKeyResponse { first_sequence messages }
     CancelMessageResponse { sequence may_have_been_sent }
-    ResendMessagesResponse { first_sequence messages overtaken_by_key }
-    ReprocessMessagesResponse { messages first_sequence last_sequence already_delivered cancelled dead_letters overtaken_by_key }
+    ResendMessagesResponse { first_sequence messages overtaken_by_key is_order_unknown }
+    ReprocessMessagesResponse {
+        messages first_sequence last_sequence already_delivered cancelled dead_letters overtaken_by_key is_order_unknown
+    }
     RepairMessagesResponse {
         preview is_finished was_known messages appended destinations left_out partly_left_out outdated stages_set_keys
+        without_key
     }
+    ListRepairsResponse { interfaces next_after }
+    EndRepairResponse { changed }
     DismissRejectionsResponse { dismissed left }
     SkipDeliveryResponse { turn }
     ResumeDeliveryResponse { turn }
@@ -160,7 +165,7 @@ classify! {
     GetActivityResponse { samples interval_ms }
     Problem {
         id kind severity stage destination reason interfaces waiting count since_ms examples dead_letter_group cause
-        common_prefix last_failed_at_ms
+        common_prefix last_failed_at_ms can_be_repaired
     }
     ProblemExample { interface sequence turn instance }
     InterfaceTotals { interfaces troubled paused draining unreleased backlog dead_letters }
@@ -193,18 +198,18 @@ classify! {
     }
     AuditRow { number at_ms actor why action interface detail hash }
     MessageEvent { kind at_ms place reason related_sequence code }
-    Redrive { sequence destination in_place redriven_as overtaken_by overtaken_by_key }
+    Redrive { sequence destination in_place redriven_as overtaken_by overtaken_by_key is_order_unknown }
     OrderState { sequence items bytes }
     DestinationState {
         name checkpoint epoch holder suspended_ms attempts reason delivered skipped in_flight repeats turn tries held
         losses held_keys failures_in_a_row ahead received_through operator_hold operator_holds late_rejections
-        unmatched_rejections owed_replies overdue_replies habits hold_confirmation behind
+        unmatched_rejections owed_replies overdue_replies habits hold_confirmation behind repair_hold
     }
     ReceiverHabits { answers_unasked replies_later }
     AwaitingMessages { messages more }
     AwaitingMessage { interface interface_id destination sequence epoch awaited is_doubtful }
     AwaitedReply { id_hash sender_hash replier_hash is_addressed due_after_ms }
-    OperatorHold { since_ms reason }
+    OperatorHold { since_ms reason is_of_repair }
     Quarantine { invariant sentence log_index at_ms }
     StageSuspension { stage since_ms retry_in_ms probes probe reason }
     DeliveryTry { kind at_ms reason }

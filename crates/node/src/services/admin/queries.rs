@@ -20,6 +20,7 @@ pub(super) mod overtaken;
 mod ownership;
 mod pipeline;
 mod problems;
+mod repairs;
 pub(super) mod restore_holds;
 pub(super) mod search;
 

@@ -184,6 +184,7 @@ impl HasReasons for v1::Problem {
             | Quarantined
             | RestoreHold
             | SenderRefused
+            | ProblemKind::RepairUnfinished
             | ProblemKind::ReceiverBehind => {}
             RejectedLate | ProblemKind::RejectionUnmatched => hide_note("", &mut self.reason),
             _ => self.reason.hide(shown),

@@ -96,6 +96,7 @@ async fn dead_letters_are_listed_and_discarded_in_several_pages() {
 #[test]
 fn the_largest_bulk_redrive_fits_into_one_response() {
     let redrive = v1::Redrive {
+        is_order_unknown: true,
         sequence: u64::MAX,
         destination: longest(0),
         in_place: true,

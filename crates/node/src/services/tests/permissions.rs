@@ -45,7 +45,7 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
     (&ROLES, "GetInterface ListInterfaces GetClusterStatus"),
     (
         &[Viewer, Reader, Operator],
-        "GetMessage FindMessages AccountForMessages ExplainInterface ListDeadLetters GetDeadLetter ListHeld \
+        "GetMessage FindMessages AccountForMessages ExplainInterface ListDeadLetters GetDeadLetter ListHeld ListRepairs \
          ListAuditRows",
     ),
     (
@@ -53,7 +53,7 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
         "CreateInterface UpdateInterface RepairInterface DiscardDeadLetter DiscardDeadLetters RedriveDeadLetter \
          RedriveDeadLetters ResolveMessage ResolveKey CancelMessage ResendMessages SkipDelivery TransferLeadership \
          ReclaimDisk ReleaseInterfaces MarkReceived ChangeInterfaces HoldDelivery EndDeliveryHold SetFirstSequence \
-         SetForwarding ReprocessMessages RepairMessages DismissRejections",
+         SetForwarding ReprocessMessages RepairMessages EndRepair DismissRejections",
     ),
     (
         &[],
@@ -247,6 +247,7 @@ async fn no_role_reaches_or_learns_of_an_interface_outside_its_scope() {
                     "SummarizeDeadLetters"
                     | "SearchDeadLetters"
                     | "SearchMessages"
+                    | "ListRepairs"
                     | "FindAwaitedReplies"
                     | "AccountForInterfaces" => response.len(),
                     // It names only the caller's own grants.

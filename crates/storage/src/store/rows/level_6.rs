@@ -1,6 +1,6 @@
 //! The fields that stand before a row of version [`WITH_LEVEL_6`].
 
-use super::{WITH_LEVEL_6, decode_plain, prepend_fields};
+use super::{WITH_LEVEL_6, decode_plain, details_mut, details_of, prepend_fields};
 use ordo_core::{ConfigHistory, InterfaceConfig, Key, Row};
 use ordo_wire::convert::{interface_config_from_entry, interface_config_to_proto};
 use ordo_wire::v1;
@@ -8,22 +8,18 @@ use prost::Message as _;
 
 /// Puts them before an encoded row, if it has any.
 pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
-    let details = match row {
-        Row::Config(row) if row.history != ConfigHistory::default() => {
-            let numbered = InterfaceConfig {
-                stages: row.config.numbered_stages.clone(),
-                ..InterfaceConfig::default()
-            };
-            let stages = interface_config_to_proto(&numbered).stages;
-            let stages = Vec::from_iter(stages.iter().map(v1::StageConfig::encode_to_vec));
-            return prepend_fields(WITH_LEVEL_6, &(row.history, &row.stage_lists, stages), out);
-        }
-        Row::Slot(row) => &row.details,
-        Row::DeadLetter(row) => &row.details,
-        Row::Record(row) => &row.details,
-        _ => return,
-    };
-    if let Some(details) = details.as_ref().filter(|it| it.stage_list > 0) {
+    if let Row::Config(row) = row
+        && row.history != ConfigHistory::default()
+    {
+        let numbered = InterfaceConfig {
+            stages: row.config.numbered_stages.clone(),
+            ..InterfaceConfig::default()
+        };
+        let stages = interface_config_to_proto(&numbered).stages;
+        let stages = Vec::from_iter(stages.iter().map(v1::StageConfig::encode_to_vec));
+        return prepend_fields(WITH_LEVEL_6, &(row.history, &row.stage_lists, stages), out);
+    }
+    if let Some(details) = details_of(row).filter(|it| it.stage_list > 0) {
         prepend_fields(WITH_LEVEL_6, &details.stage_list, out);
     }
 }
@@ -46,12 +42,6 @@ pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
     }
     let (stage_list, rest) = postcard::take_from_bytes(bytes).ok()?;
     let mut row = decode_plain(key, rest).ok()?;
-    let details = match &mut row {
-        Row::Slot(row) => &mut row.details,
-        Row::DeadLetter(row) => &mut row.details,
-        Row::Record(row) => &mut row.details,
-        _ => return None,
-    };
-    details.as_mut()?.stage_list = stage_list;
+    details_mut(&mut row)?.stage_list = stage_list;
     (stage_list > 0).then_some(row)
 }

@@ -904,8 +904,36 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
                 keys_unknown_through: Sequence(7),
                 rejected_copies: [(Sequence(3), Sequence(4))].into(),
                 all_dismissed_at: [("c".to_owned(), WallTime(2))].into(),
+                open: Default::default(),
             })),
             "01 01 0161 0162 03 04 01050607 01 0000000000 08 0109 01 07 01016302 010304".to_owned(),
+        ),
+        (
+            Key::Repairs(ID),
+            Row::Repairs(Box::new(Repairs {
+                open: ordo_core::OpenRepairs {
+                    stored: Some(Box::new(ordo_core::StoredRepair {
+                        id: "a".to_owned(),
+                        since: WallTime(2),
+                        request: vec![3],
+                    })),
+                    check: Some(Box::new(ordo_core::RepairCheck {
+                        since: WallTime(4),
+                        runs: vec![(Sequence(5), Sequence(6))],
+                        waits_for: Sequence(7),
+                        revision: 8,
+                        is_current: true,
+                        abandoned_after: None,
+                        verdict: ordo_core::RepairVerdict {
+                            counts: [("b".to_owned(), 1)].into(),
+                            differences: vec![9],
+                        },
+                    })),
+                    abandoned: None,
+                },
+                ..Repairs::default()
+            })),
+            "02 000000000000 01 0161 02 0103 01 04 010506 07 08 01 00 01016201 0109 00".to_owned(),
         ),
         (
             Key::Event(ID, Sequence(1), 2, 3),
@@ -937,7 +965,7 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
         (
             destination_key(),
             Row::Destination(Box::new(behind)),
-            format!("0b 08 01060809050000 05 {fields} 04 01 01 09 01010305 01"),
+            format!("0b 08 01060809050000 00 05 {fields} 04 01 01 09 01010305 01"),
         ),
     ] {
         let bytes = from_hex(&hex);

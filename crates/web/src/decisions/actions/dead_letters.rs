@@ -2,7 +2,7 @@
 //!
 //! Both have the same preview and result, and differ in their calls. A filter may match any number of dead letters, so
 //! a [`Plan`] changes them in bulk, interface by interface. The nodes have no filter for a list, so ticked dead letters
-//! are changed one by one, each at the turn that the preview showed.
+//! are changed one by one, each at the turn that the preview showed. A redrive of messages with keys is a repair instead.
 
 mod form;
 
@@ -15,12 +15,15 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::{DeadLetter, RedriveDeadLetterRequest, Role};
 use ordo_client::{Admin, CallError};
 use ordo_model::dead_letters::{self, Action as DeadLetterAction, Effect, Plan};
+use ordo_model::resend::{Repair, Selected};
 use serde::Deserialize;
 
 use self::form::Name;
 use super::decide::{FROM_ORIGINAL, discard_request, redrive_request};
 use super::forecast::{self, Forecast, KEY_ORDER_UNKNOWN};
-use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do, require_instance};
+use super::{
+    Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do, require_instance, resend,
+};
 use crate::console::{Failure, number, parse_query};
 use crate::decisions::dead_letters::Filter;
 use crate::decisions::{EXACT_REASONS_MAX, dead_letters_of, masked, require};
@@ -30,6 +33,8 @@ use crate::session::Visitor;
 /// A preview tries the action on at most so many interfaces, and on no more than have so many dead letters.
 const TRIED_INTERFACES_MAX: usize = 32;
 const TRIED_DEAD_LETTERS_MAX: u64 = 2_000;
+/// Dead letters of one redrive whose preview plans the order of their keys.
+const PLANNED_MAX: u64 = 10_000;
 /// Reasons that a preview names.
 const REASONS_MAX: usize = 3;
 /// Calls that a preview has in flight.
@@ -107,6 +112,23 @@ pub(super) async fn matching(
         let verb = words(action).0.to_lowercase();
         preview.command = filter.confirmed_command(&verb, &plan);
     }
+    let may_pass = action == DeadLetterAction::Redrive
+        && (tried.total.at_tail > 0 || tried.total.examined < total);
+    if may_pass && total > PLANNED_MAX {
+        preview.order_warnings.push(format!(
+            "To keep the order within keys, select at most {} dead letters, or \
+             use the command line with --repeat-later.",
+            number(PLANNED_MAX)
+        ));
+    } else if may_pass {
+        let mut selection = filter.selection()?;
+        selection.filter.as_counted = true;
+        let mut selected = Selected::dead_letters(&admin, &selection).await?;
+        selected.retain(|selected| visitor.may(Role::Operator, &selected.interface));
+        if let Some(plan) = resend::redrive_plan(visitor, selected, Repair::default()).await? {
+            return resend::redrive(plan, preview);
+        }
+    }
     let done = Arc::new(AtomicU64::new(0));
     let progress = (Arc::clone(&done), total);
     let action = Action::new(preview, move |admin| async move {
@@ -165,7 +187,7 @@ pub(super) async fn ticked(
     effect.examined = dead_letters.len() as u64;
     let mut preview = preview_of(action, effect.examined, effect, has_key_order);
     if !has_key_order {
-        preview.warnings.push(KEY_ORDER_UNKNOWN.to_owned());
+        preview.order_warnings.push(KEY_ORDER_UNKNOWN.to_owned());
     }
     let from_original = form
         .iter()
@@ -183,6 +205,25 @@ pub(super) async fn ticked(
     preview.rows = rows;
     preview.back = parse_query::<Filter>(uri)?.link();
     preview.again.clone_from(&preview.back);
+    if effect.at_tail > 0 || from_original {
+        let mut selected = Vec::new();
+        for dead_letter in &dead_letters {
+            Selected::dead_letter(
+                &dead_letter.interface,
+                &dead_letter.instance,
+                dead_letter.sequence,
+                &dead_letter.destination,
+            )
+            .add_to(&mut selected);
+        }
+        let repair = Repair {
+            edit: from_original.then(dead_letters::from_original),
+            ..Repair::default()
+        };
+        if let Some(plan) = resend::redrive_plan(visitor, selected, repair).await? {
+            return resend::redrive(plan, preview);
+        }
+    }
     dead_letters.sort_by_key(|dead_letter| (dead_letter.origin, dead_letter.sequence));
     Ok(Action::new(preview, move |admin| {
         execute(admin, action, from_original, dead_letters)
@@ -247,11 +288,15 @@ fn preview_of(
     };
     preview.effects.extend(others.lines(messages));
     if effect.overtaken_by_key > 0 {
-        preview.warnings.push(format!(
+        preview.order_warnings.push(format!(
             "Out of order within a key: {} will arrive after later ones with the same key.",
             messages(effect.overtaken_by_key)
         ));
-    } else if effect.at_tail > 0 && effect.examined == count && has_key_order {
+    } else if effect.at_tail > 0
+        && effect.examined == count
+        && has_key_order
+        && effect.unknown_order == 0
+    {
         let text = "None of them arrives after a later message with the same key.";
         preview.effects.push(text.to_owned());
     }
@@ -360,14 +405,10 @@ async fn read(admin: Admin, name: Name) -> Result<Option<DeadLetter>, Failure> {
 }
 
 fn row(action: DeadLetterAction, dead_letter: &DeadLetter, redrive: &Forecast) -> Row {
-    let effect = match (action, redrive.in_place, redrive.overtaken_by_key) {
+    let effect = match (action, redrive.in_place) {
         (DeadLetterAction::Discard, ..) => "deleted".to_owned(),
-        (_, true, _) => "in place".to_owned(),
-        (_, false, None | Some(0)) => "at the tail".to_owned(),
-        (_, false, Some(count)) => format!(
-            "at the tail, after {} of its key",
-            counted(count, "later message")
-        ),
+        (_, true) => "in place".to_owned(),
+        (_, false) => "under a new sequence".to_owned(),
     };
     let place = match dead_letter.destination.as_str() {
         "" => dead_letter.stage.clone(),
@@ -497,7 +538,7 @@ mod tests {
             ..effect
         };
         let preview = preview_of(DeadLetterAction::Redrive, 20, overtaken, true);
-        assert!(preview.warnings[0].contains("3 messages will arrive after"));
+        assert!(preview.order_warnings[0].contains("3 messages will arrive after"));
     }
 
     #[test]

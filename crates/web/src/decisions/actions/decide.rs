@@ -6,10 +6,11 @@ use ordo_client::proto::{
 };
 use ordo_client::{Admin, CallError};
 use ordo_model::dead_letters::{PARKED_KEEP_RESULTS, from_original};
+use ordo_model::resend::{Repair, Selected};
 
 use super::forecast::{self, KEY_ORDER_UNKNOWN};
 use super::subject::{State, Subject, Target};
-use super::{Action, Outcome, Preview, counted, nothing_to_do, operator_holds};
+use super::{Action, Outcome, Preview, counted, nothing_to_do, operator_holds, resend};
 use crate::console::Failure;
 use crate::decisions::masked;
 use crate::session::Visitor;
@@ -41,12 +42,7 @@ pub(super) async fn retry_original(visitor: &Visitor, target: &Target) -> Result
         preview.warnings.push(PARKED_KEEP_RESULTS.to_owned());
     }
     preview.command = subject.command("edit --from-original", Some("redrive --from-original"));
-    Ok(deciding(
-        preview,
-        subject,
-        Decision::Edit,
-        Some(from_original()),
-    ))
+    retrying(visitor, preview, subject, Some(from_original()), Vec::new()).await
 }
 
 pub(super) async fn retry(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
@@ -57,7 +53,48 @@ pub(super) async fn retry(visitor: &Visitor, target: &Target) -> Result<Action, 
     };
     let mut preview = retry_preview(&masked(visitor), &subject, verb).await?;
     preview.command = subject.command("retry", Some("redrive"));
-    Ok(deciding(preview, subject, Decision::Retry, None))
+    retrying(visitor, preview, subject, None, Vec::new()).await
+}
+
+/// Runs a message again, as a repair if it could pass a later message of its key or undo an edit.
+pub(super) async fn retrying(
+    visitor: &Visitor,
+    preview: Preview,
+    subject: Subject,
+    edit: Option<MessageEdit>,
+    key: Vec<u8>,
+) -> Result<Action, Failure> {
+    let is_free = matches!(subject.state, State::DeadLetter(_)) && !subject.has_failed_in_place();
+    if is_free
+        || matches!(subject.state, State::Key(_))
+        || subject.has_failed_in_place() && edit.is_some()
+    {
+        let selected = Selected::dead_letter(
+            &subject.interface,
+            &subject.instance,
+            subject.sequence,
+            &subject.destination,
+        );
+        let repair = Repair {
+            edit: edit.clone(),
+            key,
+            ..Repair::default()
+        };
+        if let Some(plan) = resend::redrive_plan(visitor, vec![selected], repair).await?
+            && (is_free
+                || !plan.repair.key.is_empty()
+                || plan.total(|counts| counts.repeated) > 0
+                || !plan.risks().is_empty())
+        {
+            return resend::redrive(plan, preview);
+        }
+    }
+    let decision = if edit.is_some() {
+        Decision::Edit
+    } else {
+        Decision::Retry
+    };
+    Ok(deciding(preview, subject, decision, edit))
 }
 
 /// Describes what running a message again does to the order.
@@ -100,11 +137,11 @@ pub(super) async fn retry_preview(
             })?;
             match redrive.overtaken_by_key {
                 Some(0) => {}
-                Some(count) => preview.warnings.push(format!(
+                Some(count) => preview.order_warnings.push(format!(
                     "Out of order within its key: it arrives after {} with the same key.",
                     counted(count, "later message")
                 )),
-                None => preview.warnings.push(KEY_ORDER_UNKNOWN.to_owned()),
+                None => preview.order_warnings.push(KEY_ORDER_UNKNOWN.to_owned()),
             }
             let behind = match redrive.overtaken_by {
                 0 => ". No later message has been released yet".to_owned(),
@@ -194,7 +231,7 @@ pub(super) async fn discard(visitor: &Visitor, target: &Target) -> Result<Action
 }
 
 /// The action that carries out a decision at the turn or generation of the subject.
-pub(super) fn deciding(
+fn deciding(
     preview: Preview,
     subject: Subject,
     decision: Decision,

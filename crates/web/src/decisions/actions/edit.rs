@@ -4,12 +4,12 @@ use std::sync::{Arc, Mutex};
 
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use ordo_client::proto::{Decision, MessageEdit, ReadMessageRequest, RepairKind, Role};
-use ordo_model::resend::Repair;
+use ordo_client::proto::{MessageEdit, ReadMessageRequest, RepairKind, Role};
+use ordo_model::resend::{Repair, newest_version};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::decide::{deciding, retry_preview};
+use super::decide::{retry_preview, retrying};
 use super::subject::{State, Subject, Target};
 use super::{Action, nothing_to_do, resend};
 use crate::console::{Failure, Page, link, parse_query, respond};
@@ -34,6 +34,8 @@ pub(super) struct Texts {
     draft: String,
     payload: String,
     headers: String,
+    /// Empty keeps the key.
+    key: String,
     repeat_later: bool,
 }
 
@@ -95,6 +97,7 @@ async fn opened(visitor: &Visitor, uri: &Uri) -> Result<String, Failure> {
         Failure::new(StatusCode::CONFLICT, text).titled("This message is too large to edit here")
     })?;
     let original = Texts {
+        key: String::new(),
         draft: String::new(),
         repeat_later: true,
         payload: payload.text(),
@@ -123,7 +126,7 @@ pub(super) async fn preview(visitor: Visitor, Posted(texts): Posted<Texts>) -> R
     };
     let editor = editor_link(&texts.draft);
     let is_empty = edit.payload.is_empty();
-    let action = action(&visitor, draft.subject.clone(), edit, texts.repeat_later).await;
+    let action = action(&visitor, draft.subject.clone(), edit, &texts).await;
     *lock(&draft.edited) = texts;
     let address = action.map(|mut action| {
         let preview = &mut action.preview;
@@ -143,8 +146,9 @@ async fn action(
     visitor: &Visitor,
     subject: Subject,
     edit: MessageEdit,
-    repeat_later: bool,
+    texts: &Texts,
 ) -> Result<Action, Failure> {
+    let key = texts.key.trim().as_bytes().to_vec();
     if matches!(subject.state, State::Delivered) {
         let target = Target {
             interface: subject.interface,
@@ -157,8 +161,9 @@ async fn action(
             visitor,
             &target,
             Repair {
-                edit,
-                repeat_later,
+                edit: Some(edit),
+                key,
+                repeat_later: texts.repeat_later,
                 ..RepairKind::Edit.into()
             },
         )
@@ -168,7 +173,7 @@ async fn action(
     let mut preview = retry_preview(&admin, &subject, "Edit and retry").await?;
     let effect = "The original contents stay in its history, and its idempotency key changes.";
     preview.effects.push(effect.to_owned());
-    Ok(deciding(preview, subject, Decision::Edit, Some(edit)))
+    retrying(visitor, preview, subject, Some(edit), key).await
 }
 
 type Diffs = Vec<(&'static str, Vec<diff::Line>)>;
@@ -186,6 +191,7 @@ impl Draft {
         let mut diffs = vec![
             ("Payload", diff::lines(&self.original.payload, &payload)),
             ("Headers", diff::lines(&self.original.headers, &headers)),
+            ("Key", diff::lines("", texts.key.trim())),
         ];
         diffs.retain(|(_, lines)| !lines.is_empty());
         match diffs.is_empty() {
@@ -199,14 +205,31 @@ impl Draft {
 }
 
 async fn find(visitor: &Visitor, target: &Target) -> Result<Subject, Failure> {
-    let subject = Subject::find(visitor, target).await?;
+    let mut subject = Subject::find(visitor, target).await?;
     require(visitor, Role::Reader, &subject.interface)?;
+    if matches!(subject.state, State::Delivered) {
+        let destinations = std::slice::from_ref(&subject.destination);
+        subject.sequence = newest_version(
+            &masked(visitor),
+            &subject.interface,
+            subject.sequence,
+            destinations,
+        )
+        .await?
+        .unwrap_or(subject.sequence);
+    }
     if matches!(subject.state, State::Unreleased(_)) && !subject.has_failed_in_place() {
         let text = format!("{} has not failed, so it cannot be edited.", subject.name());
         return Err(nothing_to_do(text));
     }
     // Refuses what could not be retried, before anyone has typed an edit.
-    action(visitor, subject.clone(), MessageEdit::default(), false).await?;
+    action(
+        visitor,
+        subject.clone(),
+        MessageEdit::default(),
+        &Texts::default(),
+    )
+    .await?;
     Ok(subject)
 }
 
@@ -226,6 +249,7 @@ fn page(subject: &Subject, draft: Option<(&str, &Texts)>, error: &str) -> Page {
         "preview": subject.preview("Edit"),
         "address": subject.link("edit"),
         "is_delivered": matches!(subject.state, State::Delivered),
+        "may_set_key": !matches!(subject.state, State::Head(..)),
         "draft": draft.map(|(id, _)| id),
         "texts": draft.map(|(_, texts)| texts),
         "error": error,
@@ -257,6 +281,7 @@ mod tests {
 
     fn texts(payload: &str, headers: &str) -> Texts {
         Texts {
+            key: String::new(),
             repeat_later: false,
             draft: String::new(),
             payload: payload.to_owned(),

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 const READ_MAX: u64 = 10_000;
 
 /// The warning for a forecast without `overtaken_by_key`.
-pub(super) const KEY_ORDER_UNKNOWN: &str = "The order within keys was not checked, because the interface has too \
-                                            many dead letters. The result will report it.";
+pub(super) const KEY_ORDER_UNKNOWN: &str = "The order within keys is unknown, because later records have expired \
+                                            or the interface has too many dead letters.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Forecast {
@@ -95,7 +95,7 @@ fn find(dead_letter: &DeadLetter, redrives: &[Redrive]) -> Option<Forecast> {
     redrives.iter().find(is_its).map(|redrive| Forecast {
         in_place: redrive.in_place,
         overtaken_by: redrive.overtaken_by,
-        overtaken_by_key: Some(redrive.overtaken_by_key),
+        overtaken_by_key: (!redrive.is_order_unknown).then_some(redrive.overtaken_by_key),
     })
 }
 

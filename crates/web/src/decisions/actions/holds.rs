@@ -42,6 +42,7 @@ pub(super) async fn prepare(
     }
     let plan = HoldPlan::new(holds, action);
     let mut preview = preview_of(&plan);
+    preview.order_warnings = plan.risks(&visitor.admin()).await?;
     match selected - plan.holds.len() {
         0 => {
             let command = selection.command(action);

@@ -72,6 +72,7 @@ pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<Action, Fa
     let (name, destination, turn) = (interface.name.clone(), there.name.clone(), there.turn);
     let none = format!("The delivery from {name} to {destination} has no such operator hold.");
     let mut holds = OperatorHold::all(there);
+    holds.retain(|hold| !hold.is_of_repair);
     // An address without a reason also stands for the only hold.
     let is_only = target.hold.is_empty() && holds.len() == 1;
     let Some(place) = holds
@@ -257,7 +258,7 @@ fn preview_of(plan: &ControlPlan) -> Preview {
     }
 }
 
-fn outcome(ended: ControlOutcome) -> Outcome {
+pub(super) fn outcome(ended: ControlOutcome) -> Outcome {
     let text = format!("The console {}.", ended.sentence());
     let failures = ended.failures.into_iter();
     let failures = failures.map(|it| Row::failure(it.interface, 0, it.error));

@@ -1,11 +1,12 @@
-//! Resending, reprocessing, and editing what was delivered: the preview and the result of a [`Plan`].
+//! Resending, reprocessing, editing and redriving in order: the preview and the result of a [`Plan`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::http::{StatusCode, Uri};
+use ordo_client::CallError;
 use ordo_client::proto::{RepairKind, RepairReason, Role};
-use ordo_model::resend::{Plan, Repair, Selected, Step};
+use ordo_model::resend::{Plan, Repair, Selected, Step, has_checked_repairs};
 
 use super::subject::Target;
 use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do};
@@ -42,12 +43,15 @@ pub(super) async fn one(
         .destinations
         .extend(destination.map(|it| it.name.clone()));
     repair.repeat_later |= kind == RepairKind::Reprocess && admin.has_repairs().await?;
-    let plan = Plan::named(
+    let mut plan = Plan::named(
         &admin,
         vec![Selected::of(&interface, vec![sequence])],
         repair,
     )
     .await?;
+    if kind == RepairKind::Resend {
+        plan.keep_order_of_keys(&admin).await?;
+    }
     let mut action = action(plan, message_link(&target.interface, sequence))?;
     action.preview.title = format!("{} {} #{sequence}", words(kind).0, target.interface);
     Ok(action)
@@ -67,10 +71,24 @@ pub(super) async fn ticked(
         .into_iter()
         .map(|(interface, sequences)| Selected::of(&interface, sequences));
     let repair = repair_of(visitor, &query, form, kind).await?;
-    action(
-        Plan::named(&masked(visitor), ticked.collect(), repair).await?,
-        query.link("/messages"),
-    )
+    let plan = Plan::named(&masked(visitor), ticked.collect(), repair).await?;
+    action_of_form(visitor, plan, &query, form).await
+}
+
+async fn action_of_form(
+    visitor: &Visitor,
+    mut plan: Plan,
+    query: &Query,
+    form: &Form,
+) -> Result<Action, Failure> {
+    if repeats_later(form) {
+        plan.keep_order_of_keys(&masked(visitor)).await?;
+    }
+    action(plan, query.link("/messages"))
+}
+
+fn repeats_later(form: &Form) -> bool {
+    form.iter().any(|(field, _)| field == "repeat_later")
 }
 
 /// Takes what the query in the address matches.
@@ -94,7 +112,7 @@ pub(super) async fn matching(
     for part in &plan.parts {
         require(visitor, Role::Operator, &part.request.interface)?;
     }
-    action(plan, query.link("/messages"))
+    action_of_form(visitor, plan, &query, form).await
 }
 
 /// A resend goes to the destination of the query, and reprocessing to those that are ticked in the form.
@@ -121,13 +139,44 @@ async fn repair_of(
             "No destination is selected. Go back and tick at least one.",
         ));
     }
-    repair.repeat_later = form.iter().any(|(field, _)| field == "repeat_later")
-        && visitor.admin().has_repairs().await?;
+    repair.repeat_later = repeats_later(form) && visitor.admin().has_repairs().await?;
     Ok(repair)
 }
 
-fn action(mut plan: Plan, back: String) -> Result<Action, Failure> {
-    if plan.messages() == 0 {
+/// Plans a redrive that keeps the later messages of each key behind it. `None` if keys play no part in it, or below
+/// feature level 7.
+pub(super) async fn redrive_plan(
+    visitor: &Visitor,
+    dead_letters: Vec<Selected>,
+    repair: Repair,
+) -> Result<Option<Plan>, Failure> {
+    let admin = masked(visitor);
+    if repair.key.is_empty() && !has_checked_repairs(&admin).await? {
+        return Ok(None);
+    }
+    let repair = Repair {
+        kind: RepairKind::Redrive,
+        repeat_later: true,
+        ..repair
+    };
+    let plan = Plan::named(&admin, dead_letters, repair).await?;
+    let has_keys = plan.messages() > plan.without_key()
+        || plan.parts.iter().any(|part| part.response.stages_set_keys);
+    Ok((plan.messages() > 0 && has_keys || !plan.risks().is_empty()).then_some(plan))
+}
+
+/// Executes that plan in place of a plain redrive. The preview keeps what it says about the dead letters themselves.
+pub(super) fn redrive(plan: Plan, mut plain: Preview) -> Result<Action, Failure> {
+    let mut action = action(plan, String::new())?;
+    plain.effects = action.preview.effects;
+    plain.order_warnings = action.preview.warnings;
+    plain.command = String::new();
+    action.preview = plain;
+    Ok(action)
+}
+
+pub(super) fn action(mut plan: Plan, back: String) -> Result<Action, Failure> {
+    if plan.interfaces_left() == 0 {
         return Err(nothing_to_do(format!(
             "No message can be sent again. {}",
             plan.findings().join(" ")
@@ -140,9 +189,15 @@ fn action(mut plan: Plan, back: String) -> Result<Action, Failure> {
             done.fetch_add(1, Ordering::Relaxed);
             true
         };
-        // The steps have the errors.
-        let _ = plan.execute(&admin, true, count).await;
-        outcome(&plan)
+        match plan.execute(&admin, true, count).await {
+            Err(error @ CallError::Refused(_))
+                if plan.parts.len() == 1 && plan.parts[0].response.appended == 0 =>
+            {
+                Outcome::of(Err(error))
+            }
+            // The steps have the errors.
+            _ => outcome(&plan),
+        }
     });
     Ok(Action { progress, ..action })
 }
@@ -152,8 +207,16 @@ const fn words(kind: RepairKind) -> (&'static str, &'static str) {
     match kind {
         RepairKind::Reprocess => (
             "Reprocess",
-            "Each message passes all stages again, with the contents that it was ingested with. The stages may choose \
-             among the listed destinations. What was delivered before stays on record.",
+            "Each message passes all stages again, as it was received or as an operator has corrected it. The stages may \
+             choose among the listed destinations. What was delivered before stays on record.",
+        ),
+        RepairKind::Redrive => (
+            "Redrive",
+            "Each message runs again, and the later messages of its key stay behind it.",
+        ),
+        RepairKind::Unspecified => (
+            "Continue the repair of",
+            "The rest of the repair is carried out as it was requested.",
         ),
         RepairKind::Edit => (
             "Edit and resend",
@@ -168,7 +231,6 @@ const fn words(kind: RepairKind) -> (&'static str, &'static str) {
 
 fn preview(plan: &Plan, back: String) -> Preview {
     let (verb, effect) = words(plan.repair.kind);
-    let order = "The copies get new sequences at the tail, and keep their order among themselves.";
     let report = plan.report();
     let rows = report.steps.iter().take(ROWS_MAX).map(|step| Row {
         interface: step.interface.clone(),
@@ -184,8 +246,8 @@ fn preview(plan: &Plan, back: String) -> Preview {
     Preview {
         verb: title.clone(),
         title,
-        danger: true,
-        effects: [vec![effect.to_owned(), order.to_owned()], plan.effects()].concat(),
+        danger: !report.warnings.is_empty(),
+        effects: [vec![effect.to_owned()], plan.effects()].concat(),
         columns: &["Destinations", ">Messages", ">Repeated", ">Moved"],
         rows: rows.collect(),
         omitted: report.steps.len().saturating_sub(ROWS_MAX),
@@ -215,11 +277,10 @@ fn outcome(plan: &Plan) -> Outcome {
     sentences.extend(plan.findings());
     let is_unknown = failed.iter().any(|it| it.unknown);
     if is_unknown {
-        sentences.push(format!(
-            "Keep the deliveries held. To continue, run `ordo resend` with the same \
-                     selection and `--plan-id {}`.",
-            plan.id
-        ));
+        sentences.push(
+            "Keep the deliveries held. The page of repairs shows what is left, and continues it."
+                .to_owned(),
+        );
     }
     let failures = failed.into_iter().map(|it| {
         Row::failure(

@@ -36,7 +36,9 @@ pub enum Due {
 pub struct Account {
     pub due: Option<Due>,
     pub is_withdrawn: bool,
-    pub is_edited: bool,
+    edited_before_repair: u64,
+    /// The time of the edit that is in force; 0 for none.
+    pub edited_at: u64,
     /// The sequence that its receiver has rejected after the delivery.
     pub rejected: Option<u64>,
     /// What a preview has let it pass: so many of the first receipts, or of the first orders.
@@ -58,6 +60,8 @@ pub struct Ledger {
     pub accounts: BTreeMap<(usize, &'static str), Account>,
     pub receipts: Vec<Receipt>,
     pub is_mapping_wrong: bool,
+    /// The times of the edits that were made in a stage.
+    pub staged_edits: Vec<u64>,
     clock: u64,
 }
 
@@ -96,23 +100,51 @@ impl Ledger {
     /// Notes what a preview has announced. Unless the operator has named it, that must undo no decision.
     pub fn announce(&mut self, order: usize, destination: &'static str, due: Due, is_named: bool) {
         let receipts = self.receipts.len();
-        let account = self.account(order, destination);
         let is_original = matches!(due, Due::Original(_));
+        let edited_at = self.account(order, destination).edited_at;
+        let keeps_edit = is_original && self.staged_edits.contains(&edited_at);
+        let account = self.account(order, destination);
         assert!(
             is_named || !account.is_withdrawn,
             "order {order} is revived for {destination}"
         );
         assert!(
-            is_named || !is_original || !account.is_edited,
+            is_named || !is_original || edited_at == 0 || keeps_edit,
             "the edit of order {order} is undone for {destination}"
         );
         assert!(
             is_original || account.due.is_none(),
             "order {order} is doubled for {destination}"
         );
-        account.change(due);
+        account.change(if keeps_edit {
+            Due::Edit(edited_at)
+        } else {
+            due
+        });
+        account.edited_before_repair = edited_at;
         account.passes_receipts = receipts;
         account.passes_orders = 0;
+    }
+
+    /// Giving up a copy leaves the order as it was before that. A discard also gives up an order that never arrived.
+    pub fn withdraw(
+        &mut self,
+        order: usize,
+        destination: &'static str,
+        is_copy: bool,
+        is_discard: bool,
+    ) {
+        let delivered = self.newest(order, destination);
+        let account = self.account(order, destination);
+        if account.due.take().is_none() {
+            return;
+        }
+        if !is_copy || is_discard && delivered.is_none() {
+            account.is_withdrawn = true;
+        } else {
+            account.edited_at =
+                delivered.map_or(account.edited_before_repair, |order| order.edited_at);
+        }
     }
 
     pub fn receive(&mut self, receipt: Receipt) {
@@ -140,7 +172,7 @@ impl Ledger {
             "no preview counted that {receipt:?} comes after {passed:?}"
         );
         account.due = None;
-        account.is_edited = order.edited_at > 0;
+        account.edited_at = order.edited_at;
         account.rejected = None;
         self.receipts.push(receipt);
     }
@@ -150,18 +182,10 @@ impl Account {
     pub fn change(&mut self, due: Due) {
         self.due = Some(due);
         self.is_withdrawn = false;
-        self.is_edited = match due {
-            Due::Original(_) => false,
-            Due::Edit(_) => true,
-            Due::Repeat(order) => self.is_edited && order.edited_at > 0,
+        self.edited_at = match due {
+            Due::Original(_) => 0,
+            Due::Edit(at) => at,
+            Due::Repeat(order) => order.edited_at,
         };
-    }
-
-    /// Giving up a repeat leaves the order as the receiver has it.
-    pub fn withdraw(&mut self) {
-        self.is_withdrawn |= self
-            .due
-            .take()
-            .is_some_and(|it| !matches!(it, Due::Repeat(_)));
     }
 }

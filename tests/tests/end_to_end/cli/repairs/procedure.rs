@@ -18,15 +18,20 @@ use crate::support::shell::Shell;
 /// Patients of the first interface, whose repair takes several commands. The others have one.
 const PATIENTS: usize = 400;
 
-fn commands() -> Vec<&'static str> {
-    let lines = include_str!("../../../../../docs/operating/repairs.md").lines();
+/// Those under a heading.
+pub fn commands(heading: &str) -> Vec<&'static str> {
+    let mut sections = include_str!("../../../../../docs/operating/repairs.md").split("\n## ");
+    let lines = sections
+        .find(|section| section.starts_with(heading))
+        .unwrap()
+        .lines();
     lines
         .map(str::trim)
         .filter(|it| it.starts_with("ordo "))
         .collect()
 }
 
-async fn until_all(admin: &Admin, holds: fn(&Interface) -> bool) {
+pub async fn until_all(admin: &Admin, holds: fn(&Interface) -> bool) {
     eventually("all interfaces", async || {
         admin
             .all_interfaces("")
@@ -113,7 +118,7 @@ async fn a_wrong_mapping_is_repaired_under_traffic_although_command_and_leader_a
     };
 
     let operate = async {
-        let [hold, preview, confirm, failed, filtered, resume, ..] = commands()[..] else {
+        let [hold, preview, confirm, resume, result] = commands("A wrong mapping")[..] else {
             panic!("the page has changed")
         };
         send(&["1"]).await;
@@ -151,12 +156,8 @@ async fn a_wrong_mapping_is_repaired_under_traffic_although_command_and_leader_a
         shell
             .says("sh confirm", 0, "already sent by an earlier run")
             .await;
-        for check in [failed, filtered] {
-            shell
-                .says(&format!("{range}; {check}"), 0, "no matching")
-                .await;
-        }
         shell.ok(resume).await;
+        shell.says(result, 0, "no repair is open").await;
         until_all(&admin, |it| is_delivered(it) && it.dead_letters == 0).await;
     };
     let consumer = cluster.consumer().start().unwrap();
@@ -178,7 +179,7 @@ async fn a_wrong_mapping_is_repaired_under_traffic_although_command_and_leader_a
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrected_order_is_followed_by_its_cancellation() {
     let shell = Shell::new().await;
-    let [.., read, resend] = commands()[..] else {
+    let [read, resend] = commands("Correct a message")[..] else {
         panic!("the page has changed")
     };
     shell
@@ -198,9 +199,10 @@ async fn a_corrected_order_is_followed_by_its_cancellation() {
         .await;
     assert_eq!(shell.read("got"), "order\ncancel\nend\n");
     let header_only = "ordo resend LAB 17 --destination lis --set-header ward=3";
-    shell.says(header_only, 2, "the old payload").await;
-    shell.says(resend, 0, "#24").await;
-    let waiting = shell.json("ordo message show LAB 24").await;
+    shell.says(header_only, 0, "#24").await;
+    assert_eq!(shell.ok("ordo message read LAB 24").await.trim(), "order");
+    shell.says(resend, 0, "#25").await;
+    let waiting = shell.json("ordo message show LAB 25").await;
     assert_eq!(waiting["outcome"]["status"], "ready");
 }
 

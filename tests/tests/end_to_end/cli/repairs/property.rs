@@ -1,12 +1,15 @@
-//! Random sequences of an operator's repairs through the `ordo` command, judged from the receivers' side.
+//! Random sequences of an operator's repairs, judged from the receivers' side.
 //!
 //! `ORDO_REPAIR_SEEDS=FIRST..END` chooses the seeds.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use ordo_client::MessageSelector;
 use ordo_client::proto::{DeadLetter, Message, MessageStatus, NoteDeliveryRequest};
+use ordo_oracle::repairs::{Journal, play};
+use ordo_tests::PATIENCE;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -21,10 +24,8 @@ const BOTH: &str = "--destination lis --destination archive";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn receivers_get_exactly_what_the_previews_of_repairs_announce() {
-    let seeds = std::env::var("ORDO_REPAIR_SEEDS").unwrap_or_else(|_| "0..8".to_owned());
-    let (first, end) = seeds.split_once("..").unwrap();
     let shell = Shell::new().await;
-    for seed in first.parse().unwrap()..end.parse::<u64>().unwrap() {
+    for seed in seeds() {
         let options = [
             "--destination lis",
             "--destination lis --hold-key",
@@ -44,6 +45,34 @@ async fn receivers_get_exactly_what_the_previews_of_repairs_announce() {
         }
         operator.finish().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_books_are_right_whenever_the_status_is_although_records_expire() {
+    struct Printed(u64);
+    impl Journal for Printed {
+        fn line(&self, line: String) {
+            println!("seed {}: {line}", self.0);
+        }
+
+        fn count(&self, _: &'static str) {}
+    }
+
+    let hour = Duration::from_millis(200);
+    let shell = Shell::with_hour_ms(hour.as_millis() as u64).await;
+    let cluster = &shell.nodes.cluster().unwrap();
+    let runs = stream::iter(seeds()).for_each_concurrent(8, |seed| async move {
+        let result =
+            tokio::time::timeout(5 * PATIENCE, play(cluster, seed, 3, hour, &Printed(seed))).await;
+        assert_eq!(result, Ok(Ok(())), "seed {seed}");
+    });
+    runs.await;
+}
+
+fn seeds() -> std::ops::Range<u64> {
+    let seeds = std::env::var("ORDO_REPAIR_SEEDS").unwrap_or_else(|_| "0..8".to_owned());
+    let (first, end) = seeds.split_once("..").unwrap();
+    first.parse().unwrap()..end.parse().unwrap()
 }
 
 struct Operator<'a> {
@@ -173,8 +202,11 @@ impl Operator<'_> {
             .is_some()
         {
             self.decided.insert(order);
+            let is_copy = self.message(sequence).await.resend_of > 0;
             for destination in destinations {
-                self.ward.ledger().account(order, destination).withdraw();
+                self.ward
+                    .ledger()
+                    .withdraw(order, destination, is_copy, command != "cancel");
             }
         }
     }
@@ -218,6 +250,11 @@ impl Operator<'_> {
             1 => self.withdraw("cancel", it.sequence, &it.destination).await,
             2 => {
                 let (payload, due) = self.edit(self.ward.origins[&it.origin]);
+                if let Due::Edit(at) = due
+                    && it.destination.is_empty()
+                {
+                    self.ward.ledger().staged_edits.push(at);
+                }
                 self.redrive(&it, &format!("edit {payload}"), Some(due))
                     .await;
             }
@@ -275,7 +312,9 @@ impl Operator<'_> {
 
     /// A redrive or a plain resend moves nothing, so its count includes orders that still wait.
     fn allow_passing(&self, order: usize, destination: &'static str, result: &Value) {
-        if result["overtaken_by_key"].as_u64() > Some(0) {
+        if result["overtaken_by_key"].as_u64() > Some(0)
+            || result["warnings"].to_string().contains("Out of order")
+        {
             self.ward.ledger().account(order, destination).passes_orders = self.ward.origins.len();
         }
     }
@@ -524,7 +563,7 @@ impl Operator<'_> {
                 let mut ledger = self.ward.ledger();
                 let account = ledger.account(order.number, destination);
                 assert!(
-                    account.due.take().is_some() && !account.is_edited,
+                    account.due.take().is_some() && account.edited_at == 0,
                     "order {} is handed back for {destination}",
                     order.number
                 );

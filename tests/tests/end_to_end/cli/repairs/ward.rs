@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use ordo_client::proto::Interface;
 use ordo_client::{Admin, Cluster, Consumer, Message, Outcome, Producer, SubscribeTo, Worker};
+use ordo_model::browse::Filter;
+use ordo_model::repairs::OpenRepairs;
 use ordo_tests::PATIENCE;
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -206,12 +208,34 @@ impl<'a> Ward<'a> {
         (status == 0).then_some(result)
     }
 
+    /// The ledger follows what becomes of the copies by itself. Returns true if no repair was open.
+    async fn accept_differences(&self) -> bool {
+        let scope = Filter {
+            interface: self.name.clone(),
+            ..Filter::default()
+        };
+        let open = OpenRepairs::read(&self.admin, &scope).await.unwrap();
+        // They may have changed, and are then read again.
+        let _ = open.accept(&self.admin).await;
+        open.interfaces.is_empty()
+    }
+
     /// Waits until nothing moves, and checks what the receivers have got.
     pub async fn settle(&mut self) -> Interface {
         let settled = async {
             loop {
+                let is_checked = self.accept_differences().await;
                 let it = self.admin.get_interface(&self.name).await.unwrap();
-                if (self.worker.is_none() || it.watermark == it.last_sequence)
+                // Its deliveries could otherwise begin at any moment.
+                let awaits_check = it
+                    .destinations
+                    .iter()
+                    .any(|state| state.repair_hold.is_some() && state.operator_hold.is_none());
+                if awaits_check && self.worker.is_none() {
+                    self.set_working(true).await;
+                }
+                if (is_checked || self.worker.is_none())
+                    && (self.worker.is_none() || it.watermark == it.last_sequence)
                     && it
                         .destinations
                         .iter()

@@ -89,6 +89,7 @@ impl Operator {
             in_place,
             sequence: sequence.0,
             overtaken_by_key: overtaken.counts.iter().sum(),
+            is_order_unknown: overtaken.unknown.contains(&true),
         })
     }
 
@@ -145,8 +146,9 @@ impl Operator {
                     .await?
             }
         };
-        for ((redrive, before), within) in redrives.into_iter().zip(overtaken.counts).zip(within) {
-            redrive.overtaken_by_key = before + within;
+        for (index, redrive) in redrives.into_iter().enumerate() {
+            redrive.overtaken_by_key = overtaken.counts[index] + within[index];
+            redrive.is_order_unknown = overtaken.unknown[index];
         }
         let stages = BTreeSet::from_iter(found.iter().flat_map(|it| &it.stages));
         Ok(v1::RedriveDeadLettersResponse {

@@ -1,29 +1,36 @@
-//! `RepairMessages`: plans a resend, reprocessing or edit from the messages' histories, and proposes it.
+//! `RepairMessages`: plans a resend, reprocessing, edit or redrive from the messages' histories, and proposes it.
 //!
 //! Apply reads no records or bodies, so the leader plans. No plan is kept: the state has the request and how far the
 //! repair has come, and each call plans the rest again. That is also how a new leader continues.
 
+mod check;
+mod copies;
+mod differences;
 mod families;
 mod missing;
 mod plan;
+mod request;
 mod standing;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use self::check::check_repairs;
 
 use self::families::{Families, Snapshot};
 use self::plan::{OriginPlan, Plan};
 use super::Operator;
 use super::reprocess::{BYTES_AT_ONCE, MESSAGES_AT_ONCE, edit_of_original};
-use crate::services::admin::arguments::{check_level, sequence_of};
+use crate::services::admin::arguments::check_level;
 use crate::services::admin::change::unexpected;
 use ordo_core::access::Role;
-use ordo_core::limits::{DESTINATIONS_MAX, REPAIR_ID_BYTES_MAX, REPAIR_SEQUENCES_MAX};
 use ordo_core::{
-    Command, DestinationNumber, Edit, FeatureLevel, Refusal, RepairChange, RepairMessages,
-    RepairPart, RepairProgress, Reply, Sequence,
+    BodyId, Command, DestinationNumber, Edit, FeatureLevel, ManageRepair, MessageKey, Refusal,
+    RepairChange, RepairMessages, RepairPart, RepairProgress, RepairStep, Reply, Sequence,
 };
-use ordo_wire::request::{check_bytes, edit_of};
+use ordo_wire::request::edit_of;
 use ordo_wire::status::Failure;
-use ordo_wire::v1::{self, Reason, RepairKind, RepairSelection};
-use prost::Message;
+use ordo_wire::v1::end_repair_request::Decision;
+use ordo_wire::v1::{self, Reason, RepairKind};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -38,7 +45,7 @@ const ANSWERS_POLL: Duration = Duration::from_millis(20);
 /// One call.
 struct Repair<'a> {
     operator: &'a Operator,
-    /// Without contents.
+    /// Without payload and headers.
     request: v1::RepairMessagesRequest,
     edit: Option<Edit>,
     snapshot: Snapshot,
@@ -52,8 +59,8 @@ impl Operator {
         &self,
         mut request: v1::RepairMessagesRequest,
     ) -> Result<v1::RepairMessagesResponse, Failure> {
-        check(&request)?;
-        let has_contents = request.kind() == RepairKind::Edit && !request.finish;
+        request::check(&request)?;
+        let has_contents = request::has_contents(&request) && !request.finish;
         if has_contents {
             self.caller.require(Role::Reader, &request.interface, "")?;
         }
@@ -65,6 +72,24 @@ impl Operator {
         let (snapshot, level) = read.await?;
         if !request.dry_run {
             check_level(level, FeatureLevel::V6, "a repair with an id")?;
+            if request.store
+                || request.has_contents
+                || !request.key.is_empty()
+                || request.kind() == RepairKind::Redrive
+            {
+                check_level(level, FeatureLevel::V7, "this kind of repair")?;
+            }
+        }
+        if snapshot.repairs.open.abandoned.as_ref() == Some(&request.id) {
+            return Err(Failure::from(&Refusal::RepairAbandoned));
+        }
+        if request.store && !request.finish {
+            let step = RepairStep::Store {
+                request: request::encode(&request),
+                id: request.id,
+            };
+            self.change(manage(snapshot.id, step)).await?;
+            return Ok(v1::RepairMessagesResponse::default());
         }
         let contents = v1::MessageEdit {
             payload: std::mem::take(&mut request.payload),
@@ -74,25 +99,24 @@ impl Operator {
         let edit = has_contents
             .then(|| edit_of(&snapshot.config, contents))
             .transpose()?;
-        let unfinished = snapshot
+        let unfinished = snapshot.repairs.unfinished.as_deref();
+        let continued = snapshot
             .repairs
-            .unfinished
-            .as_deref()
-            .filter(|it| request.finish || it.progress.id == request.id);
-        let was_known = unfinished.is_some() || snapshot.repairs.finished(&request.id).is_some();
-        if let Some(unfinished) = unfinished {
-            let stored =
-                v1::RepairMessagesRequest::decode(&unfinished.request[..]).unwrap_or_default();
+            .current()
+            .filter(|(id, _)| request.finish || unfinished.is_some() && *id == request.id);
+        let was_known = continued.is_some() || snapshot.repairs.finished(&request.id).is_some();
+        if let Some((id, stored)) = continued {
             request = v1::RepairMessagesRequest {
-                id: unfinished.progress.id.clone(),
+                id: id.to_owned(),
                 dry_run: request.dry_run,
-                // Nothing was sent since it began, and giving up would release what it is to replace.
+                key: request.key,
+                // Giving up would release what it is to replace.
                 only_as_previewed: false,
-                ..stored
+                ..request::decode(id, stored)?
             };
-            if request.kind() == RepairKind::Edit
+            if request::has_contents(&request)
                 && edit.is_none()
-                && unfinished.progress.messages == 0
+                && unfinished.is_some_and(|own| own.progress.messages == 0)
             {
                 // Only the interrupted command has the contents.
                 request.sequences.clear();
@@ -114,12 +138,44 @@ impl Operator {
             ..repair.with_progress(response)
         })
     }
+
+    pub(crate) async fn end_repair(
+        &self,
+        request: v1::EndRepairRequest,
+    ) -> Result<v1::EndRepairResponse, Failure> {
+        let step = match request.decision {
+            Some(Decision::AbandonId(id)) => RepairStep::Abandon(id),
+            Some(Decision::AcceptRevision(revision)) => RepairStep::Accept(revision),
+            None => {
+                return Err(Failure::field(
+                    "decision",
+                    "decision is empty; allowed: abandon_id or accept_revision",
+                ));
+            }
+        };
+        let read = self
+            .reader
+            .read_interface(&request.interface, false, |interface, view| {
+                (interface.id, view.state.level())
+            });
+        let (id, level) = read.await?;
+        check_level(level, FeatureLevel::V7, "abandoning or accepting a repair")?;
+        match self.change(manage(id, step)).await? {
+            Reply::Changed { changed } => Ok(v1::EndRepairResponse { changed }),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+fn manage(interface: ordo_core::InterfaceId, step: RepairStep) -> Command {
+    Command::ManageRepair(Box::new(ManageRepair { interface, step }))
 }
 
 impl Repair<'_> {
     async fn run(&mut self) -> Result<v1::RepairMessagesResponse, Failure> {
         let mut response = v1::RepairMessagesResponse::default();
         let mut planned_after = None;
+        let mut unmended = None;
         for round in 0..PLANS_MAX {
             if let Some(finished) = self.snapshot.repairs.finished(&self.request.id) {
                 self.progress = finished.clone();
@@ -139,13 +195,23 @@ impl Repair<'_> {
                         ..response
                     });
                 }
-                Some(_) => return Err(Failure::from(&Refusal::RepairUnfinished)),
-                None => false,
+                _ if self
+                    .snapshot
+                    .repairs
+                    .current()
+                    .is_some_and(|(id, _)| id != self.request.id) =>
+                {
+                    return Err(Failure::from(&Refusal::RepairUnfinished));
+                }
+                _ => false,
             };
             let mut plan = self.plan().await?;
             self.mends = match missing::mended(&self.snapshot, &self.request, &plan) {
                 // The repair must be finished, but the destination stays held.
-                Err(_) if has_begun => None,
+                Err(failure) if has_begun => {
+                    unmended = Some(failure.reason);
+                    None
+                }
                 mended => mended?,
             };
             let is_stale = self.request.only_as_previewed
@@ -171,7 +237,9 @@ impl Repair<'_> {
                 let text = "the messages have changed since the dry run, so nothing was appended; repeat the dry run";
                 return Err(Failure::new(Reason::Stale, text));
             }
-            response.is_finished = plan.origins.is_empty() && !has_begun && self.mends.is_none();
+            response.is_finished = plan.origins.is_empty()
+                && self.snapshot.repairs.current().is_none()
+                && self.mends.is_none();
             if self.request.dry_run || response.is_finished {
                 break;
             }
@@ -185,6 +253,10 @@ impl Repair<'_> {
                 break;
             }
             self.refresh().await?;
+        }
+        if unmended == Some(Reason::Trimmed) && response.is_finished {
+            let text = "payloads expired during the repair, so the receiver still lacks messages and stays held; see `ordo held`";
+            return Err(Failure::new(Reason::Trimmed, text));
         }
         Ok(response)
     }
@@ -262,7 +334,7 @@ impl Repair<'_> {
             return self.propose(RepairPart::Whole, plan.origins).await;
         }
         self.propose(
-            RepairPart::Begin(self.request.encode_to_vec().into()),
+            RepairPart::Begin(request::encode(&self.request)),
             Vec::new(),
         )
         .await?;
@@ -322,6 +394,7 @@ impl Repair<'_> {
             changes,
             possibly_sent,
             mends: self.mends,
+            key: MessageKey::new(&self.request.key),
         };
         match self
             .operator
@@ -348,7 +421,12 @@ impl Repair<'_> {
         &self,
         block: Vec<OriginPlan>,
     ) -> Result<Option<Vec<(Sequence, RepairChange)>>, Failure> {
-        let (id, kind, edit) = (self.snapshot.id, self.request.kind(), self.edit.clone());
+        let id = self.snapshot.id;
+        let restarts = request::restarts(&self.request);
+        let given = self.edit.clone().map(|edit| Edit {
+            is_original: restarts,
+            ..edit
+        });
         let mut changes = Vec::from_iter(block.into_iter().flat_map(|it| {
             it.changes
                 .into_iter()
@@ -358,18 +436,26 @@ impl Repair<'_> {
             .reader
             .read_store(move |store| {
                 for (origin, change) in &mut changes {
-                    if let RepairChange::Append(copy) = change
-                        && !copy.is_repeat
-                        && kind != RepairKind::Resend
-                    {
-                        copy.edit = if kind == RepairKind::Edit {
-                            edit.clone()
-                        } else {
-                            store.original(id, *origin)?.map(edit_of_original)
-                        };
-                        if copy.edit.is_none() {
-                            return Ok(None);
+                    let (edit, number) = match change {
+                        RepairChange::Append(copy) if !copy.is_repeat => {
+                            let written = copy
+                                .source
+                                .lineage
+                                .as_ref()
+                                .and_then(|lineage| lineage.edit.as_ref());
+                            (&mut copy.edit, written.map_or(0, |edit| edit.number))
                         }
+                        RepairChange::Redrive(redrive) => (&mut redrive.edit, 0),
+                        _ => continue,
+                    };
+                    edit.clone_from(&given);
+                    if restarts && edit.is_none() {
+                        let Some(original) =
+                            store.body_before_stages(id, BodyId::of(*origin).edited(number))?
+                        else {
+                            return Ok(None);
+                        };
+                        *edit = Some(edit_of_original(original));
                     }
                 }
                 Ok(Some(changes))
@@ -415,72 +501,4 @@ fn block_length(origins: &[OriginPlan]) -> usize {
         changes <= MESSAGES_AT_ONCE && bytes <= BYTES_AT_ONCE
     });
     fitting.count().max(origins.len().min(1))
-}
-
-fn check(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
-    let invalid = |field, text: String| Err(Failure::field(field, format!("{field} {text}")));
-    check_bytes("id", &request.id, REPAIR_ID_BYTES_MAX)?;
-    check_bytes("preview", &request.preview, REPAIR_ID_BYTES_MAX)?;
-    let kind = request.kind();
-    let most = if kind == RepairKind::Edit {
-        1
-    } else {
-        REPAIR_SEQUENCES_MAX
-    };
-    if request.finish {
-        Ok(())
-    } else if kind == RepairKind::Unspecified || kind == RepairKind::HandBack && !request.dry_run {
-        invalid(
-            "kind",
-            format!(
-                "is {}; allowed: resend, reprocess, edit, and in a dry run hand-back",
-                request.kind
-            ),
-        )
-    } else if RepairSelection::try_from(request.selection).is_err() {
-        invalid(
-            "selection",
-            format!("is {}, which this node does not know", request.selection),
-        )
-    } else if request.selection() == RepairSelection::Missing
-        && (kind != RepairKind::Resend || request.repeat_later || request.destinations.len() != 1)
-    {
-        invalid(
-            "selection",
-            "is missing, which needs a resend to one destination, without repeat_later".to_owned(),
-        )
-    } else if request.id.is_empty() && !request.dry_run {
-        invalid(
-            "id",
-            format!("is empty; 1 to {REPAIR_ID_BYTES_MAX} bytes are allowed"),
-        )
-    } else if request.sequences.len() > most {
-        invalid(
-            "sequences",
-            format!(
-                "has {} values; at most {most} are allowed",
-                request.sequences.len()
-            ),
-        )
-    } else if request.destinations.len() > DESTINATIONS_MAX {
-        invalid(
-            "destinations",
-            format!(
-                "has {} names; at most {DESTINATIONS_MAX} are allowed",
-                request.destinations.len()
-            ),
-        )
-    } else if kind != RepairKind::Edit
-        && !(request.payload.is_empty() && request.headers.is_empty())
-    {
-        invalid("payload", "and headers are only for an edit".to_owned())
-    } else {
-        request.destinations.iter().try_for_each(|it| {
-            check_bytes("destinations", it, ordo_core::limits::NAME_BYTES_MAX)
-        })?;
-        request
-            .sequences
-            .iter()
-            .try_for_each(|it| sequence_of("sequences", *it).map(drop))
-    }
 }

@@ -100,6 +100,7 @@ impl Operator {
             .overtaken(id, again.collect(), Sequence(u64::MAX))
             .await?;
         response.overtaken_by_key = overtaken.counts.iter().sum();
+        response.is_order_unknown = overtaken.unknown.contains(&true);
         let mut done = 0;
         for block in blocks.into_iter().filter(|_| !request.dry_run) {
             let next = block.first().map_or(Sequence::ZERO, |it| it.body.origin());

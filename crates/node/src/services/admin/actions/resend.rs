@@ -110,6 +110,7 @@ impl Operator {
             first_sequence: first.0,
             messages,
             overtaken_by_key: overtaken.counts.iter().sum(),
+            is_order_unknown: overtaken.unknown.contains(&true),
         })
     }
 

@@ -104,6 +104,19 @@ pub(crate) fn destination_to_proto(
         destination: number,
     };
     let awaited = destination.awaited();
+    let repair_hold = interface
+        .repair_hold(destination)
+        .map(|hold| v1::OperatorHold {
+            is_of_repair: true,
+            ..operator_hold_to_proto(hold)
+        });
+    let mut operator_holds: Vec<_> = interface
+        .holds_of_operators(destination)
+        .map(operator_hold_to_proto)
+        .collect();
+    if interface.repairs.unfinished.is_some() {
+        operator_holds.extend(repair_hold.clone());
+    }
     v1::DestinationState {
         name: interface.destination_name(number).to_owned(),
         checkpoint: destination.checkpoint.0,
@@ -135,13 +148,9 @@ pub(crate) fn destination_to_proto(
         ahead: ahead_to_proto(destination),
         behind: behind_to_proto(destination),
         received_through: destination.received_through().unwrap_or_default().0,
-        operator_hold: destination.operator_hold().map(operator_hold_to_proto),
-        operator_holds: destination
-            .extension
-            .operator_holds
-            .iter()
-            .map(operator_hold_to_proto)
-            .collect(),
+        operator_hold: operator_holds.first().cloned(),
+        operator_holds,
+        repair_hold,
         late_rejections: destination.extension.replies.late_rejections(),
         unmatched_rejections: destination.extension.replies.unmatched_rejections(),
         owed_replies: awaited.map_or(0, |awaited| awaited.owed()),

@@ -498,13 +498,20 @@ fn operator_hold(
         .iter()
         .map(|it| it.reason.as_str());
     let (watermark, checkpoint) = (interface.watermark.0, destination.checkpoint.0);
-    let command = if interface.repairs.unfinished.is_some() {
-        "resend --finish"
-    } else {
-        "delivery resume"
-    };
+    if interface.repair_hold(destination).is_some() {
+        return Some(format!(
+            "destination {} is held by an unfinished repair, which `ordo repair show` explains; {}",
+            interface.destination_name(number),
+            subject(
+                watermark.saturating_sub(checkpoint),
+                "message",
+                "waits",
+                "wait"
+            ),
+        ));
+    }
     Some(format!(
-        "destination {} has been on an operator's hold for {}{}, until `ordo {command}`; {}",
+        "destination {} has been on an operator's hold for {}{}, until `ordo delivery resume`; {}",
         interface.destination_name(number),
         span(view.age_ms(hold.since)),
         in_brackets(&Vec::from_iter(reasons.filter(|it| !it.is_empty())).join("; ")),

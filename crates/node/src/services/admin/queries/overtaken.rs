@@ -42,6 +42,8 @@ pub(crate) struct Overtaken {
     pub(crate) counts: Vec<u64>,
     /// Messages before this sequence are forgotten, or can't have overtaken anything.
     pub(crate) counted_from: Sequence,
+    /// For each message, true if later records have expired, so that its count may be too low.
+    pub(crate) unknown: Vec<bool>,
 }
 
 /// A message that some destinations have received, or may receive before the tail.
@@ -97,6 +99,10 @@ impl Reader {
         }
         Ok(Overtaken {
             counts: count(&again, &before),
+            unknown: again
+                .iter()
+                .map(|message| message.origin < forgotten)
+                .collect(),
             counted_from: first.max(forgotten).next(),
         })
     }

@@ -10,7 +10,7 @@ use crate::services::admin::scope::Scope;
 use crate::services::leadership::{not_leader, stopped};
 use crate::services::response_size::ResponseSize;
 use ordo_core::limits::NAME_BYTES_MAX;
-use ordo_core::{DeadLetterKey, InterfaceId};
+use ordo_core::{DeadLetterKey, FeatureLevel, InterfaceId};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
@@ -146,6 +146,16 @@ impl Reader {
 
 fn locate(listed: Listed, view: &LeaderView<'_>) -> Located {
     let (mut problem, id) = (listed.problem, listed.interface);
+    problem.can_be_repaired = match problem.kind() {
+        v1::ProblemKind::RejectedLate => view.state.level() >= FeatureLevel::V6,
+        v1::ProblemKind::DeadLetters => view.state.level() >= FeatureLevel::V7,
+        v1::ProblemKind::ReceiverBehind => view.state.interface(id).is_some_and(|interface| {
+            let number = interface.config.destination_number(&problem.destination);
+            let missing = number.and_then(|number| interface.destination(number)?.missing());
+            missing.is_some_and(|missing| interface.bodies_forgotten_through.0 < *missing.end())
+        }),
+        _ => false,
+    };
     let key = match listed.reason {
         Reason::None => None,
         Reason::Text(text) => {

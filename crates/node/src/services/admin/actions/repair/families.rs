@@ -1,11 +1,13 @@
 //! Reads what a repair is planned from: the selected messages, the later ones that they may pass, and all their copies.
 
+use super::request::restarts;
 use crate::leader::{DestinationKey, LeaderView};
 use crate::services::admin::actions::reprocess::bytes_of;
 use crate::services::admin::queries::Reader;
+use ordo_core::limits::{DESTINATIONS_MAX, EDITS_MAX};
 use ordo_core::{
-    DeadLetterKey, Destination, DestinationNumber, DestinationSet, Details, EventRow, FailCause,
-    IndexKey, Interface, InterfaceConfig, InterfaceId, MessageKey, RepairBasis, Repairs,
+    BodyId, DeadLetterKey, Destination, DestinationNumber, DestinationSet, Details, EventRow,
+    FailCause, IndexKey, Interface, InterfaceConfig, InterfaceId, MessageKey, RepairBasis, Repairs,
     ResendMessage, Sequence, Status, WaitingCopy, WallTime,
 };
 use ordo_storage::StateStore;
@@ -15,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Sequences that the plan of a new repair examines. One that has begun also takes its own copies and new arrivals.
-const EXAMINED_MAX: usize = 1_000_000;
+pub(super) const EXAMINED_MAX: usize = 1_000_000;
 /// Sequences or origins in one question to the machine thread, and in one read of the store.
 const AT_ONCE: usize = 500;
 
@@ -28,7 +30,9 @@ pub(super) struct Snapshot {
     pub(super) repairs: Repairs,
     pub(super) stages_set_keys: bool,
     pub(super) is_switched_back: bool,
+    pub(super) has_held_keys: bool,
     pub(super) finished_through: Sequence,
+    pub(super) forgotten_through: Sequence,
     pub(super) backlog: u64,
     pub(super) targets: Vec<Target>,
 }
@@ -51,9 +55,11 @@ pub(super) struct Family {
     /// In order of their sequences; at least one.
     pub(super) members: Vec<Member>,
     pub(super) has_bodies: bool,
-    pub(super) edits: u16,
-    /// The size of its original, if that is needed and kept.
-    pub(super) original_bytes: Option<usize>,
+    edits: u16,
+    /// True if its interface has held keys.
+    may_hold_key: bool,
+    /// The sizes of its original (0) and of its edits before their stages, by their numbers, if they are needed and kept.
+    pub(super) original_bytes: BTreeMap<u16, usize>,
 }
 
 /// One sequence of a family.
@@ -110,7 +116,9 @@ impl Snapshot {
             repairs: interface.repairs.clone(),
             stages_set_keys: interface.may_have_keys_of_stages(),
             is_switched_back: interface.forwarding,
+            has_held_keys: interface.hold_scopes().next().is_some(),
             finished_through: interface.finished_through(),
+            forgotten_through: interface.forgotten_through,
             backlog: interface.backlog(),
             targets: targets.collect(),
         }
@@ -122,9 +130,65 @@ impl Family {
         self.members.iter().filter(|it| it.is_selected)
     }
 
-    /// The keys of its members. They differ only where stages set them.
-    pub(super) fn keys(&self) -> impl Iterator<Item = &MessageKey> {
-        self.members.iter().filter_map(|it| it.message.key.as_ref())
+    /// True if the stages once gave it a key, and gave its newest version none.
+    fn has_lost_key(&self) -> bool {
+        let mut processed = self
+            .members
+            .iter()
+            .filter(|member| member.status == Status::Ready);
+        processed
+            .next_back()
+            .is_some_and(|newest| newest.message.key.is_none())
+            && processed.any(|member| member.message.key.is_some())
+    }
+
+    /// False if the record of the message itself has expired.
+    pub(super) fn has_origin(&self) -> bool {
+        let first = &self.members[0].message;
+        first.sequence == first.body.origin()
+    }
+
+    /// Each destination may need a copy of its own.
+    pub(super) fn has_room_for_edits(&self) -> bool {
+        usize::from(self.edits) + DESTINATIONS_MAX <= usize::from(EDITS_MAX)
+    }
+
+    /// The keys whose later messages have to stay behind its new copy.
+    pub(super) fn keys_under(&self, request: &v1::RepairMessagesRequest) -> BTreeSet<MessageKey> {
+        let mut keys: BTreeSet<_> = MessageKey::new(&request.key).into_iter().collect();
+        // What is parked under its old key would stay there without a message to wait for.
+        let frees_old_key =
+            self.may_hold_key && self.members.iter().any(|member| !member.waiting.is_empty());
+        if !keys.is_empty() && !frees_old_key || self.has_lost_key() {
+            return keys;
+        }
+        for member in &self.members {
+            keys.extend(member.message.key.clone());
+            if restarts(request) {
+                keys.extend(member.details.starting_key().cloned());
+            }
+        }
+        keys
+    }
+
+    /// The bodies from which the request may start a copy.
+    fn starting_bodies(&self, request: &v1::RepairMessagesRequest) -> BTreeSet<BodyId> {
+        let original = BodyId::of(self.members[0].message.body.origin());
+        let mut bodies = BTreeSet::new();
+        if self.selected().next().is_none() {
+            return bodies;
+        }
+        if restarts(request) || request.kind() == RepairKind::HandBack {
+            bodies.insert(original);
+        }
+        if request.kind() == RepairKind::Reprocess {
+            let edits = self
+                .members
+                .iter()
+                .filter_map(|member| member.details.edit());
+            bodies.extend(edits.map(|edit| original.edited(edit.number)));
+        }
+        bodies
     }
 }
 
@@ -139,16 +203,12 @@ impl Families {
         families.add(reader, snapshot, selected, true).await?;
         let later = families.later_sequences(reader, snapshot, request).await?;
         families.add(reader, snapshot, later, false).await?;
-        let needs_originals =
-            matches!(request.kind(), RepairKind::Reprocess | RepairKind::HandBack);
         let id = snapshot.id;
         for some in Vec::from_iter(families.by_origin.values_mut()).chunks_mut(AT_ONCE) {
-            let wanted = Vec::from_iter(some.iter().map(|it| {
-                (
-                    it.members[0].message.body,
-                    needs_originals && it.selected().next().is_some(),
-                )
-            }));
+            let wanted = Vec::from_iter(
+                some.iter()
+                    .map(|it| (it.members[0].message.body, it.starting_bodies(request))),
+            );
             let bodies = wanted.clone();
             let look = move |there: &Interface| {
                 Vec::from_iter(
@@ -159,19 +219,19 @@ impl Families {
             };
             let kept = reader.read_again(&snapshot.name, id, look).await?;
             let sizes = reader.read_store(move |store| {
-                let sizes = wanted.into_iter().map(|(body, is_needed)| {
-                    let original = is_needed
-                        .then(|| store.original(id, body.origin()))
-                        .transpose()?;
-                    Ok(original.flatten().as_ref().map(bytes_of))
+                let sizes = wanted.into_iter().map(|(_, bodies)| {
+                    let mut sizes = BTreeMap::new();
+                    for body in bodies {
+                        if let Some(original) = store.body_before_stages(id, body)? {
+                            sizes.insert(body.edits(), bytes_of(&original));
+                        }
+                    }
+                    Ok(sizes)
                 });
                 sizes.collect::<Result<Vec<_>, _>>()
             });
             for ((family, (has_bodies, edits)), size) in some.iter_mut().zip(kept).zip(sizes.await?)
             {
-                family
-                    .members
-                    .sort_unstable_by_key(|it| it.message.sequence);
                 family.has_bodies = has_bodies;
                 family.edits = edits;
                 family.original_bytes = size;
@@ -196,18 +256,28 @@ impl Families {
         let mut earliest = BTreeMap::new();
         let mut all_after = snapshot.basis.last_sequence;
         for (origin, family) in &self.by_origin {
-            for key in family.keys() {
-                earliest.entry(key.clone()).or_insert(*origin);
+            let keys = family.keys_under(request);
+            let is_keyless = keys.is_empty() && request.kind() != RepairKind::Redrive;
+            for key in keys {
+                earliest.entry(key).or_insert(*origin);
             }
-            let is_keyless = family.keys().next().is_none();
-            if is_keyless && request.repeat_later {
-                all_after = all_after.min(*origin);
+            if is_keyless && (request.repeat_later || family.has_lost_key()) {
+                all_after = all_after.min(snapshot.forgotten_through.max(*origin));
             } else if snapshot.stages_set_keys || is_keyless && request.kind() != RepairKind::Resend
             {
                 all_after = all_after.min(snapshot.finished_through.max(*origin));
             }
         }
         let id = snapshot.id;
+        // The index no longer has the dead letters and open rejections that have outlived the other records.
+        let first = self.by_origin.keys().next().copied().unwrap_or(last);
+        let outlived = reader.read_again(&snapshot.name, id, move |interface| {
+            interface
+                .outlived_after(first)
+                .take(limit + 1)
+                .collect::<Vec<_>>()
+        });
+        let outlived = outlived.await?;
         reader
             .read_store(move |store| {
                 let mut later =
@@ -222,6 +292,7 @@ impl Families {
                         )?);
                     }
                 }
+                later.extend(outlived);
                 Ok(later)
             })
             .await
@@ -236,6 +307,7 @@ impl Families {
         mut are_selected: bool,
     ) -> Result<(), Failure> {
         while !open.is_empty() {
+            let mut expired = Vec::new();
             let new = std::mem::take(&mut open).into_iter();
             let new = Vec::from_iter(new.filter(|it| {
                 (are_selected || *it <= snapshot.basis.last_sequence) && self.examined.insert(*it)
@@ -266,10 +338,28 @@ impl Families {
                             .filter_map(EventRow::copy)
                             .chain([origin]),
                     );
-                    let members = &mut self.by_origin.entry(origin).or_default().members;
+                    let family = self.by_origin.entry(origin).or_default();
+                    family.may_hold_key = snapshot.has_held_keys;
+                    let members = &mut family.members;
+                    if members.is_empty() && origin <= snapshot.forgotten_through {
+                        expired.push(origin);
+                    }
                     members.reserve_exact(1);
-                    members.push(member);
+                    let place = members.partition_point(|other| other.message.sequence < *sequence);
+                    members.insert(place, member);
                 }
+            }
+            // The histories that link their copies may be gone.
+            for some in expired.chunks(AT_ONCE) {
+                let origins = some.to_vec();
+                let id = snapshot.id;
+                let copies = reader.read_store(move |store| {
+                    let copies = origins.into_iter().map(|origin| {
+                        store.messages_with(id, IndexKey::origin(origin), origin, EXAMINED_MAX)
+                    });
+                    copies.collect::<Result<Vec<_>, _>>()
+                });
+                open.extend(copies.await?.into_iter().flatten());
             }
             are_selected = false;
         }

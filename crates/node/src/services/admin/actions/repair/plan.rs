@@ -1,18 +1,20 @@
 //! The planner: goes through the origins in order, and decides for each destination what is appended, withdrawn, moved
 //! or repeated. It reads nothing itself.
 
+use super::copies::copy_for;
 use super::families::{Families, Family, Member, Snapshot};
+use super::request::restarts;
 use super::standing::Standing;
 use ordo_core::{
-    DeadLetterKey, DestinationSet, MessageKey, RepairChange, RepairCopy, Sequence, WaitingCopy,
-    WaitingPlace,
+    BodyId, DeadLetterKey, DestinationSet, MessageKey, RepairChange, RepairCopy, Sequence, Status,
+    WaitingCopy, WaitingPlace,
 };
 use ordo_wire::v1::{self, RepairKind, RepairReason, RepairSelection};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 
 /// Sequences in one list of a response.
-const LISTED_MAX: usize = 1_000;
+pub(super) const LISTED_MAX: usize = 1_000;
 
 /// What is left to do of a repair.
 #[derive(Default)]
@@ -41,15 +43,19 @@ struct Affected {
     keys: BTreeSet<MessageKey>,
     /// A message without a key may concern any later one.
     has_keyless: bool,
+    /// A stage may yet give one of them the key of any later message.
+    has_open_key: bool,
 }
 
-struct Planner<'a> {
-    snapshot: &'a Snapshot,
-    request: &'a v1::RepairMessagesRequest,
-    named: DestinationSet,
+pub(super) struct Planner<'a> {
+    pub(super) snapshot: &'a Snapshot,
+    pub(super) request: &'a v1::RepairMessagesRequest,
+    pub(super) named: DestinationSet,
+    /// Those that a redrive selects.
+    pub(super) dead_letters: BTreeSet<DeadLetterKey>,
     affected: Vec<Affected>,
     digest: Sha256,
-    plan: Plan,
+    pub(super) plan: Plan,
 }
 
 impl Plan {
@@ -62,6 +68,7 @@ impl Plan {
             snapshot,
             request,
             named: named_destinations(snapshot, request),
+            dead_letters: selected_dead_letters(snapshot, request),
             affected: vec![Affected::default(); snapshot.targets.len()],
             digest: Sha256::new(),
             plan: Self::default(),
@@ -127,87 +134,211 @@ fn named_destinations(snapshot: &Snapshot, request: &v1::RepairMessagesRequest) 
         .collect()
 }
 
+fn selected_dead_letters(
+    snapshot: &Snapshot,
+    request: &v1::RepairMessagesRequest,
+) -> BTreeSet<DeadLetterKey> {
+    let places = request.sequences.iter().zip(&request.dead_letter_places);
+    places
+        .filter_map(|(sequence, place)| {
+            let destination = match place.checked_sub(1) {
+                Some(index) => Some(
+                    snapshot
+                        .config
+                        .destination_number(request.destinations.get(index as usize)?)?,
+                ),
+                None => None,
+            };
+            Some(DeadLetterKey {
+                sequence: Sequence(*sequence),
+                destination,
+            })
+        })
+        .collect()
+}
+
+/// Adds a line to the digest of a preview. Its form is fixed, so that another version can confirm the plan.
+fn announce(digest: &mut Sha256, what: &str, body: BodyId, destinations: DestinationSet) {
+    digest.update(format!("\n{what} {} {} ", body.origin().0, body.edits()));
+    for number in destinations.numbers() {
+        digest.update([number.0]);
+    }
+}
+
 impl Planner<'_> {
     /// Takes account of an origin that an earlier command of the repair has dealt with.
     fn recall(&mut self, family: &Family, began_after: Sequence) {
         if family.selected().next().is_some() {
-            for copy in family
-                .members
-                .iter()
-                .filter(|it| it.message.sequence > began_after && it.details.resend_of.is_some())
-            {
+            for copy in family.members.iter().filter(|it| {
+                it.message.sequence > began_after && it.details.resend_of.is_some()
+                    || it.details.planned_as() > Some(began_after)
+            }) {
                 self.affect(family, copy.destinations.union(copy.details.only_for));
             }
         }
     }
 
-    fn affect(&mut self, family: &Family, destinations: DestinationSet) {
-        // A resend without a key only goes to the tail, unless the operator asks for more.
-        let is_keyless = family.keys().next().is_none();
-        if is_keyless && self.request.kind() == RepairKind::Resend && !self.request.repeat_later {
-            return;
+    /// True if a message has failed in a stage before any stage has set its key, and one may do so yet.
+    pub(super) fn awaits_key(&self, member: &Member) -> bool {
+        self.snapshot.stages_set_keys
+            && member.status != Status::Ready
+            && member.details.producer_key() == member.message.key.as_ref()
+    }
+
+    /// Notes that a family goes to the tail. Returns false if no later message has to follow it.
+    fn affect(&mut self, family: &Family, destinations: DestinationSet) -> bool {
+        if destinations == DestinationSet::NONE {
+            return false;
+        }
+        let keys = family.keys_under(self.request);
+        let kind = self.request.kind();
+        let concerns_all = keys.is_empty()
+            && match kind {
+                RepairKind::Redrive => false,
+                RepairKind::Resend => self.request.repeat_later,
+                _ => true,
+            };
+        let has_open_key = self.snapshot.stages_set_keys && restarts(self.request)
+            || kind == RepairKind::Redrive
+                && family.selected().any(|member| self.awaits_key(member));
+        if keys.is_empty() && !concerns_all && !has_open_key {
+            return false;
         }
         for (affected, target) in self.affected.iter_mut().zip(&self.snapshot.targets) {
             if destinations.contains(target.number) {
-                affected.keys.extend(family.keys().cloned());
-                affected.has_keyless |= is_keyless;
-                self.plan.moves_arrivals = true;
+                affected.keys.extend(keys.iter().cloned());
+                affected.has_keyless |= concerns_all;
+                affected.has_open_key |= has_open_key;
             }
         }
+        self.plan.moves_arrivals = true;
+        true
+    }
+
+    fn shares_key(&self, standing: &Standing<'_>) -> bool {
+        let affected = &self.affected[usize::from(standing.target.number.0)];
+        standing
+            .processed()
+            .message
+            .key
+            .as_ref()
+            .is_some_and(|key| affected.keys.contains(key))
+    }
+
+    /// True if a waiting copy has, or may yet have, the key of a message that the repair has sent so far.
+    pub(super) fn must_follow(&self, standing: &Standing<'_>, copy: &WaitingCopy) -> bool {
+        let affected = &self.affected[usize::from(standing.target.number.0)];
+        affected.has_keyless
+            || self.shares_key(standing)
+            || match copy.place {
+                WaitingPlace::Unreleased => {
+                    affected.has_open_key
+                        || self.snapshot.stages_set_keys && !affected.keys.is_empty()
+                }
+                WaitingPlace::Released => affected.has_open_key,
+                WaitingPlace::Parked => standing
+                    .newest
+                    .message
+                    .key
+                    .as_ref()
+                    .is_some_and(|key| affected.keys.contains(key)),
+                WaitingPlace::Failed => false,
+            }
     }
 
     fn add(&mut self, origin: Sequence, family: &Family) {
-        let standings = Vec::from_iter(
-            self.snapshot
-                .targets
-                .iter()
-                .map(|it| Standing::of(self.snapshot, family, it)),
-        );
-        let copies = self.copies_of(family, &standings);
-        let sent_to: DestinationSet = copies
+        let snapshot = self.snapshot;
+        let standings: Vec<_> = snapshot
+            .targets
             .iter()
-            .flat_map(|it| it.destinations.numbers())
+            .map(|target| Standing::of(snapshot, family, target))
             .collect();
-        let mut taken =
-            BTreeSet::from_iter(copies.iter().flat_map(|it| &it.replaces).map(|(at, _)| *at));
-        for copy in &copies {
-            let last = family.members.last().map(|it| it.message.sequence);
-            self.digest
-                .update(format!("{:?}", (copy.source.body, copy.destinations, last)));
+        let kind = self.request.kind();
+        let mut changes = Vec::new();
+        let mut taken = BTreeSet::new();
+        let mut to_tail = DestinationSet::NONE;
+        let mut in_place = DestinationSet::NONE;
+        if kind == RepairKind::Redrive {
+            for (redrive, awaiting) in self.redrives_of(family, &standings) {
+                let set = if redrive.in_place {
+                    &mut in_place
+                } else {
+                    &mut to_tail
+                };
+                *set = set.union(awaiting);
+                // A message that fails again in place differs only in its history.
+                let events: usize = family.selected().map(|member| member.events.len()).sum();
+                let what = format!("redrive {} after {events}", redrive.at.sequence.0);
+                announce(
+                    &mut self.digest,
+                    &what,
+                    BodyId::of(origin).edited(redrive.edits),
+                    awaiting,
+                );
+                taken.insert(redrive.at);
+                changes.push(RepairChange::Redrive(redrive));
+            }
+        } else {
+            for copy in self.copies_of(family, &standings) {
+                let last = family
+                    .members
+                    .last()
+                    .map_or(0, |member| member.message.sequence.0);
+                announce(
+                    &mut self.digest,
+                    &format!("copy after {last}"),
+                    copy.source.body,
+                    copy.destinations,
+                );
+                to_tail = to_tail.union(copy.destinations);
+                taken.extend(copy.replaces.iter().map(|(at, _)| *at));
+                changes.push(RepairChange::Append(copy));
+            }
         }
-        self.plan.response.messages += u64::from(!copies.is_empty());
-        let mut changes = Vec::from_iter(copies.into_iter().map(RepairChange::Append));
+        if !changes.is_empty() {
+            self.plan.response.messages += 1;
+            if family.keys_under(self.request).is_empty() {
+                self.plan.response.without_key += 1;
+            }
+        }
+        let own = taken.clone();
         let mut possibly_sent = Vec::new();
         // A receiver that is behind has neither the selected messages nor any that was sent after them.
         let is_behind = self.request.selection() == RepairSelection::Missing;
         for (index, standing) in standings.iter().enumerate() {
-            let (number, affected) = (standing.target.number, &self.affected[index]);
+            let number = standing.target.number;
+            let only = DestinationSet::of(number);
+            let is_sent = to_tail.union(in_place).contains(number);
+            let has_key = self.shares_key(standing);
+            let is_later = has_key || self.affected[index].has_keyless;
+            let replaces = is_sent && !matches!(kind, RepairKind::Resend | RepairKind::Redrive);
+            let leaving: Vec<_> = standing
+                .waiting
+                .iter()
+                .filter(|(copy, _)| {
+                    replaces || !own.contains(&copy.at) && self.must_follow(standing, copy)
+                })
+                .collect();
             let counts = &mut self.plan.response.destinations[index];
-            let is_sent = sent_to.contains(number);
-            let has_key = family.keys().any(|key| affected.keys.contains(key));
-            let is_later = has_key || affected.has_keyless;
-            let replaces = is_sent && self.request.kind() != RepairKind::Resend;
+            if family.selected().next().is_some() {
+                counts.newest_sequence = standing.processed().message.sequence.0;
+            }
             let has_message = standing.was_delivered() && !is_behind;
             if is_sent {
                 count(&mut counts.messages, &mut counts.origins, origin);
                 counts.already_delivered += u64::from(has_message);
                 counts.withdrawn += u64::from(replaces && !standing.waiting.is_empty());
+                if kind == RepairKind::Reprocess
+                    && standing.was_passed()
+                    && !has_message
+                    && family.has_origin()
+                {
+                    counts.passed_before += 1;
+                }
             }
 
-            // A stage may yet give it the key of a repaired message, or a reprocessed message its key.
-            let may_share_key = |copy: &WaitingCopy| {
-                self.snapshot.stages_set_keys
-                    && !affected.keys.is_empty()
-                    && (copy.place == WaitingPlace::Unreleased
-                        || copy.place == WaitingPlace::Released
-                            && self.request.kind() == RepairKind::Reprocess)
-            };
             let mut follows = is_sent;
-            for (copy, _) in standing
-                .waiting
-                .iter()
-                .filter(|(it, _)| replaces || is_later || may_share_key(it))
-            {
+            for (copy, _) in leaving {
                 if copy.place == WaitingPlace::Released {
                     self.plan.withdraws_from.insert(number);
                     if !is_behind && standing.may_have_been_sent(copy) {
@@ -229,13 +360,17 @@ impl Planner<'_> {
 
             let is_passed = has_key || is_later && self.request.repeat_later;
             if has_message && (is_sent || is_passed) {
-                self.digest
-                    .update(format!("{:?}", (origin, number, follows)));
+                announce(
+                    &mut self.digest,
+                    if follows { "follows" } else { "passed" },
+                    BodyId::of(origin),
+                    only,
+                );
                 counts.overtaken_by_key += u64::from(has_key);
                 match standing.repeatable() {
                     _ if follows => {}
                     Ok(source) if self.request.repeat_later => {
-                        self.digest.update(format!("{:?}", source.message.body));
+                        announce(&mut self.digest, "repeat", source.message.body, only);
                         count(&mut counts.repeated, &mut counts.repeated_origins, origin);
                         changes.push(RepairChange::Append(RepairCopy {
                             is_repeat: true,
@@ -246,134 +381,36 @@ impl Planner<'_> {
                 }
             }
         }
-        self.affect(family, sent_to);
+        if self.affect(family, to_tail) && origin < snapshot.forgotten_through && !is_behind {
+            announce(&mut self.digest, "unknown", BodyId::of(origin), to_tail);
+            for (counts, target) in self
+                .plan
+                .response
+                .destinations
+                .iter_mut()
+                .zip(&snapshot.targets)
+            {
+                if to_tail.contains(target.number) {
+                    counts.unknown_order += 1;
+                }
+            }
+        }
         if !changes.is_empty() {
             self.plan.origins.push(OriginPlan {
                 origin,
                 changes,
                 possibly_sent,
-                original_bytes: family.original_bytes.unwrap_or(0),
+                original_bytes: family.original_bytes.values().copied().max().unwrap_or(0),
             });
         }
     }
-
-    /// The new copies of a family, if it is selected. Notes what is left out.
-    fn copies_of(&mut self, family: &Family, standings: &[Standing<'_>]) -> Vec<RepairCopy> {
-        let mut selected = family.selected().map(|it| it.message.sequence);
-        let Some(sequence) = selected.next_back() else {
-            return Vec::new();
-        };
-        let response = &mut self.plan.response;
-        for earlier in selected {
-            note(&mut response.left_out, RepairReason::LaterCopy, earlier);
-        }
-        // New routing must not take it to another destination than the one for which it was withdrawn or edited.
-        let is_guarded = self.request.kind() == RepairKind::Reprocess
-            && self.request.selection() != RepairSelection::Named;
-        let decision = standings.iter().filter_map(Standing::decision).min();
-        let (mut copies, mut reasons, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
-        for standing in standings
-            .iter()
-            .filter(|it| self.named.contains(it.target.number))
-        {
-            let elsewhere = decision.filter(|_| standing.was_passed());
-            match (
-                standing.judge(self.request),
-                elsewhere.filter(|_| is_guarded),
-            ) {
-                (Err(reason), _) | (_, Some(reason)) => reasons.push(reason),
-                (Ok(approval), None) => {
-                    let mut copy = copy_for(standing, approval.source);
-                    if self.request.selection() == RepairSelection::Missing {
-                        copy.replaces = standing.refused_copies_of(approval.source);
-                    }
-                    copies.push(copy);
-                    warnings.extend(elsewhere.or(approval.warning));
-                }
-            }
-        }
-        if let Some(copy) = copies
-            .first_mut()
-            .filter(|_| is_guarded && decision.is_none())
-        {
-            // The filter has matched it elsewhere, and the stages may now route it to these.
-            for standing in standings
-                .iter()
-                .filter(|it| it.was_passed() && self.named.contains(it.target.number))
-            {
-                copy.destinations.insert(standing.target.number);
-            }
-        }
-        if self.request.kind() != RepairKind::Resend && !copies.is_empty() {
-            match merged(std::mem::take(&mut copies), standings) {
-                Ok(copy) => copies.push(copy),
-                Err(reason) => reasons.push(reason),
-            }
-        }
-        let reason = reasons
-            .into_iter()
-            .min()
-            .unwrap_or(RepairReason::NoDestination);
-        if copies.is_empty() {
-            note(&mut response.left_out, reason, sequence);
-            return copies;
-        }
-        let misses_edit =
-            self.request.kind() == RepairKind::Edit && reason == RepairReason::NotDelivered;
-        if reason < RepairReason::NotDelivered || misses_edit {
-            note(&mut response.partly_left_out, reason, sequence);
-        }
-        if let Some(warning) = warnings.into_iter().min() {
-            note(&mut response.outdated, warning, sequence);
-        }
-        copies
-    }
 }
 
-/// A copy for one destination.
-fn copy_for(standing: &Standing<'_>, source: &Member) -> RepairCopy {
-    RepairCopy {
-        source: source.message.clone(),
-        rejected: standing.rejected.clone(),
-        edit: None,
-        destinations: DestinationSet::of(standing.target.number),
-        replaces: Vec::new(),
-        is_repeat: false,
-    }
-}
-
-/// One copy in place of several, which replaces their waiting copies, and so also goes to whoever else awaits those.
-fn merged(copies: Vec<RepairCopy>, standings: &[Standing<'_>]) -> Result<RepairCopy, RepairReason> {
-    let approved: DestinationSet = copies
-        .iter()
-        .flat_map(|it| it.destinations.numbers())
-        .collect();
-    let copy = copies.into_iter().max_by_key(|it| it.source.sequence);
-    let mut copy = copy.ok_or(RepairReason::NoDestination)?;
-    copy.destinations = DestinationSet::NONE;
-    let mut needed = approved;
-    while let Some(standing) = standings.iter().find(|it| {
-        needed.contains(it.target.number) && !copy.destinations.contains(it.target.number)
-    }) {
-        if let Some(reason) = standing
-            .decision()
-            .filter(|_| !approved.contains(standing.target.number))
-        {
-            return Err(reason);
-        }
-        copy.destinations.insert(standing.target.number);
-        copy.rejected.extend(&standing.rejected);
-        for (waiting, awaiting) in &standing.waiting {
-            needed = needed.union(*awaiting);
-            copy.replaces.push((waiting.at, waiting.body.edits()));
-        }
-    }
-    copy.replaces.sort_unstable();
-    copy.replaces.dedup();
-    Ok(copy)
-}
-
-fn note(findings: &mut Vec<v1::RepairFinding>, reason: RepairReason, sequence: Sequence) {
+pub(super) fn note(
+    findings: &mut Vec<v1::RepairFinding>,
+    reason: RepairReason,
+    sequence: Sequence,
+) {
     let index = findings
         .iter()
         .position(|it| it.reason() == reason)

@@ -1,16 +1,15 @@
 //! What has become of one origin at one destination, and whether a repair may send it there.
 
 use super::families::{Family, Member, Snapshot, Target};
-use ordo_core::limits::EDITS_MAX;
 use ordo_core::{
-    Attempts, DeadLetterKey, DestinationSet, EventKind, EventRow, Sequence, Status, WaitingCopy,
-    WaitingPlace,
+    Attempts, DeadLetterKey, DestinationSet, EditStart, EventKind, EventRow, OperatorEdit,
+    Sequence, Status, WaitingCopy, WaitingPlace,
 };
 use ordo_wire::v1::{self, RepairKind, RepairReason, RepairSelection};
 
 /// Where one copy stands at a destination.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+pub(super) enum State {
     Waiting(WaitingPlace),
     Delivered,
     /// Delivered, with a late rejection that is still open.
@@ -19,8 +18,21 @@ enum State {
     Dismissed,
     Cancelled,
     Discarded,
+    /// A repair has withdrawn it before its delivery, and the repair's copy was canceled.
+    Owed,
     /// Filtered, or routed elsewhere.
     Passed,
+}
+
+/// A member that was meant for a destination.
+#[derive(Clone, Copy)]
+pub(super) struct Version<'a> {
+    pub(super) member: &'a Member,
+    /// `None` if it goes on as another copy.
+    pub(super) state: Option<State>,
+    /// True if the destination has received these contents before.
+    pub(super) is_resend: bool,
+    is_edited: bool,
 }
 
 /// An origin at a destination.
@@ -28,17 +40,21 @@ pub(super) struct Standing<'a> {
     pub(super) target: &'a Target,
     family: &'a Family,
     /// The last copy, and its state. It has the newest version, or one that an operator has gone back to.
-    newest: &'a Member,
+    pub(super) newest: &'a Member,
     state: State,
     /// The copies that were meant for the destination.
-    copies: Vec<&'a Member>,
+    pub(super) copies: Vec<Version<'a>>,
     /// Those that it has received, and those of them whose late rejections are open.
     delivered: Vec<&'a Member>,
     pub(super) rejected: Vec<Sequence>,
     /// Those that it can still receive, each with all the destinations that await it.
     pub(super) waiting: Vec<(WaitingCopy, DestinationSet)>,
     /// True if the newest version has an operator's contents.
-    is_edited: bool,
+    pub(super) is_edited: bool,
+    /// Those contents, if they can pass the stages again.
+    pub(super) reprocessable_edit: Option<&'a OperatorEdit>,
+    /// True if the record of what happened last is gone.
+    has_expired: bool,
 }
 
 /// A repair sends a copy of this member, and perhaps warns.
@@ -62,6 +78,8 @@ impl<'a> Standing<'a> {
             delivered: Vec::new(),
             rejected: Vec::new(),
             waiting: Vec::new(),
+            reprocessable_edit: None,
+            has_expired: false,
             // The history that says who made this version may have expired.
             is_edited: first.message.body.edits() > 0 && !is_reprocessed(first),
         };
@@ -91,36 +109,119 @@ impl<'a> Standing<'a> {
                 .state
                 .number_at(sequence, target.number)
                 .is_some_and(|it| meant_for.contains(it));
-            if !is_meant && waiting.is_none() && sequence != member.message.body.origin() {
+            // Its stages may have routed it elsewhere since.
+            let is_redrive = standing.copies.last().is_some_and(|last| {
+                matches!(last.member.status, Status::Failed(_))
+                    && last.member.events.iter().any(|event| {
+                        event.kind == EventKind::Redriven && event.copy() == Some(sequence)
+                    })
+            });
+            if !is_meant
+                && !is_redrive
+                && waiting.is_none()
+                && sequence != member.message.body.origin()
+            {
                 continue;
             }
             let events = Vec::from_iter(member.events.iter().filter(applies));
-            standing.copies.push(member);
             standing.waiting.extend(waiting);
             // Only a restart from the original has a reason.
             let is_resend = standing
                 .delivered
                 .iter()
                 .any(|it| it.message.body == member.message.body);
-            let is_edited = match events.iter().rfind(|it| it.kind == EventKind::Edited) {
-                Some(edit) => edit.reason.is_empty(),
-                None if is_resend => edited_versions.contains(&member.message.body),
-                None => standing.is_edited && !restarted.contains(&sequence),
-            };
+            let is_edited = member.details.edit().is_some()
+                || match events.iter().rfind(|it| it.kind == EventKind::Edited) {
+                    Some(edit) => edit.reason.is_empty(),
+                    None if is_resend => edited_versions.contains(&member.message.body),
+                    None => standing.is_edited && !restarted.contains(&sequence),
+                };
             edited_versions.extend((is_edited && !is_resend).then_some(member.message.body));
             let state = waiting
                 .map(|(it, _)| State::Waiting(it.place))
                 .or_else(|| settled_state(member, target, &events));
-            // A canceled or discarded resend withdraws nothing.
-            if is_resend && matches!(state, Some(State::Cancelled | State::Discarded)) {
-                continue;
+            let is_of_repair =
+                member.details.resend_of.is_some() && member.details.planned_as().is_some();
+            let is_only_copy = match state {
+                Some(State::Cancelled) => is_resend || is_of_repair,
+                Some(State::Discarded) => is_resend || is_of_repair && standing.was_delivered(),
+                _ => false,
+            };
+            let version = Version {
+                member,
+                state,
+                is_resend,
+                is_edited,
+            };
+            if is_only_copy {
+                standing.take_back(version);
+            } else {
+                standing.is_edited = is_edited;
+                if let Some(state) = state {
+                    standing.add(member, state);
+                }
             }
-            standing.is_edited = is_edited;
-            if let Some(state) = state {
-                standing.add(member, state);
-            }
+            standing.copies.push(version);
         }
+        let newest = standing.newest;
+        let events = family.members.iter().flat_map(|member| &member.events);
+        let has_lost_copy = events
+            .filter(applies)
+            .filter_map(EventRow::copy)
+            .any(|copy| {
+                (newest.message.sequence.next()..=snapshot.forgotten_through).contains(&copy)
+                    && family
+                        .members
+                        .iter()
+                        .all(|member| member.message.sequence != copy)
+            });
+        standing.has_expired =
+            standing.copies.is_empty() || has_lost_copy && standing.waiting.is_empty();
+        standing.reprocessable_edit = newest.details.edit().filter(|edit| {
+            let has_stage = match &edit.start {
+                EditStart::FirstStage => true,
+                EditStart::Stage { name, .. } => snapshot
+                    .config
+                    .stages
+                    .iter()
+                    .any(|stage| stage.name == *name),
+                EditStart::Delivery => false,
+            };
+            has_stage
+                && family.original_bytes.contains_key(&edit.number)
+                && !standing.has_event(newest, EventKind::Edited)
+        });
         standing
+    }
+
+    /// Goes back to how things stood before a copy that was canceled or discarded. A delivered version stays in force.
+    fn take_back(&mut self, copy: Version<'a>) {
+        let planned_as = copy.member.details.planned_as();
+        let replaced = self
+            .copies
+            .iter()
+            .rfind(|earlier| earlier.member.details.planned_as() != planned_as);
+        if !self.was_delivered() && replaced.is_none_or(|earlier| earlier.state.is_none()) {
+            self.newest = replaced.unwrap_or(&copy).member;
+            self.state = State::Owed;
+        }
+        let in_force = self
+            .copies
+            .iter()
+            .find(|earlier| std::ptr::eq(earlier.member, self.newest));
+        self.is_edited = in_force.unwrap_or(&copy).is_edited;
+    }
+
+    /// The newest version that has passed its stages, if any has. A copy that has not has the producer's payload and key.
+    pub(super) fn processed(&self) -> &'a Member {
+        match self.delivered.last() {
+            Some(delivered) if self.newest.status != Status::Ready => delivered,
+            _ => self.newest,
+        }
+    }
+
+    fn members(&self) -> impl Iterator<Item = &'a Member> {
+        self.copies.iter().map(|copy| copy.member)
     }
 
     fn add(&mut self, member: &'a Member, state: State) {
@@ -142,10 +243,7 @@ impl<'a> Standing<'a> {
     /// True if a released copy may have reached the destination without a refusal, or an earlier one that was withdrawn.
     pub(super) fn may_have_been_sent(&self, copy: &WaitingCopy) -> bool {
         let (state, sequence) = (&self.target.state, copy.at.sequence);
-        let member = self
-            .copies
-            .iter()
-            .find(|it| it.message.sequence == sequence);
+        let member = self.members().find(|it| it.message.sequence == sequence);
         let came_during_hold = member
             .zip(state.operator_hold())
             .is_some_and(|(it, hold)| it.details.made_at.max(it.message.accepted_at) > hold.since);
@@ -154,11 +252,10 @@ impl<'a> Standing<'a> {
             || self.may_have_arrived_before()
     }
 
-    fn may_have_arrived_before(&self) -> bool {
+    pub(super) fn may_have_arrived_before(&self) -> bool {
         !self.was_delivered()
             && self
-                .copies
-                .iter()
+                .members()
                 .flat_map(|it| &it.events)
                 .any(|it| it.may_have_arrived_before(&self.target.name))
     }
@@ -175,14 +272,16 @@ impl<'a> Standing<'a> {
             State::Cancelled => Some(RepairReason::Cancelled),
             State::Discarded => Some(RepairReason::Discarded),
             State::Dismissed => Some(RepairReason::Dismissed),
+            _ if self.has_expired => Some(RepairReason::HistoryExpired),
             _ => None,
         }
     }
 
-    /// The decision that sending its original would undo.
+    /// The decision that reprocessing it would undo.
     pub(super) fn decision(&self) -> Option<RepairReason> {
         self.withdrawal()
-            .or(self.is_edited.then_some(RepairReason::Edited))
+            .or((self.is_edited && self.reprocessable_edit.is_none())
+                .then_some(RepairReason::Edited))
     }
 
     fn is_corrected(&self) -> bool {
@@ -235,12 +334,15 @@ impl<'a> Standing<'a> {
         }
         let is_named = request.selection() == RepairSelection::Named;
         let is_newest = |it: &Member| it.message.body == self.newest.message.body;
-        let mut selected = self.copies.iter().filter(|it| it.is_selected).peekable();
+        let mut selected = self.members().filter(|it| it.is_selected).peekable();
         if !is_named && selected.peek().is_none() && request.kind() != RepairKind::HandBack {
             return Err(RepairReason::OtherOutcome);
         }
         let is_replaced = selected.peek().is_some()
-            && !selected.any(|it| is_newest(it))
+            && request.selection() != RepairSelection::Differing
+            && !selected.any(|member| {
+                is_newest(member) || member.message.sequence > self.newest.message.sequence
+            })
             && request.kind() != RepairKind::HandBack;
         let replaced = is_replaced.then_some(RepairReason::Replaced);
         let (source, warning) = match request.kind() {
@@ -262,13 +364,14 @@ impl<'a> Standing<'a> {
             {
                 return Err(RepairReason::SentAgain);
             }
-            RepairKind::Edit => (self.newest, self.withdrawal().or(replaced)),
+            RepairKind::Edit => (self.processed(), self.withdrawal().or(replaced)),
             RepairKind::Reprocess if is_named => match self.decision() {
                 Some(reason @ RepairReason::Cancelled)
-                    if self.is_corrected() || !self.was_delivered() =>
+                    if self.is_corrected() || !self.was_delivered() && self.copies.len() == 1 =>
                 {
                     return Err(reason);
                 }
+                Some(RepairReason::Edited) if request.has_contents => (self.newest, replaced),
                 Some(reason @ RepairReason::Edited) if !self.waiting.is_empty() => {
                     return Err(reason);
                 }
@@ -277,12 +380,16 @@ impl<'a> Standing<'a> {
             RepairKind::HandBack if self.was_delivered() || self.may_have_arrived_before() => {
                 return Err(RepairReason::Delivered);
             }
+            RepairKind::HandBack if self.state == State::Owed => {
+                return Err(RepairReason::Cancelled);
+            }
+            RepairKind::Redrive => return Err(RepairReason::NoDeadLetter),
             RepairKind::HandBack if self.was_passed() => return Err(RepairReason::OtherOutcome),
             RepairKind::Reprocess | RepairKind::HandBack | RepairKind::Unspecified => {
                 // A replacement that has failed has repaired nothing.
                 let has_failed = matches!(
                     self.state,
-                    State::Waiting(WaitingPlace::Failed | WaitingPlace::Parked)
+                    State::Waiting(WaitingPlace::Failed | WaitingPlace::Parked) | State::Owed
                 );
                 match self.decision().or(replaced.filter(|_| !has_failed)) {
                     Some(reason) => return Err(reason),
@@ -298,10 +405,17 @@ impl<'a> Standing<'a> {
         if !self.has_outcome(request.selection()) {
             return Err(sent_again.unwrap_or(RepairReason::OtherOutcome));
         }
-        self.check_contents(request.kind())?;
+        self.check_contents(request)?;
+        let unusual = match self.reprocessable_edit.map(|edit| &edit.start) {
+            _ if self.state == State::Owed => Some(RepairReason::CopyCancelled),
+            Some(EditStart::Stage { .. }) if !request.has_contents => {
+                Some(RepairReason::EditSkipsStages)
+            }
+            _ => sent_again,
+        };
         Ok(Approval {
             source,
-            warning: warning.or(sent_again),
+            warning: warning.or(unusual),
         })
     }
 
@@ -345,14 +459,17 @@ impl<'a> Standing<'a> {
         last.copied().ok_or(RepairReason::NotDelivered)
     }
 
-    fn check_contents(&self, kind: RepairKind) -> Result<(), RepairReason> {
+    fn check_contents(&self, request: &v1::RepairMessagesRequest) -> Result<(), RepairReason> {
         let family = self.family;
-        match kind {
+        let has_original = request.has_contents
+            || self.reprocessable_edit.is_some()
+            || family.original_bytes.contains_key(&0);
+        match request.kind() {
             _ if !family.has_bodies => Err(RepairReason::NotKept),
-            RepairKind::Reprocess | RepairKind::HandBack if family.original_bytes.is_none() => {
+            RepairKind::Reprocess | RepairKind::HandBack if !has_original => {
                 Err(RepairReason::NotKept)
             }
-            RepairKind::Reprocess | RepairKind::Edit if family.edits >= EDITS_MAX => {
+            RepairKind::Reprocess | RepairKind::Edit if !family.has_room_for_edits() => {
                 Err(RepairReason::EditsFull)
             }
             _ => Ok(()),
@@ -370,9 +487,10 @@ impl<'a> Standing<'a> {
                 .map_or(Attempts::default(), |it| it.attempts)
         };
         match selection {
-            RepairSelection::Unspecified | RepairSelection::Named | RepairSelection::Missing => {
-                true
-            }
+            RepairSelection::Unspecified
+            | RepairSelection::Named
+            | RepairSelection::Missing
+            | RepairSelection::Differing => true,
             RepairSelection::NotAccepted => self.state != State::Delivered,
             RepairSelection::Rejected => self.state == State::Rejected || attempts.is_refused(),
             RepairSelection::Unacknowledged => {

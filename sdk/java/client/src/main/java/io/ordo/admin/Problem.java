@@ -108,6 +108,12 @@ public record Problem(
     MESSAGE_SUSPENDS_STAGE,
     /** A receiver has lost messages that it had acknowledged. */
     RECEIVER_BEHIND,
+    /** A repair has not appended all its copies. */
+    REPAIR_UNFINISHED,
+    /** The copies of a repair have not been compared with its preview yet. */
+    REPAIR_UNCHECKED,
+    /** The result of a repair differs from its preview. */
+    REPAIR_DIFFERS,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
   }

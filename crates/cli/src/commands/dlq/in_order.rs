@@ -1,0 +1,166 @@
+//! Redrives as repairs, which keep later messages behind them, and the warnings for the forms that do not.
+
+use anyhow::{Result, bail};
+use bytes::Bytes;
+use ordo_client::Admin;
+use ordo_client::proto::{MessageEdit, RepairKind, RepairSelection};
+use ordo_model::browse::Filter;
+use ordo_model::dead_letters::from_original;
+use ordo_model::instance;
+use ordo_model::resend::{Plan, Repair, Selected, has_checked_repairs};
+
+use super::Redrive;
+use super::filter::Name;
+use crate::commands::expected::ExpectedPlan;
+use crate::commands::planned;
+use crate::exit::UsageError;
+use crate::output::{self, Output};
+
+/// How one dead letter is to be redriven.
+pub struct InOrder<'a> {
+    pub repeat_later: bool,
+    pub dry_run: bool,
+    pub plan: &'a ExpectedPlan,
+    pub key: Option<Bytes>,
+}
+
+impl InOrder<'_> {
+    /// True if the command has one of the options that make it a repair.
+    pub fn is_wanted(&self) -> bool {
+        self.repeat_later || self.dry_run || self.plan.is_given() || self.key.is_some()
+    }
+
+    pub async fn run(
+        self,
+        admin: &Admin,
+        output: Output,
+        dead_letter: Selected,
+        edit: Option<MessageEdit>,
+    ) -> Result<()> {
+        let repair = Repair {
+            repeat_later: self.repeat_later,
+            edit,
+            key: self.key.unwrap_or_default().into(),
+            plan_id: self.plan.id(),
+            ..RepairKind::Redrive.into()
+        };
+        let plan = Plan::named(admin, vec![dead_letter], repair).await?;
+        planned::run(admin, output, plan, self.dry_run).await
+    }
+}
+
+/// Selects one dead letter of the current instance of an interface.
+pub async fn one(
+    admin: &Admin,
+    interface: &str,
+    sequence: u64,
+    destination: &str,
+) -> Result<Selected> {
+    let instance = instance::of(&admin.get_interface(interface).await?);
+    Ok(Selected::dead_letter(
+        interface,
+        &instance,
+        sequence,
+        destination,
+    ))
+}
+
+impl Redrive {
+    /// For many interfaces, --plan-id alone confirms a plain redrive.
+    pub(super) fn is_repair(&self) -> bool {
+        self.repeat_later || self.selection.interface.is_some() && self.selection.plan.is_given()
+    }
+
+    pub(super) async fn repair(&self, admin: &Admin, output: Output) -> Result<()> {
+        if self.in_place_only || self.limit.is_some() || self.selection.turn.is_some() {
+            bail!(UsageError("--in-place-only, --limit and --turn cannot be used with --repeat-later or --plan-id".to_owned()));
+        }
+        if let Some(interface) = &self.selection.interface {
+            self.selection.expected.check(admin, interface).await?;
+        } else {
+            self.selection.expected.forbid()?;
+        }
+        planned::run(admin, output, self.plan(admin).await?, self.dry_run).await
+    }
+
+    /// Warns before a plain redrive, and asks on a terminal.
+    pub(super) async fn confirm(&self, admin: &Admin) -> Result<()> {
+        let is_single = self.selection.interface.is_some();
+        let asks = planned::is_interactive()
+            && !self.dry_run
+            && !self.yes
+            && !self.selection.plan.is_given();
+        // The result of a plain redrive reports its effect on order by itself.
+        if self.in_place_only
+            || !(is_single || asks || self.from_original)
+            || !has_checked_repairs(admin).await?
+        {
+            return Ok(());
+        }
+        let risks = match self.selected(admin).await {
+            Ok(selected) => Plan::of_plain_redrive(admin, selected, self.from_original)
+                .await?
+                .risks_without_moves(),
+            Err(error) => vec![format!("The effect on order was not checked: {error}")],
+        };
+        if asks {
+            return planned::confirm(&risks).await;
+        }
+        planned::warn(&risks);
+        if self.dry_run
+            && is_single
+            && self.limit.is_none()
+            && let Ok(plan) = self.plan(admin).await
+            && plan.messages() > 0
+        {
+            output::note(&format!(
+                "to keep the later messages that still wait behind these, replace --dry-run with --plan-id {}",
+                plan.id
+            ));
+        }
+        Ok(())
+    }
+
+    async fn plan(&self, admin: &Admin) -> Result<Plan> {
+        let selected = self.selected(admin).await?;
+        let repair = Repair {
+            repeat_later: self.repeat_later,
+            edit: self.from_original.then(from_original),
+            plan_id: self.selection.plan.id(),
+            ..RepairKind::Redrive.into()
+        };
+        if self.selection.sequence.is_some() {
+            return Ok(Plan::named(admin, selected, repair).await?);
+        }
+        let across = self.selection.across();
+        let scope = Filter {
+            interface: across.interface,
+            prefix: across.prefix,
+            ..Filter::default()
+        };
+        Ok(Plan::of_listed(
+            admin,
+            &scope,
+            selected,
+            RepairSelection::Unspecified,
+            repair,
+        )
+        .await?)
+    }
+
+    async fn selected(&self, admin: &Admin) -> Result<Vec<Selected>> {
+        let across = self.selection.across();
+        let Some(sequence) = self.selection.sequence else {
+            return Ok(Selected::dead_letters(admin, &across).await?);
+        };
+        let name = Name {
+            interface: across.interface,
+            sequence,
+            destination: self.selection.filter.destination.clone(),
+        };
+        let destination = name.destination(&admin.clone().without_contents()).await?;
+        Ok(vec![
+            one(admin, &name.interface, sequence, &destination).await?,
+        ])
+    }
+}

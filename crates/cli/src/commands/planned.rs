@@ -1,0 +1,203 @@
+//! Previews, confirms and executes the plan of a repair, for every command that sends messages again.
+
+use std::cell::Cell;
+use std::io::{self, IsTerminal};
+use std::pin::pin;
+
+use anyhow::{Result, anyhow, bail, ensure};
+use ordo_cli_support::shutdown::Signals;
+use ordo_client::proto::{RepairKind, RepairReason};
+use ordo_client::{Admin, Reason};
+use ordo_model::refused;
+use ordo_model::resend::{Plan, Report};
+use ordo_wire::status::Failure;
+use ordo_wire::units::counted;
+use serde_json::json;
+
+use super::expected::ExpectedPlan;
+use crate::exit::{Conflict, NotFound};
+use crate::output::{self, Output};
+
+/// Steps that are printed, apart from JSON.
+const STEPS_SHOWN_MAX: usize = 20;
+
+/// True if a person can answer a question.
+pub fn is_interactive() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+pub fn warn(risks: &[String]) {
+    for risk in risks {
+        output::note(&format!("warning: {risk}"));
+    }
+}
+
+/// Prints the risks, if there are any. On a terminal it then asks whether to go on.
+pub async fn confirm(risks: &[String]) -> Result<()> {
+    warn(risks);
+    if risks.is_empty() || !is_interactive() {
+        return Ok(());
+    }
+    eprint!("Send anyway? [y/N] ");
+    let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?;
+    let answer = answer
+        .transpose()?
+        .unwrap_or_default()
+        .trim()
+        .to_lowercase();
+    ensure!(
+        answer == "y" || answer == "yes",
+        "not confirmed, so nothing was sent; --repeat-later keeps later messages behind these"
+    );
+    Ok(())
+}
+
+pub async fn run(admin: &Admin, output: Output, mut plan: Plan, dry_run: bool) -> Result<()> {
+    let kind = plan.repair.kind;
+    let finishes = kind == RepairKind::Unspecified;
+    let is_unseen = !dry_run && plan.repair.plan_id.is_none();
+    let not_kept = plan.left_out(|reason| reason == RepairReason::NotKept);
+    // As in its other forms, a redrive of all that match succeeds if there are none.
+    let may_be_empty = finishes || kind == RepairKind::Redrive && plan.parts.is_empty();
+    let has_nothing = plan.interfaces_left() == 0 && plan.appended_before() == 0 && !may_be_empty;
+    if has_nothing
+        || not_kept > 0 && is_unseen && matches!(kind, RepairKind::Reprocess | RepairKind::Redrive)
+    {
+        for finding in plan.findings() {
+            output::note(&finding);
+        }
+        let text = match plan.parts.len() {
+            0 => "no message matches; nothing was sent",
+            _ if has_nothing => "every selected message was left out; nothing was sent",
+            _ => {
+                "some originals are not kept, so nothing was sent; to go on without them, confirm a dry run"
+            }
+        };
+        bail!(NotFound(text.to_owned()));
+    }
+    if is_unseen && is_interactive() {
+        confirm(&plan.risks()).await?;
+    } else if is_unseen && kind == RepairKind::Redrive && !plan.risks().is_empty() {
+        // Unlike `ordo resend`, no script relies on this form going on.
+        warn(&plan.risks());
+        bail!(Conflict(format!(
+            "nothing was sent; to accept this, repeat the command with --plan-id {}",
+            plan.id
+        )));
+    }
+    let executed = if dry_run {
+        Ok(())
+    } else {
+        execute(admin, &mut plan).await
+    };
+    let report = plan.report();
+    let warnings = report
+        .warnings
+        .iter()
+        .map(|warning| format!("warning: {warning}"))
+        .collect();
+    let text = [
+        step_lines(kind, dry_run, &report),
+        report.effects.clone(),
+        warnings,
+    ]
+    .concat()
+    .join("\n");
+    let mut object = json!(report);
+    object["dry_run"] = json!(dry_run);
+    // A closed pipe must not hide a failure.
+    let printed = output.done(&text, &object);
+    executed?;
+    if dry_run && !may_be_empty {
+        if !plan.repair.repeat_later
+            && plan.can_be_continued()
+            && plan.total(|counts| counts.out_of_order) > 0
+        {
+            output::note("to send the later messages again too, add --repeat-later");
+        }
+        ExpectedPlan::offer(output, &plan.id);
+    } else if not_kept > 0 && is_unseen {
+        let text = format!(
+            "not sent, because no longer kept: {}",
+            counted(not_kept, "message")
+        );
+        bail!(refused(Failure::new(Reason::Trimmed, text)));
+    }
+    printed
+}
+
+/// After a first signal, it completes the interfaces that it has begun, so that none stays stopped.
+async fn execute(admin: &Admin, plan: &mut Plan) -> Result<()> {
+    let is_confirmed = plan.repair.plan_id.is_some();
+    let to_continue = if plan.repair.kind == RepairKind::Unspecified {
+        "repeat the command".to_owned()
+    } else {
+        format!("repeat the command with --plan-id {}", plan.id)
+    };
+    let mut signals = Signals::new()?;
+    if plan.can_be_continued() && plan.messages() > 1 && !is_confirmed {
+        output::note(&format!("if this is interrupted, {to_continue}"));
+    }
+    let is_interrupted = Cell::new(false);
+    let result = {
+        let mut work = pin!(plan.execute(admin, is_confirmed, || !is_interrupted.get()));
+        loop {
+            tokio::select! {
+                result = &mut work => break result,
+                () = signals.arrived() => {
+                    if is_interrupted.replace(true) {
+                        return Err(anyhow!("interrupted, and some messages may have been sent; to continue, {to_continue}"));
+                    }
+                    signals.settled().await;
+                    output::note("interrupted: completing the interfaces that are begun; interrupt again to stop at once");
+                }
+            }
+        }
+    };
+    let left = plan.interfaces_left() as u64;
+    let is_stale = result
+        .as_ref()
+        .is_err_and(|it| it.refusal().reason == Reason::Stale);
+    if left > 0 && !is_stale && plan.can_be_continued() {
+        output::note(&format!(
+            "not finished: {}. Keep their deliveries held; to continue, {to_continue}",
+            counted(left, "interface")
+        ));
+    }
+    result?;
+    ensure!(left == 0, "interrupted");
+    Ok(())
+}
+
+/// Failed steps come first.
+fn step_lines(kind: RepairKind, dry_run: bool, report: &Report) -> Vec<String> {
+    let (planned, running) = match kind {
+        RepairKind::Unspecified => ("would complete", "completing"),
+        RepairKind::Reprocess => ("would reprocess", "reprocessing"),
+        RepairKind::Redrive => ("would redrive", "redriving"),
+        _ => ("would resend", "resending"),
+    };
+    let verb = if dry_run { planned } else { running };
+    let (done, failed): (Vec<_>, Vec<_>) = report.steps.iter().partition(|it| it.error.is_empty());
+    let lines = failed
+        .iter()
+        .map(|it| format!("failed: {}: {}", it.sentence(), it.error));
+    let lines = lines.chain(done.iter().map(|it| format!("{verb} {}", it.sentence())));
+    let mut lines = Vec::from_iter(lines.take(STEPS_SHOWN_MAX));
+    if report.steps.len() > STEPS_SHOWN_MAX {
+        let messages = counted(done.iter().map(|it| it.messages).sum(), "message");
+        lines.push(format!(
+            "{} more lines are only in -o json; {verb} {messages} in all",
+            report.steps.len() - STEPS_SHOWN_MAX
+        ));
+    }
+    if report.sent_before > 0 {
+        lines.push(format!(
+            "already sent by an earlier run of this plan: {}",
+            counted(report.sent_before, "message")
+        ));
+    } else if lines.is_empty() {
+        lines.push("nothing is left to send".to_owned());
+    }
+    lines
+}

@@ -1,0 +1,249 @@
+//! What a repair does to one message: replaces it by a copy, redrives it, or moves it to the tail.
+
+use super::InterfaceContext;
+use crate::command::{RepairCopy, RepairRedrive};
+use crate::ids::{
+    DeadLetterKey, DestinationNumber, DestinationSet, MessageId, MessageKey, Sequence,
+};
+use crate::interface::{
+    Attempts, Decider, Details, EditStart, ReplyKind, Saved, Settlement, Slot, SlotHistory,
+    WaitingPlace,
+};
+use crate::level::FeatureLevel;
+use crate::mutation::{EventKind, EventRow};
+use crate::reply::Refusal;
+
+impl InterfaceContext<'_> {
+    /// Records that a delivery may have arrived, on it and on the copy that is about to take its place.
+    pub(super) fn note_possibly_sent(&mut self, at: DeadLetterKey) {
+        let is_released = self
+            .interface
+            .waiting_copy(at)
+            .is_some_and(|it| it.place == WaitingPlace::Released);
+        let Some(number) = at.destination.filter(|_| is_released) else {
+            return;
+        };
+        let now = self.clock.wall_time;
+        let destination = self.destination(number);
+        // The attempts at the head are recorded when it is withdrawn.
+        if at.sequence != destination.checkpoint.next() || destination.head_attempts().sent == 0 {
+            let attempts = Attempts {
+                sent: 1,
+                reply: ReplyKind::None,
+            };
+            self.settle(
+                at.sequence,
+                Settlement {
+                    destination: number,
+                    by: Decider::Operator,
+                    attempts,
+                    at: now,
+                },
+            );
+        }
+        let place = self.interface.destination_name(number).to_owned();
+        let reason = format!(
+            "it may have arrived as sequence {}, which a repair withdrew",
+            at.sequence
+        );
+        let row = EventRow {
+            copy: at.sequence,
+            ..EventRow::new(EventKind::DeliveryUnavailable, now, place, reason)
+        };
+        self.put_event(self.interface.last_sequence.next(), row);
+    }
+
+    /// A dead letter that holds its key leaves the hold, so that the parked messages can move behind it.
+    pub(super) fn redrive_planned(
+        &mut self,
+        redrive: RepairRedrive,
+        key: Option<MessageKey>,
+        message_id: MessageId,
+    ) -> Result<(), Refusal> {
+        let at = redrive.at;
+        let held_key = self.key_held_with(at);
+        if let Some(held_key) = &held_key {
+            self.detach_failed(at, held_key);
+        }
+        let terms = match redrive.edit {
+            Some(edit) => self.edit_dead_letter(at, edit, key)?,
+            None => Vec::new(),
+        };
+        if redrive.in_place {
+            self.index(at.sequence, terms);
+            self.redrive_in_place(at);
+            return Ok(());
+        }
+        let next = self.interface.last_sequence.next();
+        let mut slot = Slot::from_dead_letter(at, self.dead_letter(at)?, message_id);
+        slot.details_mut()
+            .lineage
+            .get_or_insert_default()
+            .planned_as = next;
+        self.leave(at.sequence);
+        self.redrives(at, next);
+        self.index(next, terms);
+        self.append(slot);
+        if let Some(held_key) = held_key {
+            self.end_empty_hold(at.destination, held_key);
+        }
+        Ok(())
+    }
+
+    pub(super) fn append_replacement(
+        &mut self,
+        copy: RepairCopy,
+        key: Option<MessageKey>,
+        message_id: MessageId,
+    ) -> Result<(), Refusal> {
+        let mut destinations = copy.destinations;
+        for (at, _) in &copy.replaces {
+            destinations = destinations.union(self.destinations_awaiting(*at));
+        }
+        let next = self.interface.last_sequence.next();
+        let kind = if copy.edit.as_ref().is_some_and(|it| it.is_original) {
+            EventKind::Reprocessed
+        } else {
+            EventKind::Resent
+        };
+        let mut slot = self.copy_of(&copy.source, message_id, destinations);
+        if self.level >= FeatureLevel::V7 {
+            slot.details_mut()
+                .lineage
+                .get_or_insert_default()
+                .planned_as = next;
+        }
+        if key.is_some() && copy.edit.is_some() {
+            slot.details_mut().rekey(key);
+        }
+        // First, because the copy keeps the bodies of a dead letter that it replaces.
+        self.append_copy(copy.source.sequence, slot, copy.edit)?;
+        for (at, _) in copy.replaces {
+            let Some(waiting) = self.interface.waiting_copy(at) else {
+                continue;
+            };
+            if at.sequence != copy.source.sequence {
+                self.copied(at.sequence, kind, String::new(), next);
+            }
+            let held_key = self.key_held_with(at);
+            match at
+                .destination
+                .filter(|_| waiting.place == WaitingPlace::Released)
+            {
+                Some(number) => {
+                    self.withdraw_delivery(number, at.sequence, |details| &mut details.parked_for)
+                }
+                None => {
+                    self.leave(at.sequence);
+                    self.remove_dead_letter(at);
+                }
+            }
+            if let Some(key) = held_key {
+                self.end_empty_hold(at.destination, key);
+            }
+        }
+        Ok(())
+    }
+
+    /// The destinations that a waiting copy can reach.
+    pub(super) fn destinations_awaiting(&mut self, at: DeadLetterKey) -> DestinationSet {
+        let end = self.interface.end_of_stages();
+        let awaiting = if let Some(number) = at.destination {
+            DestinationSet::of(number)
+        } else if let Some(slot) = self.interface.slot(at.sequence) {
+            Details::reachable(
+                slot.details.as_deref(),
+                slot.destinations,
+                slot.stage == end,
+            )
+        } else {
+            self.dead_letter(at).map_or(DestinationSet::NONE, |it| {
+                Details::reachable(it.details.as_deref(), it.destinations, it.stage == end)
+            })
+        };
+        awaiting.intersection(self.interface.all_destinations())
+    }
+
+    /// The key whose hold a dead letter belongs to.
+    fn key_held_with(&mut self, at: DeadLetterKey) -> Option<MessageKey> {
+        let dead_letter = self.dead_letter(at).ok()?;
+        self.interface.held_key_of(at, &dead_letter).cloned()
+    }
+
+    /// A dead letter stays, and so does a message that is parked behind one: they will come later anyway.
+    pub(super) fn move_to_tail(&mut self, at: DeadLetterKey, message_id: MessageId) {
+        match (
+            self.interface.waiting_copy(at).map(|it| it.place),
+            at.destination,
+        ) {
+            (Some(WaitingPlace::Released), Some(number)) => {
+                self.move_delivery(number, at.sequence, message_id)
+            }
+            (Some(WaitingPlace::Unreleased), _) => {
+                self.leave(at.sequence);
+                self.append_again(at, message_id);
+            }
+            (Some(WaitingPlace::Parked), scope) => {
+                let Some(key) = self.key_held_with(at) else {
+                    return;
+                };
+                let failed = DeadLetterKey {
+                    sequence: self.interface.holds(scope)[&key].failed,
+                    ..at
+                };
+                if self.interface.dead_letters.get(failed).is_none() {
+                    self.append_again(at, message_id);
+                    self.end_empty_hold(scope, key);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Moves a released message to the tail for one destination, with an edit that was made for that one.
+    fn move_delivery(
+        &mut self,
+        number: DestinationNumber,
+        sequence: Sequence,
+        message_id: MessageId,
+    ) {
+        let Some(mut slot) = self.interface.slot(sequence).cloned() else {
+            return;
+        };
+        let destination = self.destination(number);
+        if let Some(edited) = destination
+            .edited
+            .filter(|_| destination.checkpoint.next() == sequence)
+        {
+            slot.set_contents(edited);
+            if self.level >= FeatureLevel::V7 {
+                slot.details_mut()
+                    .note_edit(edited.body.edits(), EditStart::Delivery);
+            }
+        }
+        let only = DestinationSet::of(number);
+        let details = slot.details.take().unwrap_or_default();
+        *slot.details_mut() = Details {
+            key: details.key,
+            resend_of: details.resend_of,
+            stage_list: details.stage_list,
+            lineage: details.lineage,
+            only_for: details.only_for.intersection(only),
+            ..Details::default()
+        };
+        slot.message_id = message_id;
+        slot.destinations = only;
+        slot.past = SlotHistory::default();
+        slot.session = None;
+        slot.saved = Saved::Never;
+        let place = self.interface.destination_name(number).to_owned();
+        self.copied(
+            sequence,
+            EventKind::Redriven,
+            place,
+            self.interface.last_sequence.next(),
+        );
+        self.append(slot);
+        self.withdraw_delivery(number, sequence, |details| &mut details.parked_for);
+    }
+}

@@ -1,0 +1,395 @@
+//! The repairs that are open: unfinished, unchecked, or different from their previews, and the decisions about them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ordo_client::proto::end_repair_request::Decision;
+use ordo_client::proto::{self, DifferenceKind, EndRepairRequest, ListRepairsRequest, RepairKind};
+use ordo_client::{Admin, CallError};
+use ordo_wire::units::counted;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::browse::Filter;
+use crate::calls::{self, is_futile};
+use crate::query::require_interfaces;
+use crate::resend::{Plan, Repair, Selected};
+use crate::{instance, word};
+
+/// Interfaces that are changed at once.
+const AT_ONCE: usize = 64;
+
+/// The open repairs of some interfaces.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub struct OpenRepairs {
+    /// Accepts exactly the differences that are counted here.
+    pub plan_id: String,
+    /// In order of their names.
+    pub interfaces: Vec<OpenRepair>,
+}
+
+/// What is open on one interface.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub struct OpenRepair {
+    /// Name of the interface.
+    pub interface: String,
+    /// Its id with the cluster's incarnation.
+    pub instance: String,
+    /// `stored` (not begun here), `appending`, `checking` or `differs`.
+    pub phase: String,
+    /// The id of the repair that is stored or appending; otherwise empty.
+    pub id: String,
+    /// What that repair was asked to do, for people.
+    pub request: String,
+    /// Number of all its interfaces.
+    pub of_interfaces: u64,
+    /// True if it cannot be continued, because it was not stored whole or cannot be read.
+    pub is_broken: bool,
+    /// Sequences that it has selected here.
+    pub selected: u64,
+    /// Messages that it has appended here.
+    pub appended: u64,
+    /// The destinations that are held for it.
+    pub held: Vec<String>,
+    /// Number of differences between the result and the preview.
+    pub difference_count: u64,
+    /// The first 1,000.
+    pub differences: Vec<Difference>,
+    /// Changes whenever the differences may have.
+    pub revision: u64,
+}
+
+/// One way in which a destination does not get what a preview announced.
+#[derive(Debug, Default, Serialize, ToSchema)]
+#[schema(as = RepairDifference)]
+pub struct Difference {
+    /// `failed`, `filtered`, `routed_elsewhere`, `routed_here`, `key_changed`, `withdrawn`, `out_of_order`, `unknown` or
+    /// `abandoned`.
+    pub kind: String,
+    /// Name of the destination.
+    pub destination: String,
+    /// The sequence under which the message was accepted; 0 if that is unknown.
+    pub origin: u64,
+    /// The sequence of its copy; 0 for an abandoned repair.
+    pub sequence: u64,
+    /// True if the receiver has, or may have, an earlier version.
+    pub has_earlier_version: bool,
+    /// All of it, for people.
+    pub sentence: String,
+}
+
+/// A repair that has not appended all its copies.
+#[derive(Debug, Serialize)]
+pub struct Unfinished {
+    /// Its id.
+    pub id: String,
+    /// Its request and progress, for people.
+    pub sentence: String,
+    /// False if it can only be abandoned, or repeated by its own command.
+    pub can_continue: bool,
+}
+
+impl From<proto::RepairDifference> for Difference {
+    fn from(wire: proto::RepairDifference) -> Self {
+        let proto::RepairDifference {
+            destination,
+            origin,
+            sequence,
+            ..
+        } = &wire;
+        let copy = format!("The copy #{sequence} of #{origin}");
+        let lacks = |kept: &str| {
+            if wire.has_earlier_version {
+                format!("{destination} keeps {kept}")
+            } else if wire.has_history_expired {
+                format!(
+                    "{destination} does not get it; whether it has an earlier version is no longer known"
+                )
+            } else {
+                format!("{destination} does not get the message")
+            }
+        };
+        let not_meant = lacks("an earlier version that is no longer meant for it");
+        let sentence = match wire.kind() {
+            DifferenceKind::Failed => format!(
+                "{copy} has failed or is parked, so {}.",
+                lacks("the earlier version")
+            ),
+            DifferenceKind::Filtered => format!("{copy} was filtered, so {not_meant}."),
+            DifferenceKind::RoutedElsewhere => {
+                format!("{copy} was routed elsewhere, so {not_meant}.")
+            }
+            DifferenceKind::RoutedHere => {
+                format!("{copy} goes to {destination} instead of another destination.")
+            }
+            DifferenceKind::KeyChanged => {
+                format!("{copy} reaches {destination} under another key than it had.")
+            }
+            DifferenceKind::Withdrawn => format!(
+                "{copy} was canceled or discarded, or its rejection dismissed, so {}.",
+                lacks("the earlier version, and may get older messages after it")
+            ),
+            DifferenceKind::OutOfOrder => format!(
+                "{copy} reaches {destination} after a later message of its key. A \
+                 canceled order can come back that way."
+            ),
+            DifferenceKind::Abandoned => format!(
+                "The repair was abandoned after #{origin}. Unless they were \
+                 repaired since, {destination} gets later messages as they were, \
+                 and before the copies."
+            ),
+            DifferenceKind::Unknown | DifferenceKind::Unspecified => format!(
+                "Records near #{sequence} have expired or are too many, so it is \
+                 unknown whether {destination} gets what was announced."
+            ),
+        };
+        Self {
+            kind: word(wire.kind().as_str_name(), "DIFFERENCE_KIND_"),
+            destination: wire.destination,
+            origin: wire.origin,
+            sequence: wire.sequence,
+            has_earlier_version: wire.has_earlier_version || wire.has_history_expired,
+            sentence,
+        }
+    }
+}
+
+impl From<proto::InterfaceRepair> for OpenRepair {
+    fn from(wire: proto::InterfaceRepair) -> Self {
+        let request = wire.request.as_ref();
+        Self {
+            phase: word(wire.phase().as_str_name(), "REPAIR_PHASE_"),
+            request: request.map(request_text).unwrap_or_default(),
+            of_interfaces: request.map_or(0, |request| request.interfaces),
+            is_broken: !wire.id.is_empty()
+                && request.is_none_or(|request| request.is_stored_in_part),
+            interface: wire.interface,
+            instance: wire.instance,
+            id: wire.id,
+            selected: wire.selected,
+            appended: wire.appended,
+            held: wire.held,
+            difference_count: wire.difference_count,
+            differences: wire.differences.into_iter().map(Difference::from).collect(),
+            revision: wire.revision,
+        }
+    }
+}
+
+fn request_text(request: &proto::RepairMessagesRequest) -> String {
+    let mut text = word(request.kind().as_str_name(), "REPAIR_KIND_");
+    if !request.destinations.is_empty() {
+        text += &format!(" for {}", request.destinations.join(", "));
+    }
+    if request.repeat_later {
+        text += ", repeating later messages";
+    }
+    text
+}
+
+impl OpenRepair {
+    fn selection(&self, sequences: Vec<u64>) -> Selected {
+        Selected {
+            interface: self.interface.clone(),
+            instance: self.instance.clone(),
+            sequences,
+            places: Vec::new(),
+        }
+    }
+}
+
+impl OpenRepairs {
+    /// Reads those of the interface or prefix of a filter. Fails if there is no such interface.
+    pub async fn read(admin: &Admin, scope: &Filter) -> Result<Self, CallError> {
+        let is_single = !scope.interface.is_empty();
+        let prefix = if is_single {
+            &scope.interface
+        } else {
+            &scope.prefix
+        };
+        let mut request = ListRepairsRequest {
+            prefix: prefix.clone(),
+            after: String::new(),
+        };
+        let mut open = Self::default();
+        loop {
+            let page = admin.list_repairs(request.clone()).await?;
+            let meant = page
+                .interfaces
+                .into_iter()
+                .filter(|repair| !is_single || repair.interface == *prefix);
+            open.interfaces.extend(meant.map(OpenRepair::from));
+            request.after = page.next_after;
+            if is_single || request.after.is_empty() {
+                break;
+            }
+        }
+        if open.interfaces.is_empty() && is_single {
+            admin.get_interface(prefix).await?;
+        } else if open.interfaces.is_empty() {
+            require_interfaces(admin, prefix).await?;
+        }
+        open.plan_id = instance::plan_id(open.differing().map(|repair| {
+            (
+                repair.instance.as_str(),
+                instance::step(("accept", repair.revision)),
+            )
+        }));
+        Ok(open)
+    }
+
+    /// The interfaces that have differences.
+    pub fn differing(&self) -> impl Iterator<Item = &OpenRepair> {
+        self.interfaces
+            .iter()
+            .filter(|repair| repair.difference_count > 0)
+    }
+
+    /// Number of all differences.
+    pub fn difference_count(&self) -> u64 {
+        self.interfaces
+            .iter()
+            .map(|repair| repair.difference_count)
+            .sum()
+    }
+
+    /// The differences that are listed, each with its interface.
+    pub fn differences(&self) -> impl Iterator<Item = (&OpenRepair, &Difference)> {
+        self.interfaces.iter().flat_map(|repair| {
+            repair
+                .differences
+                .iter()
+                .map(move |difference| (repair, difference))
+        })
+    }
+
+    /// Number of interfaces that await their check.
+    pub fn unchecked(&self) -> u64 {
+        self.interfaces
+            .iter()
+            .filter(|repair| repair.id.is_empty() && repair.difference_count == 0)
+            .count() as u64
+    }
+
+    pub(crate) fn unfinished(&self) -> Vec<Selected> {
+        self.interfaces
+            .iter()
+            .filter(|repair| !repair.id.is_empty())
+            .map(|repair| repair.selection(Vec::new()))
+            .collect()
+    }
+
+    /// Describes each repair that has not appended all its copies.
+    pub fn progress(&self) -> Vec<Unfinished> {
+        let mut by_id = BTreeMap::<&str, Vec<&OpenRepair>>::new();
+        for repair in self
+            .interfaces
+            .iter()
+            .filter(|repair| !repair.id.is_empty())
+        {
+            by_id.entry(&repair.id).or_default().push(repair);
+        }
+        by_id.into_iter().map(|(id, parts)| {
+            let first = parts[0];
+            let all = counted(first.of_interfaces.max(parts.len() as u64), "interface");
+            let can_continue = !parts.iter().any(|part| part.is_broken);
+            let state = if can_continue {
+                let left = parts.iter().map(|part| part.selected.saturating_sub(part.appended)).sum();
+                format!("has up to {} left on {} of {all}, such as {}", counted(left, "message"), parts.len(), first.interface)
+            } else {
+                format!("is not stored whole for its {all}. Repeat its command, or abandon it and begin again")
+            };
+            Unfinished { id: id.to_owned(), sentence: format!("The repair {id} ({}) {state}.", first.request), can_continue }
+        }).collect()
+    }
+
+    /// Plans to reprocess the messages that differ. It goes to the destinations that have differences, and to `others`.
+    pub async fn again(
+        &self,
+        admin: &Admin,
+        scope: &Filter,
+        others: Vec<String>,
+        plan_id: Option<String>,
+    ) -> Result<Plan, CallError> {
+        let selected = self
+            .differing()
+            .map(|repair| {
+                let copies = repair
+                    .differences
+                    .iter()
+                    .filter(|difference| difference.origin > 0 && difference.sequence > 0);
+                let sequences: BTreeSet<u64> =
+                    copies.map(|difference| difference.sequence).collect();
+                repair.selection(sequences.into_iter().collect())
+            })
+            .collect();
+        let destinations: BTreeSet<String> = self
+            .differences()
+            .map(|(_, difference)| difference.destination.clone())
+            .chain(others)
+            .collect();
+        let repair = Repair {
+            destinations: destinations.into_iter().collect(),
+            repeat_later: true,
+            plan_id,
+            ..RepairKind::Reprocess.into()
+        };
+        Plan::of_listed(
+            admin,
+            scope,
+            selected,
+            proto::RepairSelection::Differing,
+            repair,
+        )
+        .await
+    }
+
+    /// Accepts the differences, unless they have changed. Returns the number of interfaces.
+    pub async fn accept(&self, admin: &Admin) -> Result<u64, CallError> {
+        let decisions = self
+            .differing()
+            .map(|repair| (repair, Decision::AcceptRevision(repair.revision)))
+            .collect();
+        decide(admin, decisions).await
+    }
+
+    /// Gives up what is left of a repair. Returns the number of interfaces.
+    pub async fn abandon(&self, admin: &Admin, id: &str) -> Result<u64, CallError> {
+        // In reverse, because the first interface may be the one that says that the repair is not stored whole.
+        let parts = self
+            .interfaces
+            .iter()
+            .rev()
+            .filter(|repair| repair.id == id);
+        let decisions = parts
+            .map(|repair| (repair, Decision::AbandonId(id.to_owned())))
+            .collect();
+        decide(admin, decisions).await
+    }
+}
+
+/// What abandoning a repair leaves behind.
+pub const ABANDONED: &str = "Where it had not begun, the messages go out unrepaired once no other hold is left. Where it \
+                             had, the destinations stay held until that difference is accepted.";
+
+/// Returns the first error. A refusal does not stop the others.
+async fn decide(admin: &Admin, decisions: Vec<(&OpenRepair, Decision)>) -> Result<u64, CallError> {
+    let call = |index: usize| {
+        let (repair, decision) = &decisions[index];
+        let admin = admin
+            .clone()
+            .for_instance(&repair.interface, &repair.instance);
+        let request = EndRepairRequest {
+            interface: repair.interface.clone(),
+            decision: Some(decision.clone()),
+        };
+        async move { admin.end_repair(request).await }
+    };
+    let mut first_error = None;
+    calls::run(decisions.len(), AT_ONCE, call, |_, result| {
+        let stops = result.as_ref().is_err_and(is_futile);
+        first_error = first_error.take().or(result.err());
+        stops
+    })
+    .await;
+    first_error.map_or(Ok(decisions.len() as u64), Err)
+}

@@ -1,0 +1,167 @@
+//! Stores the plan of a repair on its interfaces, and executes it on each.
+
+use ordo_client::proto::end_repair_request::Decision;
+use ordo_client::proto::{EndRepairRequest, RepairMessagesRequest, RepairMessagesResponse};
+use ordo_client::{Admin, CallError, Reason};
+use ordo_wire::status::Failure;
+
+use super::{INTERFACES_AT_ONCE, Part, Plan, before_level_6};
+use crate::calls::{self, is_futile};
+use crate::refused;
+
+/// Calls that the repair of one interface may take.
+const CALLS_MAX: usize = 1_000;
+
+impl Plan {
+    /// Repairs the interfaces, and returns the first error. A refusal does not stop the others. `goes_on` is called after
+    /// each interface; once it has returned false, no other one is begun.
+    ///
+    /// With `as_previewed`, an interface whose messages have changed since the plan is refused.
+    pub async fn execute(
+        &mut self,
+        admin: &Admin,
+        as_previewed: bool,
+        mut goes_on: impl FnMut() -> bool,
+    ) -> Result<(), CallError> {
+        let has_level_6 = self.has_level_6;
+        let interfaces = self
+            .parts
+            .iter()
+            .filter(|part| part.response.was_known || !part.response.is_finished)
+            .count() as u64;
+        let mut parts = Vec::from_iter(self.parts.iter_mut().filter(|it| !it.response.is_finished));
+        for part in &mut parts {
+            part.request.id.clone_from(&self.id);
+            part.request.preview.clone_from(&part.response.preview);
+            part.request.interfaces = interfaces;
+            part.request.only_as_previewed = as_previewed;
+            "not attempted".clone_into(&mut part.error);
+        }
+        let is_stored = self.has_level_7 && interfaces > 1;
+        if is_stored {
+            store(admin, &parts).await?;
+        }
+        let mut results = Vec::new();
+        calls::run(
+            parts.len(),
+            INTERFACES_AT_ONCE,
+            |index| parts[index].run(admin, has_level_6),
+            |index, (response, result): (_, Result<(), CallError>)| {
+                let stops = !goes_on() || result.as_ref().is_err_and(is_futile);
+                results.push((index, response, result));
+                stops
+            },
+        )
+        .await;
+        let mut first = Ok(());
+        for (index, response, result) in results {
+            let part = &mut *parts[index];
+            part.response = response;
+            part.is_unknown = result.as_ref().is_err_and(is_futile);
+            part.error = result
+                .as_ref()
+                .err()
+                .map(CallError::to_string)
+                .unwrap_or_default();
+            if is_stored
+                && result
+                    .as_ref()
+                    .is_err_and(|error| error.refusal().reason == Reason::Stale)
+                && part.response.appended == 0
+            {
+                // Its caller is told to plan again. If this fails, the status shows the stored part.
+                let request = EndRepairRequest {
+                    interface: part.request.interface.clone(),
+                    decision: Some(Decision::AbandonId(self.id.clone())),
+                };
+                let _ = part.pinned(admin).end_repair(request).await;
+            }
+            first = first.and(result);
+        }
+        first
+    }
+}
+
+/// Stores a repair on all its interfaces. The first is marked until the last has it, so no one takes a part for the whole.
+async fn store(admin: &Admin, parts: &[&mut Part]) -> Result<(), CallError> {
+    let Some(first) = parts.first() else {
+        return Ok(());
+    };
+    first.store(admin, true).await?;
+    let mut outcome = Ok(());
+    calls::run(
+        parts.len() - 1,
+        INTERFACES_AT_ONCE,
+        |index| parts[index + 1].store(admin, false),
+        |_, result| {
+            if outcome.is_ok() {
+                outcome = result;
+            }
+            outcome.is_err()
+        },
+    )
+    .await;
+    outcome?;
+    first.store(admin, false).await
+}
+
+impl Part {
+    fn pinned(&self, admin: &Admin) -> Admin {
+        admin
+            .clone()
+            .for_instance(&self.request.interface, &self.instance)
+    }
+
+    async fn store(&self, admin: &Admin, is_stored_in_part: bool) -> Result<(), CallError> {
+        let request = RepairMessagesRequest {
+            store: true,
+            is_stored_in_part,
+            ..self.request.clone()
+        };
+        self.pinned(admin).repair_messages(request).await.map(drop)
+    }
+
+    /// Returns the response with what is known to be appended, also after an error.
+    async fn run(
+        &self,
+        admin: &Admin,
+        has_level_6: bool,
+    ) -> (RepairMessagesResponse, Result<(), CallError>) {
+        let admin = self.pinned(admin);
+        let mut response = self.response.clone();
+        let result = if has_level_6 {
+            self.call_until_finished(&admin, &mut response).await
+        } else {
+            before_level_6::execute(&admin, &self.request, &mut response).await
+        };
+        (response, result)
+    }
+
+    async fn call_until_finished(
+        &self,
+        admin: &Admin,
+        response: &mut RepairMessagesResponse,
+    ) -> Result<(), CallError> {
+        for _ in 0..CALLS_MAX {
+            let next = admin.repair_messages(self.request.clone()).await?;
+            if next.was_known || self.request.finish {
+                // Its other counts are only about the rest.
+                response.is_finished = next.is_finished;
+                response.appended = response.appended.max(next.appended);
+                for planned in &mut response.destinations {
+                    let done = next.destinations.iter().find(|it| it.name == planned.name);
+                    planned.first_sequence = done.map_or(0, |it| it.first_sequence);
+                }
+            } else {
+                *response = next;
+            }
+            if response.is_finished {
+                return Ok(());
+            }
+        }
+        let text = format!(
+            "the repair is not finished after {CALLS_MAX} calls, because its messages keep changing"
+        );
+        Err(refused(Failure::new(Reason::Stale, text)))
+    }
+}

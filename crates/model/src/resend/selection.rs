@@ -1,0 +1,185 @@
+//! Finds the sequences that a repair is about.
+
+use std::collections::BTreeMap;
+
+use ordo_client::{Admin, CallError};
+use ordo_wire::status::Failure;
+
+use super::{MESSAGES_MAX, Selected};
+use crate::browse::{Filter, Listing, Paging};
+use crate::{dead_letters, instance, refused};
+
+/// Dead letters in one call of their list.
+const LISTED_AT_ONCE: u32 = 1_000;
+
+/// What a filter has matched.
+#[derive(Default)]
+pub(super) struct Matches {
+    pub(super) by_interface: BTreeMap<String, Selected>,
+    pub(super) time_range: Option<(u64, u64)>,
+    pub(super) notes: Vec<String>,
+}
+
+impl Matches {
+    pub(super) async fn find(
+        admin: &Admin,
+        filter: &Filter,
+        calls_max: usize,
+    ) -> Result<Self, CallError> {
+        // Each list of keys would leave an audit row.
+        let reader = if filter.has_contents() {
+            admin.clone()
+        } else {
+            admin.clone().without_contents()
+        };
+        let mut listing = Listing::new(
+            filter,
+            &Paging {
+                limit: u32::MAX,
+                ..Paging::default()
+            },
+        )?;
+        let mut found = Self::default();
+        let mut count = 0;
+        for _ in 0..calls_max {
+            let has_more = listing.advance(&reader).await?;
+            for row in listing.take_rows() {
+                let at = row.listed_at_ms();
+                found.time_range = Some(found.time_range.map_or((at, at + 1), |(from, before)| {
+                    (from.min(at), before.max(at + 1))
+                }));
+                let new = Selected {
+                    interface: row.interface.clone(),
+                    instance: row.instance,
+                    ..Selected::default()
+                };
+                found
+                    .by_interface
+                    .entry(row.interface)
+                    .or_insert(new)
+                    .sequences
+                    .push(row.sequence);
+                count += 1;
+            }
+            if count > MESSAGES_MAX {
+                let text = format!(
+                    "more than {MESSAGES_MAX} messages match, and at most {MESSAGES_MAX} are allowed at once; select fewer \
+                     interfaces, or narrow the time range and begin with the oldest part"
+                );
+                return Err(refused(Failure::field("filter", text)));
+            }
+            if !has_more {
+                break;
+            }
+        }
+        let page = listing.into_page();
+        found.notes = page.notes;
+        if !page.continue_cursor.is_empty() {
+            let text = "The search stopped before the end of the time range, so older messages may match as well. \
+                        Narrow the time range.";
+            found.notes.push(text.to_owned());
+        }
+        Ok(found)
+    }
+}
+
+pub(super) async fn interfaces_of(
+    admin: &Admin,
+    filter: &Filter,
+) -> Result<Vec<ordo_client::proto::Interface>, CallError> {
+    match filter.interface.as_str() {
+        "" => admin.all_interfaces(&filter.prefix).await,
+        name => Ok(vec![admin.get_interface(name).await?]),
+    }
+}
+
+/// Some of the interfaces that a filter covers, without sequences.
+pub(super) async fn in_scope(
+    admin: &Admin,
+    filter: &Filter,
+    is_wanted: impl Fn(&ordo_client::proto::Interface) -> bool,
+) -> Result<Vec<Selected>, CallError> {
+    Ok(interfaces_of(admin, filter)
+        .await?
+        .into_iter()
+        .filter(is_wanted)
+        .map(|it| Selected::of(&it, Vec::new()))
+        .collect())
+}
+
+impl Selected {
+    /// Sequences of an interface that was read.
+    pub fn of(interface: &ordo_client::proto::Interface, sequences: Vec<u64>) -> Self {
+        Self {
+            interface: interface.name.clone(),
+            instance: instance::of(interface),
+            sequences,
+            places: Vec::new(),
+        }
+    }
+
+    /// One dead letter. The destination is empty for that of a stage.
+    pub fn dead_letter(interface: &str, instance: &str, sequence: u64, destination: &str) -> Self {
+        Self {
+            interface: interface.to_owned(),
+            instance: instance.to_owned(),
+            sequences: vec![sequence],
+            places: vec![destination.to_owned()],
+        }
+    }
+
+    /// Adds dead letters to a list that is in order of interfaces.
+    pub fn add_to(self, list: &mut Vec<Self>) {
+        match list.last_mut() {
+            Some(last) if last.interface == self.interface => {
+                last.sequences.extend(self.sequences);
+                last.places.extend(self.places);
+            }
+            _ => list.push(self),
+        }
+    }
+
+    /// The dead letters of a selection that are neither parked nor being redriven. Fails if they are more than
+    /// [`MESSAGES_MAX`].
+    pub async fn dead_letters(
+        admin: &Admin,
+        selection: &dead_letters::Selection,
+    ) -> Result<Vec<Self>, CallError> {
+        let reader = if selection.filter.key.is_empty() {
+            admin.clone().without_contents()
+        } else {
+            admin.clone()
+        };
+        let mut selected = Vec::new();
+        let mut cursor = String::new();
+        let mut count = 0;
+        while count <= MESSAGES_MAX {
+            let page = selection.page(&reader, &cursor, LISTED_AT_ONCE, 1).await?;
+            for row in page
+                .dead_letters
+                .iter()
+                .filter(|row| row.redriven_as == 0 && !row.parked)
+            {
+                Self::dead_letter(
+                    &row.interface,
+                    &row.instance,
+                    row.sequence,
+                    &row.destination,
+                )
+                .add_to(&mut selected);
+                count += 1;
+            }
+            cursor = page.next_cursor;
+            if cursor.is_empty() && count <= MESSAGES_MAX {
+                if count == 0 {
+                    crate::query::require_interfaces(admin, &selection.prefix).await?;
+                }
+                return Ok(selected);
+            }
+        }
+        let text = format!(
+            "more than {MESSAGES_MAX} dead letters match, which is the limit of one repair; select fewer"
+        );
+        Err(refused(Failure::field("filter", text)))
+    }
+}

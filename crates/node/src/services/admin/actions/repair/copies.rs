@@ -1,0 +1,304 @@
+//! Decides what a repair makes of one selected origin, and notes what it leaves out.
+
+use super::families::{Family, Member};
+use super::plan::{Planner, note};
+use super::standing::Standing;
+use ordo_core::{
+    DestinationSet, EditStart, MessageKey, OperatorEdit, RepairCopy, RepairRedrive, Status,
+    WaitingPlace,
+};
+use ordo_wire::v1::{RepairKind, RepairReason, RepairSelection};
+use std::collections::BTreeMap;
+
+impl Planner<'_> {
+    /// The redrives of a family's selected dead letters, each with the destinations that await it.
+    pub(super) fn redrives_of(
+        &mut self,
+        family: &Family,
+        standings: &[Standing<'_>],
+    ) -> Vec<(RepairRedrive, DestinationSet)> {
+        let mut redrives = Vec::new();
+        for member in family.selected() {
+            let sequence = member.message.sequence;
+            let mut left_out = Some(RepairReason::NoDeadLetter);
+            for (copy, awaiting) in &member.waiting {
+                let is_unreleased = copy.at.is_in_place(self.snapshot.basis.watermark);
+                let has_failed = copy.place == WaitingPlace::Failed
+                    || is_unreleased && matches!(member.status, Status::Failed(_));
+                if !has_failed || !self.dead_letters.contains(&copy.at) {
+                    continue;
+                }
+                let reached: Vec<_> = standings
+                    .iter()
+                    .filter(|standing| awaiting.contains(standing.target.number))
+                    .collect();
+                let in_place = is_unreleased
+                    && !reached
+                        .iter()
+                        .any(|standing| self.must_follow(standing, copy));
+                match self.judge_redrive(family, member, &reached, in_place) {
+                    Ok(warning) => {
+                        left_out = None;
+                        if let Some(warning) = warning {
+                            note(&mut self.plan.response.outdated, warning, sequence);
+                        }
+                        let redrive = RepairRedrive {
+                            at: copy.at,
+                            edits: copy.body.edits(),
+                            in_place,
+                            edit: None,
+                        };
+                        redrives.push((redrive, *awaiting));
+                    }
+                    Err(reason) => left_out = left_out.and(Some(reason)),
+                }
+            }
+            if let Some(reason) = left_out {
+                note(&mut self.plan.response.left_out, reason, sequence);
+            }
+        }
+        redrives
+    }
+
+    /// Returns a warning, or the reason to leave the dead letter out.
+    fn judge_redrive(
+        &self,
+        family: &Family,
+        member: &Member,
+        reached: &[&Standing<'_>],
+        in_place: bool,
+    ) -> Result<Option<RepairReason>, RepairReason> {
+        let request = self.request;
+        if request.from_original && !family.original_bytes.contains_key(&0) {
+            return Err(RepairReason::NotKept);
+        }
+        if (request.from_original || request.has_contents) && !family.has_room_for_edits() {
+            return Err(RepairReason::EditsFull);
+        }
+        let undone = reached.iter().find_map(|standing| {
+            if standing.newest.message.body != member.message.body {
+                Some(RepairReason::Replaced)
+            } else {
+                (request.from_original && standing.is_edited).then_some(RepairReason::Edited)
+            }
+        });
+        let is_held = reached
+            .iter()
+            .all(|standing| standing.target.state.operator_hold().is_some());
+        match undone {
+            Some(reason) if request.selection() != RepairSelection::Named => Err(reason),
+            None if !in_place && !is_held && self.awaits_key(member) => {
+                Ok(Some(RepairReason::KeyUnknown))
+            }
+            undone => Ok(undone),
+        }
+    }
+
+    /// Says in the lineage of a copy's source what is reprocessed: the original, an edit, or the request's contents.
+    fn choose_contents(
+        &self,
+        copy: &mut RepairCopy,
+        standing: &Standing<'_>,
+    ) -> Result<(), RepairReason> {
+        let mut edit = standing.reprocessable_edit.cloned();
+        if self.request.has_contents {
+            let key = MessageKey::new(&self.request.key).or(standing
+                .newest
+                .details
+                .starting_key()
+                .cloned());
+            edit = Some(OperatorEdit {
+                number: 0,
+                key,
+                start: EditStart::FirstStage,
+            });
+        }
+        if let Some(EditStart::Stage { chosen, .. }) = edit.as_ref().map(|edit| &edit.start)
+            && chosen.intersection(copy.destinations) == DestinationSet::NONE
+        {
+            return Err(RepairReason::Edited);
+        }
+        if edit.is_some() || copy.source.lineage.is_some() {
+            copy.source.lineage.get_or_insert_default().edit = edit.map(Box::new);
+        }
+        Ok(())
+    }
+
+    /// Merges copies for single destinations into one for each edit that is in force, and one for the original.
+    fn by_version(
+        &self,
+        copies: Vec<RepairCopy>,
+        standings: &[Standing<'_>],
+        reasons: &mut Vec<RepairReason>,
+    ) -> Vec<RepairCopy> {
+        let standing_of = |copy: &RepairCopy| {
+            standings
+                .iter()
+                .find(|standing| copy.destinations.contains(standing.target.number))
+        };
+        let Some(newest) = copies
+            .iter()
+            .max_by_key(|copy| copy.source.sequence)
+            .and_then(standing_of)
+        else {
+            return Vec::new();
+        };
+        let mut versions = BTreeMap::new();
+        for copy in copies {
+            let own = standing_of(&copy).filter(|standing| {
+                let has_version =
+                    !standing.was_passed() || standing.newest.details.resend_of.is_some();
+                has_version && !self.request.has_contents
+            });
+            let standing = own.unwrap_or(newest);
+            let number = standing.reprocessable_edit.map(|edit| edit.number);
+            versions
+                .entry(number)
+                .or_insert((standing, Vec::new()))
+                .1
+                .push(copy);
+        }
+        let mut chosen = Vec::new();
+        let mut served = DestinationSet::NONE;
+        for (standing, copies) in versions.into_values().rev() {
+            let copy = merged(copies, standings).and_then(|mut copy| {
+                // They await one copy together, which a newer edit replaces.
+                if copy.destinations.intersection(served) != DestinationSet::NONE {
+                    return Err(RepairReason::Edited);
+                }
+                if self.request.kind() == RepairKind::Reprocess {
+                    self.choose_contents(&mut copy, standing)?;
+                }
+                served = served.union(copy.destinations);
+                Ok(copy)
+            });
+            match copy {
+                Ok(copy) => chosen.push(copy),
+                Err(reason) => reasons.push(reason),
+            }
+        }
+        chosen
+    }
+
+    /// The new copies of a family, if it is selected. Notes what is left out.
+    pub(super) fn copies_of(
+        &mut self,
+        family: &Family,
+        standings: &[Standing<'_>],
+    ) -> Vec<RepairCopy> {
+        let mut selected = family.selected().map(|it| it.message.sequence);
+        let Some(sequence) = selected.next_back() else {
+            return Vec::new();
+        };
+        for earlier in selected {
+            note(
+                &mut self.plan.response.left_out,
+                RepairReason::LaterCopy,
+                earlier,
+            );
+        }
+        // New routing must not take it to another destination than the one for which it was withdrawn or edited.
+        let is_guarded = self.request.kind() == RepairKind::Reprocess
+            && self.request.selection() != RepairSelection::Named;
+        let decision = standings.iter().filter_map(Standing::decision).min();
+        let (mut copies, mut reasons, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+        for standing in standings
+            .iter()
+            .filter(|it| self.named.contains(it.target.number))
+        {
+            let was_meant =
+                !standing.was_passed() || self.request.selection() == RepairSelection::Differing;
+            let elsewhere = if was_meant { None } else { decision };
+            match (
+                standing.judge(self.request),
+                elsewhere.filter(|_| is_guarded),
+            ) {
+                (Err(reason), _) | (_, Some(reason)) => reasons.push(reason),
+                (Ok(approval), None) => {
+                    let mut copy = copy_for(standing, approval.source);
+                    if self.request.selection() == RepairSelection::Missing {
+                        copy.replaces = standing.refused_copies_of(approval.source);
+                    }
+                    copies.push(copy);
+                    warnings.extend(elsewhere.or(approval.warning));
+                }
+            }
+        }
+        if is_guarded && decision.is_none() && !copies.is_empty() {
+            // The filter has matched it elsewhere, and the stages may now route it to these.
+            let passed = standings.iter().filter(|standing| {
+                let was_named = self.request.selection() == RepairSelection::Differing
+                    && standing.newest.is_selected;
+                standing.was_passed() && (was_named || self.named.contains(standing.target.number))
+            });
+            copies.extend(passed.map(|standing| copy_for(standing, standing.newest)));
+        }
+        if self.request.kind() != RepairKind::Resend {
+            copies = self.by_version(copies, standings, &mut reasons);
+        }
+        let response = &mut self.plan.response;
+        let reason = reasons
+            .into_iter()
+            .min()
+            .unwrap_or(RepairReason::NoDestination);
+        if copies.is_empty() {
+            note(&mut response.left_out, reason, sequence);
+            return copies;
+        }
+        let misses_edit =
+            self.request.kind() == RepairKind::Edit && reason == RepairReason::NotDelivered;
+        if reason < RepairReason::NotDelivered
+            || reason == RepairReason::HistoryExpired
+            || misses_edit
+        {
+            note(&mut response.partly_left_out, reason, sequence);
+        }
+        if let Some(warning) = warnings.into_iter().min() {
+            note(&mut response.outdated, warning, sequence);
+        }
+        copies
+    }
+}
+
+/// A copy for one destination.
+pub(super) fn copy_for(standing: &Standing<'_>, source: &Member) -> RepairCopy {
+    RepairCopy {
+        source: source.message.clone(),
+        rejected: standing.rejected.clone(),
+        edit: None,
+        destinations: DestinationSet::of(standing.target.number),
+        replaces: Vec::new(),
+        is_repeat: false,
+    }
+}
+
+/// One copy in place of several, which replaces their waiting copies, and so also goes to whoever else awaits those.
+fn merged(copies: Vec<RepairCopy>, standings: &[Standing<'_>]) -> Result<RepairCopy, RepairReason> {
+    let approved: DestinationSet = copies
+        .iter()
+        .flat_map(|it| it.destinations.numbers())
+        .collect();
+    let copy = copies.into_iter().max_by_key(|it| it.source.sequence);
+    let mut copy = copy.ok_or(RepairReason::NoDestination)?;
+    copy.destinations = DestinationSet::NONE;
+    let mut needed = approved;
+    while let Some(standing) = standings.iter().find(|it| {
+        needed.contains(it.target.number) && !copy.destinations.contains(it.target.number)
+    }) {
+        if let Some(reason) = standing
+            .decision()
+            .filter(|_| !approved.contains(standing.target.number))
+        {
+            return Err(reason);
+        }
+        copy.destinations.insert(standing.target.number);
+        copy.rejected.extend(&standing.rejected);
+        for (waiting, awaiting) in &standing.waiting {
+            needed = needed.union(*awaiting);
+            copy.replaces.push((waiting.at, waiting.body.edits()));
+        }
+    }
+    copy.replaces.sort_unstable();
+    copy.replaces.dedup();
+    Ok(copy)
+}

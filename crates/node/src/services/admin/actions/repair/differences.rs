@@ -1,0 +1,271 @@
+//! Compares what has become of a repair's copies with what its preview announced. It reads nothing itself.
+//!
+//! A preview announces that each copy reaches the destinations that it was made for, under the key that it had or started
+//! with, and before everything that the repair has put behind it. All of that follows from the copy's lineage and from
+//! the earlier versions, so no preview is stored.
+
+use super::families::{Families, Family, Snapshot};
+use super::plan::LISTED_MAX;
+use super::standing::{Standing, State, Version};
+use ordo_core::{
+    DestinationNumber, MessageKey, RepairCheck, RepairVerdict, Sequence, Status, WaitingPlace,
+};
+use ordo_wire::v1::{self, DifferenceKind, RepairDifference};
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) struct Differences<'a> {
+    snapshot: &'a Snapshot,
+    /// By origin, destination and kind.
+    found: BTreeMap<(u64, String, i32), RepairDifference>,
+    /// The sequences under which later origins reach a destination last, for each key and for all keys (`None`).
+    later: BTreeMap<(DestinationNumber, Option<&'a MessageKey>), BTreeSet<Sequence>>,
+}
+
+impl<'a> Differences<'a> {
+    /// The members in the runs of the check are selected. There are no families if they were too many to read.
+    pub(super) async fn find(
+        snapshot: &'a Snapshot,
+        check: &RepairCheck,
+        families: Option<&'a Families>,
+    ) -> RepairVerdict {
+        let mut differences = Self {
+            snapshot,
+            found: BTreeMap::new(),
+            later: BTreeMap::new(),
+        };
+        let mut unknown = Some(check.waits_for);
+        if let Some(families) = families {
+            unknown = families.missing.first().copied();
+            for family in families.by_origin.values().rev() {
+                tokio::task::coop::consume_budget().await;
+                differences.compare(family);
+            }
+        }
+        if let Some(sequence) = unknown {
+            differences.add_everywhere(DifferenceKind::Unknown, Sequence::ZERO, sequence);
+        }
+        if let Some(origin) = check.abandoned_after {
+            differences.add_everywhere(DifferenceKind::Abandoned, origin, Sequence::ZERO);
+        }
+        differences.into_verdict()
+    }
+
+    /// Takes the families in descending order of origin.
+    fn compare(&mut self, family: &'a Family) {
+        let mut gained = Vec::new();
+        let mut rerouted = BTreeSet::new();
+        for target in &self.snapshot.targets {
+            let standing = Standing::of(self.snapshot, family, target);
+            let first = standing.copies.iter().position(|copy| {
+                copy.member.is_selected && copy.member.details.planned_as().is_some()
+            });
+            let (before, checked) = standing
+                .copies
+                .split_at(first.unwrap_or(standing.copies.len()));
+            if !was_passed(before) {
+                let lost = checked
+                    .iter()
+                    .filter(|copy| copy.state == Some(State::Passed));
+                rerouted.extend(lost.map(|copy| copy.member.details.planned_as()));
+            }
+            let found = [
+                of_contents(
+                    before,
+                    checked,
+                    target.state.extension.repair_hold.is_some(),
+                ),
+                of_repeat(checked),
+                self.of_order(family, target.number, checked),
+            ];
+            for (kind, copy) in found.into_iter().flatten() {
+                let sequence = copy.member.message.sequence;
+                let difference = RepairDifference {
+                    kind: kind.into(),
+                    destination: target.name.clone(),
+                    origin: copy.member.message.body.origin().0,
+                    sequence: sequence.0,
+                    has_history_expired: !family.has_origin(),
+                    has_earlier_version: standing.may_have_arrived_before()
+                        || standing.copies.iter().any(|other| {
+                            other.member.message.sequence < sequence && arrives(other)
+                        }),
+                };
+                if kind == DifferenceKind::RoutedHere {
+                    gained.push((copy.member.details.planned_as(), difference));
+                } else {
+                    self.add(difference);
+                }
+            }
+            if let Some(last) = standing.copies.iter().rfind(|copy| arrives(copy)) {
+                let message = &last.member.message;
+                for key in [None, message.key.as_ref()] {
+                    self.later
+                        .entry((target.number, key))
+                        .or_default()
+                        .insert(message.sequence);
+                }
+            }
+        }
+        // A further destination alone is what the operator has asked for by naming it.
+        for (planned_as, difference) in gained {
+            if rerouted.contains(&planned_as) {
+                self.add(difference);
+            }
+        }
+    }
+
+    /// The planner has repeated, moved or counted the later messages of the keys that it knew. So if a copy was planned as
+    /// 8 and goes out as 12, only those between 8 and 12 are unannounced, but under a new key all before 12 are.
+    fn of_order(
+        &self,
+        family: &Family,
+        number: DestinationNumber,
+        checked: &[Version<'a>],
+    ) -> Option<(DifferenceKind, Version<'a>)> {
+        let copy = *checked.iter().rfind(|copy| arrives(copy))?;
+        let details = &copy.member.details;
+        let planned_as = details.planned_as()?;
+        let key = details.key.as_ref();
+        let mut earlier = family
+            .members
+            .iter()
+            .filter(|member| member.message.sequence < planned_as);
+        let is_new_key = if key.is_some() {
+            key != details.starting_key()
+                && !earlier.any(|member| member.message.key.as_ref() == key)
+        } else {
+            earlier
+                .rfind(|member| member.status == Status::Ready)
+                .is_some_and(|member| member.message.key.is_some())
+        };
+        let from = if is_new_key {
+            Sequence::ZERO
+        } else {
+            planned_as
+        };
+        let later = self.later.get(&(number, key));
+        if later.is_some_and(|sequences| {
+            sequences
+                .range(from..copy.member.message.sequence)
+                .next()
+                .is_some()
+        }) {
+            return Some((DifferenceKind::OutOfOrder, copy));
+        }
+        (is_new_key && copy.member.message.body.origin() < self.snapshot.forgotten_through)
+            .then_some((DifferenceKind::Unknown, copy))
+    }
+
+    fn add(&mut self, difference: RepairDifference) {
+        self.found.insert(
+            (
+                difference.origin,
+                difference.destination.clone(),
+                difference.kind,
+            ),
+            difference,
+        );
+    }
+
+    fn add_everywhere(&mut self, kind: DifferenceKind, origin: Sequence, sequence: Sequence) {
+        for target in &self.snapshot.targets {
+            self.add(RepairDifference {
+                kind: kind.into(),
+                destination: target.name.clone(),
+                origin: origin.0,
+                sequence: sequence.0,
+                ..Default::default()
+            });
+        }
+    }
+
+    fn into_verdict(self) -> RepairVerdict {
+        let mut counts = BTreeMap::new();
+        for difference in self.found.values() {
+            *counts.entry(difference.destination.clone()).or_default() += 1;
+        }
+        let listed = v1::InterfaceRepair {
+            differences: self.found.into_values().take(LISTED_MAX).collect(),
+            ..Default::default()
+        };
+        RepairVerdict {
+            counts,
+            differences: listed.encode_to_vec(),
+        }
+    }
+}
+
+/// True if the destination has received a copy, or is about to.
+fn arrives(copy: &Version<'_>) -> bool {
+    matches!(
+        copy.state,
+        Some(
+            State::Delivered
+                | State::Rejected
+                | State::Dismissed
+                | State::Waiting(WaitingPlace::Released)
+        )
+    )
+}
+
+/// True if the stages had kept the message from the destination before the repair.
+fn was_passed(before: &[Version<'_>]) -> bool {
+    before
+        .last()
+        .is_some_and(|earlier| earlier.state == Some(State::Passed))
+}
+
+/// Compares the newest version with the one before the repair. Sending an old version again does not change that.
+fn of_contents<'a>(
+    before: &[Version<'a>],
+    checked: &[Version<'a>],
+    is_held: bool,
+) -> Option<(DifferenceKind, Version<'a>)> {
+    let copy = *checked.iter().rfind(|copy| !copy.is_resend)?;
+    let member = copy.member;
+    let was_passed = was_passed(before);
+    // A redriven message is the message itself, so giving it up is an ordinary decision.
+    let is_replacement = member.details.resend_of.is_some();
+    // A redriven message gets its first route and key, which only an operator who has held delivery wants to see.
+    let is_strict = is_replacement || is_held;
+    let has_new_key = || {
+        let key = member.message.key.as_ref();
+        let replaced = before.iter().rfind(|earlier| {
+            let details = &earlier.member.details;
+            earlier.member.status == Status::Ready || details.key.as_ref() != details.producer_key()
+        });
+        let mut earlier = replaced
+            .into_iter()
+            .chain(checked.iter().filter(|other| arrives(other)));
+        let starting_key = member.details.starting_key();
+        let has_left_start = is_strict && replaced.is_none() && starting_key.is_some();
+        (key.is_none() || key != starting_key)
+            && (has_left_start || earlier.any(|other| other.member.message.key.as_ref() != key))
+    };
+    let kind = match copy.state? {
+        State::Waiting(WaitingPlace::Failed | WaitingPlace::Parked) => DifferenceKind::Failed,
+        State::Cancelled | State::Discarded if is_replacement => DifferenceKind::Withdrawn,
+        State::Passed if was_passed && !checked.iter().any(arrives) => return None,
+        State::Passed if member.status == Status::Filtered => DifferenceKind::Filtered,
+        State::Passed if is_strict => DifferenceKind::RoutedElsewhere,
+        _ if !arrives(&copy) => return None,
+        _ if has_new_key() => DifferenceKind::KeyChanged,
+        _ if was_passed => DifferenceKind::RoutedHere,
+        _ => return None,
+    };
+    Some((kind, copy))
+}
+
+/// Without a repeat, the receiver may end with the earlier message that the repair has sent before it.
+/// A dismissed rejection says that the receiver has not filed the copy, whether that is a repeat or a new version.
+fn of_repeat<'a>(checked: &[Version<'a>]) -> Option<(DifferenceKind, Version<'a>)> {
+    let copy = *checked
+        .iter()
+        .rfind(|copy| copy.member.details.planned_as().is_some() || arrives(copy))?;
+    let is_withdrawn =
+        copy.is_resend && matches!(copy.state, Some(State::Cancelled | State::Discarded));
+    let is_dismissed =
+        copy.state == Some(State::Dismissed) && copy.member.details.resend_of.is_some();
+    (is_withdrawn || is_dismissed).then_some((DifferenceKind::Withdrawn, copy))
+}

@@ -1,0 +1,168 @@
+//! What the request of a repair means, and whether it is valid.
+
+use crate::services::admin::arguments::sequence_of;
+use bytes::Bytes;
+use ordo_core::limits::{DESTINATIONS_MAX, REPAIR_ID_BYTES_MAX, REPAIR_SEQUENCES_MAX};
+use ordo_wire::request::{check_bytes, message_key_of};
+use ordo_wire::status::Failure;
+use ordo_wire::v1::{self, Reason, RepairKind, RepairSelection};
+use prost::Message;
+
+/// True if it brings an operator's contents.
+pub(super) fn has_contents(request: &v1::RepairMessagesRequest) -> bool {
+    request.kind() == RepairKind::Edit || request.has_contents
+}
+
+/// True if its copies begin their stages again.
+pub(super) fn restarts(request: &v1::RepairMessagesRequest) -> bool {
+    request.kind() == RepairKind::Reprocess || request.from_original
+}
+
+/// The stored form of a request whose payload and headers are taken out.
+pub(super) fn encode(request: &v1::RepairMessagesRequest) -> Bytes {
+    let stored = v1::RepairMessagesRequest {
+        key: Bytes::new(),
+        store: false,
+        ..request.clone()
+    };
+    stored.encode_to_vec().into()
+}
+
+/// Reads a stored request that is to be continued.
+pub(super) fn decode(id: &str, bytes: &[u8]) -> Result<v1::RepairMessagesRequest, Failure> {
+    let state = match v1::RepairMessagesRequest::decode(bytes) {
+        Ok(request) if request.is_stored_in_part => {
+            "was interrupted before all its interfaces were stored, and has sent nothing; repeat its command, or"
+        }
+        Ok(request) if check(&request).is_ok() => return Ok(request),
+        _ => "has a stored request that cannot be read;",
+    };
+    let text = format!("repair {id:?} {state} give it up with `ordo repair abandon`");
+    Err(Failure::new(Reason::Held, text))
+}
+
+pub(super) fn check(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
+    let invalid = |field, text: String| Err(Failure::field(field, format!("{field} {text}")));
+    check_bytes("id", &request.id, REPAIR_ID_BYTES_MAX)?;
+    check_bytes("preview", &request.preview, REPAIR_ID_BYTES_MAX)?;
+    message_key_of(&request.key)?;
+    let kind = request.kind();
+    let most = if has_contents(request) {
+        1
+    } else {
+        REPAIR_SEQUENCES_MAX
+    };
+    if request.finish {
+        Ok(())
+    } else if kind == RepairKind::Unspecified || kind == RepairKind::HandBack && !request.dry_run {
+        invalid(
+            "kind",
+            format!(
+                "is {}; allowed: resend, reprocess, edit, redrive, and in a dry run hand-back",
+                request.kind
+            ),
+        )
+    } else if RepairSelection::try_from(request.selection).is_err() {
+        invalid(
+            "selection",
+            format!("is {}, which this node does not know", request.selection),
+        )
+    } else if request.selection() == RepairSelection::Missing
+        && (kind != RepairKind::Resend || request.repeat_later || request.destinations.len() != 1)
+    {
+        invalid(
+            "selection",
+            "is missing, which needs a resend to one destination, without repeat_later".to_owned(),
+        )
+    } else if request.id.is_empty() && !request.dry_run {
+        invalid(
+            "id",
+            format!("is empty; 1 to {REPAIR_ID_BYTES_MAX} bytes are allowed"),
+        )
+    } else if request.sequences.len() > most {
+        invalid(
+            "sequences",
+            format!(
+                "has {} values; at most {most} are allowed",
+                request.sequences.len()
+            ),
+        )
+    } else if request.destinations.len() > DESTINATIONS_MAX {
+        invalid(
+            "destinations",
+            format!(
+                "has {} names; at most {DESTINATIONS_MAX} are allowed",
+                request.destinations.len()
+            ),
+        )
+    } else if !(has_contents(request)
+        || request.payload.is_empty() && request.headers.is_empty() && request.key.is_empty())
+    {
+        invalid(
+            "payload",
+            "and headers are only for an edit, and so is key".to_owned(),
+        )
+    } else if request.has_contents && !matches!(kind, RepairKind::Reprocess | RepairKind::Redrive) {
+        invalid(
+            "has_contents",
+            "is only for reprocessing and redrives".to_owned(),
+        )
+    } else if request.from_original && (kind != RepairKind::Redrive || request.has_contents) {
+        invalid(
+            "from_original",
+            "is only for a redrive without new contents".to_owned(),
+        )
+    } else if request.store && (request.dry_run || has_contents(request))
+        || request.is_stored_in_part && !request.store
+    {
+        invalid(
+            "store",
+            "is not for a dry run or an edit, and is_stored_in_part needs it".to_owned(),
+        )
+    } else if kind == RepairKind::Redrive
+        && request.dead_letter_places.len() != request.sequences.len()
+    {
+        invalid(
+            "dead_letter_places",
+            format!(
+                "has {} values; it needs {}, one for each sequence",
+                request.dead_letter_places.len(),
+                request.sequences.len()
+            ),
+        )
+    } else if let Some(place) = request
+        .dead_letter_places
+        .iter()
+        .find(|place| **place as usize > request.destinations.len())
+    {
+        invalid(
+            "dead_letter_places",
+            format!(
+                "has {place}; at most {} is allowed, the number of destinations",
+                request.destinations.len()
+            ),
+        )
+    } else {
+        request.destinations.iter().try_for_each(|it| {
+            check_bytes("destinations", it, ordo_core::limits::NAME_BYTES_MAX)
+        })?;
+        request
+            .sequences
+            .iter()
+            .try_for_each(|it| sequence_of("sequences", *it).map(drop))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_stored_request_is_not_an_empty_repair() {
+        for bytes in [&b"\xff"[..], b""] {
+            assert!(
+                decode("a", bytes).is_err_and(|failure| failure.text.contains("cannot be read"))
+            );
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The repairs that are open, and the decisions about them.
+
+use ordo_model::browse::Filter;
+use ordo_model::instance;
+use ordo_model::repairs::OpenRepairs;
+use ordo_model::resend::Plan;
+use serde::Deserialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::Answer;
+use super::caller::Caller;
+use super::extract::Json;
+use crate::app::App;
+
+pub(super) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::default().routes(routes!(decide_repair))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct DecideRepair {
+    interface: String,
+    /// Give up what is left of the repair with this `id`.
+    abandon: Option<String>,
+    /// Complete the repair that is stored or has begun.
+    #[serde(default)]
+    finish: bool,
+    /// Accept the differences that were listed with this `plan_id`. The call fails with 409 if they have changed.
+    accept: Option<String>,
+}
+
+/// Show what is open of an interface's repairs, or decide about it
+///
+/// With `interface` alone it changes nothing. The status lists the interfaces that have an open repair.
+#[utoipa::path(post, path = "/api/v1/interface/open-repair", tag = "messages", request_body = DecideRepair,
+    responses((status = 200, description = "What is open afterward.", body = OpenRepairs)))]
+async fn decide_repair(caller: Caller, Json(body): Json<DecideRepair>) -> Answer<OpenRepairs> {
+    let admin = caller.admin();
+    // An empty name must not select all interfaces.
+    let interface = admin.get_interface(&body.interface).await?.name;
+    let scope = Filter {
+        interface,
+        ..Filter::default()
+    };
+    let open = OpenRepairs::read(&admin, &scope).await?;
+    if let Some(plan_id) = &body.accept {
+        instance::check_plan(Some(plan_id), &open.plan_id)?;
+        open.accept(&admin).await?;
+    }
+    if let Some(id) = &body.abandon {
+        open.abandon(&admin, id).await?;
+    }
+    if body.finish {
+        Plan::unfinished(&admin, &scope)
+            .await?
+            .execute(&admin, false, || true)
+            .await?;
+    }
+    Ok(Json(OpenRepairs::read(&admin, &scope).await?))
+}
