@@ -285,10 +285,11 @@ test("which messages got no acknowledgment, and which were rejected?", async () 
 test("a wrong mapping is found and repaired", async () => {
   const mapping = (code) => cluster.background(code, "work", "--stage=map", `--name=${code}`, `--exec=sed s/CBC/${code}/`);
   const wrong = mapping("WRONG");
-  for (const id of ["M1", "M2"]) await api.send("lab/map", order(id));
+  const send = (id) => api.send("lab/map", order(id), { "Ordo-Key": "P1" });
+  for (const id of ["M1", "M2"]) await send(id);
   await untilDelivered();
   await cluster.ordo("delivery", "hold", "lab/map");
-  await api.send("lab/map", order("M3"));
+  await send("M3");
   await until("the release", async () => (await cluster.json("interface", "show", "lab/map")).watermark === 3);
   await cluster.kill(wrong);
   await until("the worker's end", async () => !JSON.stringify(await cluster.json("clients", "--workers")).includes("WRONG"));
@@ -314,6 +315,11 @@ test("a wrong mapping is found and repaired", async () => {
   await untilDelivered();
   const right = ["M1", "M2", "M3"].map((id) => order(id).replace("CBC", "RIGHT"));
   assert.deepEqual(lab.received.slice(before), right);
+
+  await analyst.open("/messages?interface=lab/map");
+  await tick("lab/map #5");
+  await analyst.press("Resend selected");
+  assert.match(await analyst.text(), /also gets 1 later delivered message/);
 
   await analyst.open("/message?interface=lab/map&sequence=5");
   await analyst.follow("Edit and resend to lis");

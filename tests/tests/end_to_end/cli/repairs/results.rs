@@ -22,6 +22,14 @@ const REJECTS_ORDER: Rule = |text| {
 };
 const REPROCESS: &str = "ordo resend --prefix lab/ --reprocess --repeat-later --destination lis --destination ris --newer-than 1h";
 
+async fn until_expired(shell: &Shell, message: &str) {
+    let show = format!("ordo message show {message}");
+    eventually("the expiry", async || {
+        (shell.run(&show).await.0 != 0).then_some(())
+    })
+    .await;
+}
+
 /// One interface whose laboratory has been sent an order and its cancellation.
 struct Incident {
     shell: Shell,
@@ -123,19 +131,6 @@ impl Incident {
             .iter()
             .map(|difference| difference["kind"].clone())
             .collect()
-    }
-
-    async fn until_expired(&self, message: &str) {
-        eventually("the expiry", async || {
-            (self
-                .shell
-                .run(&format!("ordo message show {message}"))
-                .await
-                .0
-                != 0)
-                .then_some(())
-        })
-        .await;
     }
 
     async fn accept(&self) {
@@ -299,7 +294,7 @@ async fn the_order_is_unknown_once_later_records_have_expired() {
     )
     .await;
     let shell = &incident.shell;
-    incident.until_expired("lab/a 2").await;
+    until_expired(shell, "lab/a 2").await;
     for (line, status) in [
         ("lab/a 1 --dry-run", 0),
         ("--all --dry-run", 0),
@@ -313,6 +308,23 @@ async fn the_order_is_unknown_once_later_records_have_expired() {
             )
             .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_newest_version_is_unknown_once_its_record_has_expired() {
+    let shell = Shell::with_hour_ms(50).await;
+    // The dead letter at `ris` lets #1 outlive its edit, #3.
+    shell
+        .ok("ordo interface create a --destination lis --destination ris --keep-payload 1d --keep-records 24h &&
+            seq 2 | ordo produce a &&
+            ordo consume a --destination ris --exec 'grep -q 2 || exit 65' --count 1 &&
+            ordo consume a --destination lis --count 2 &&
+            printf edit | ordo resend a 1 --destination lis --payload - &&
+            ordo consume a --destination lis --count 1")
+        .await;
+    until_expired(&shell, "a 3").await;
+    let read = "ordo message read a 1 --newest --destination lis";
+    shell.says(read, 3, "newest version is unknown").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -417,12 +429,12 @@ async fn an_open_repair_keeps_its_messages_and_the_destinations_that_it_had_name
         .await;
     assert_eq!(incident.received().await, "");
     shell.ok("ordo interface create clock --keep-records 48h && echo x | ordo produce clock && ordo consume clock --count 1").await;
-    incident.until_expired("clock 1").await;
+    until_expired(shell, "clock 1").await;
     incident.deploy(RIGHT).await;
     incident.open().await;
     shell.ok("ordo repair again").await;
     assert_eq!(incident.received().await, "late!");
-    incident.until_expired("lab/a 3").await;
+    until_expired(shell, "lab/a 3").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
