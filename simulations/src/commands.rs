@@ -45,11 +45,12 @@ table! {
     // The gateway.
     TrackReplies | CountUnmatched => Actor(Gateway),
     // Repairs, and the leader when an hour of retention lasts a second.
-    RepairMessages | ManageRepair | ForgetFinished | ForgetIds => Actor(Repairs),
+    RepairMessages | ManageRepair | ForgetFinished => Actor(Repairs),
 
     Restore => NoActor("disasters apply it offline, without a leader"),
     DismissUnmatched | DismissOverdue => NoActor("the checks of the gateway need the problems that they would end"),
     HashState => NoActor("the checker compares the replicas itself"),
+    ForgetIds => NoActor("no message id expires within a run"),
     QuarantineInterface | RepairInterface => NoActor("they follow a broken invariant, which fails a run"),
     SkipDelivery | ResumeDelivery => NoActor("the operator makes the same decisions with Resolve"),
     DiscardDeadLetters => NoActor("the operator discards one at a time, through the same function of apply"),
