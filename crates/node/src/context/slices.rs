@@ -66,12 +66,15 @@ impl Context {
 
     /// A recent survey that reflects every operator action applied so far; `None` where this node does not lead.
     pub(crate) async fn survey(&self) -> Option<Arc<Survey>> {
-        let audited = |view: LeaderView<'_>| view.leads().then(|| view.state.audit().last);
-        let audit_number = self.ask(audited).await??;
+        let count_decisions = |view: LeaderView<'_>| view.leads().then(|| view.decision_count());
+        let decision_count = self.ask(count_decisions).await??;
         // Callers that wait for a slow survey share it.
         let asked = tokio::time::Instant::now();
         let mut last = self.overview.survey.lock().await;
-        if let Some(survey) = last.as_ref().filter(|it| it.is_valid(asked, audit_number)) {
+        if let Some(survey) = last
+            .as_ref()
+            .filter(|it| it.is_valid(asked, decision_count))
+        {
             return Some(Arc::clone(survey));
         }
         let allowed = self.admission.dead_letter_cap.allowed();
@@ -81,7 +84,7 @@ impl Context {
             .await?;
         let survey = self.visit_interfaces(survey, Survey::add).await?;
         // Without the leader's loops every stage would seem to lack workers.
-        self.ask(audited).await??;
+        self.ask(count_decisions).await??;
         let outdated = last.take();
         let finish = move |_: &_| {
             drop(outdated);

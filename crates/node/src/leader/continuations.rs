@@ -26,6 +26,8 @@ pub(super) struct Continuations {
     not_before: ClusterTime,
     /// Those whose repairs are to be checked. A task does that, because it reads the store.
     pub(super) repair_checks: BTreeSet<InterfaceId>,
+    /// The number of those checks that have ended.
+    pub(super) repair_checks_ended: u64,
 }
 
 impl Continuations {
@@ -33,8 +35,8 @@ impl Continuations {
     pub(super) fn follow(&mut self, interface: &Interface) {
         if interface.is_repair_check_due() {
             self.repair_checks.insert(interface.id);
-        } else {
-            self.repair_checks.remove(&interface.id);
+        } else if self.repair_checks.remove(&interface.id) {
+            self.repair_checks_ended += 1;
         }
         if has_work(interface) && !self.proposed.contains(&interface.id) {
             self.places += 1;

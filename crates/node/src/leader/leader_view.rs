@@ -78,6 +78,14 @@ impl LeaderView<'_> {
             .collect()
     }
 
+    /// A number that grows with each action of an operator, and with each check of a repair by this leader.
+    pub(crate) fn decision_count(&self) -> u64 {
+        let checks = self.loops.map_or(0, |(_, releaser)| {
+            releaser.continuations.repair_checks_ended
+        });
+        self.state.audit().last + checks
+    }
+
     /// The cluster's time.
     #[must_use]
     pub const fn cluster_time(&self) -> ClusterTime {

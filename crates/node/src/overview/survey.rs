@@ -27,8 +27,8 @@ pub(crate) struct Survey {
     /// When it began, in milliseconds since 1970.
     pub(crate) at_ms: u64,
     began: Instant,
-    /// The last audit row when it began. Every operator action leaves one.
-    audit_number: u64,
+    /// [`LeaderView::decision_count`] when it began.
+    decision_count: u64,
     dead_letters_allowed: u64,
     findings: usize,
     standstills: Arc<Standstills>,
@@ -65,7 +65,7 @@ impl Survey {
             rows: Vec::with_capacity(view.state.interface_count()),
             at_ms: view.wall_time.0,
             began: Instant::now(),
-            audit_number: view.state.audit().last,
+            decision_count: view.decision_count(),
             dead_letters_allowed,
             findings: 0,
             standstills,
@@ -95,9 +95,10 @@ impl Survey {
         self
     }
 
-    /// Returns true if it was recent at the time `asked`, and reflects the operator actions through this audit row.
-    pub(crate) fn is_valid(&self, asked: Instant, audit_number: u64) -> bool {
-        self.audit_number >= audit_number && asked < self.began + VALID_FOR
+    /// Returns true if it began after the time `asked`, or shortly before that with no decision since.
+    pub(crate) fn is_valid(&self, asked: Instant, decision_count: u64) -> bool {
+        asked < self.began
+            || (self.decision_count == decision_count && asked < self.began + VALID_FOR)
     }
 
     /// The numbers of problems and of affected interfaces, for every kind.
