@@ -51,7 +51,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         && message.resend_of > 0
     {
         crate::output::note(&format!(
-            "this withdraws only a copy of #{}; a version that was delivered stays in force",
+            "this withdraws only a copy of #{}; if an earlier version was delivered, it stays in force",
             message.origin
         ));
     }

@@ -64,11 +64,12 @@ impl Plan {
                 all if all == count => format!(" ({})", named.join(", ")),
                 _ => format!(" ({} and others)", named.join(", ")),
             };
-            format!(
-                "{start} {}: {}{which}.",
-                reason_text(reason),
-                counted(count, "message")
-            )
+            let cause = if reason == RepairReason::Replaced && self.repair.contents().is_some() {
+                "The edit overwrites a newer version than the one that was named".to_owned()
+            } else {
+                format!("{start} {}", reason_text(reason))
+            };
+            format!("{cause}: {}{which}.", counted(count, "message"))
         }))
     }
 
@@ -144,7 +145,7 @@ impl Plan {
                 |counts| counts.moved,
                 |name, count| {
                     format!(
-                        "{name} gets {} behind them, unchanged.",
+                        "{name} gets {} behind them. Those pass only the stages that they have left.",
                         counted(count, "later undelivered message")
                     )
                 },

@@ -201,6 +201,13 @@ async fn a_corrected_order_is_followed_by_its_cancellation() {
     let header_only = "ordo resend LAB 17 --destination lis --set-header ward=3";
     shell.says(header_only, 0, "#24").await;
     assert_eq!(shell.ok("ordo message read LAB 24").await.trim(), "order");
+    shell
+        .says(
+            &format!("{resend} --dry-run"),
+            0,
+            "The edit overwrites a newer version",
+        )
+        .await;
     shell.says(resend, 0, "#25").await;
     let waiting = shell.json("ordo message show LAB 25").await;
     assert_eq!(waiting["outcome"]["status"], "ready");
