@@ -30,6 +30,23 @@ pub(crate) async fn run<F: Future>(
     }
 }
 
+/// Makes the calls `0..count`, and returns the first error. No call starts after an error for which `stops` is true.
+pub(crate) async fn first_error<T, F: Future<Output = Result<T, CallError>>>(
+    count: usize,
+    in_flight_max: usize,
+    call: impl Fn(usize) -> F,
+    stops: fn(&CallError) -> bool,
+) -> Result<(), CallError> {
+    let mut first = None;
+    run(count, in_flight_max, call, |_, result| {
+        let is_last = result.as_ref().is_err_and(stops);
+        first = first.take().or(result.err());
+        is_last
+    })
+    .await;
+    first.map_or(Ok(()), Err)
+}
+
 /// Returns true if calls about other interfaces would fail in the same way.
 pub(crate) fn is_futile(error: &CallError) -> bool {
     // A quarantined interface is refused temporarily too, but says nothing about the others.

@@ -384,12 +384,6 @@ async fn decide(admin: &Admin, decisions: Vec<(&OpenRepair, Decision)>) -> Resul
         };
         async move { admin.end_repair(request).await }
     };
-    let mut first_error = None;
-    calls::run(decisions.len(), AT_ONCE, call, |_, result| {
-        let stops = result.as_ref().is_err_and(is_futile);
-        first_error = first_error.take().or(result.err());
-        stops
-    })
-    .await;
-    first_error.map_or(Ok(decisions.len() as u64), Err)
+    calls::first_error(decisions.len(), AT_ONCE, call, is_futile).await?;
+    Ok(decisions.len() as u64)
 }

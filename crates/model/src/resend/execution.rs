@@ -1,7 +1,6 @@
 //! Stores the plan of a repair on its interfaces, and executes it on each.
 
-use ordo_client::proto::end_repair_request::Decision;
-use ordo_client::proto::{EndRepairRequest, RepairMessagesRequest, RepairMessagesResponse};
+use ordo_client::proto::{RepairMessagesRequest, RepairMessagesResponse};
 use ordo_client::{Admin, CallError, Reason};
 use ordo_wire::status::Failure;
 
@@ -16,7 +15,8 @@ impl Plan {
     /// Repairs the interfaces, and returns the first error. A refusal does not stop the others. `goes_on` is called after
     /// each interface; once it has returned false, no other one is begun.
     ///
-    /// With `as_previewed`, an interface whose messages have changed since the plan is refused.
+    /// With `as_previewed`, an interface whose messages have changed since the plan is refused. In a repair of several
+    /// interfaces its part stays stored, so that the status shows it.
     pub async fn execute(
         &mut self,
         admin: &Admin,
@@ -37,8 +37,7 @@ impl Plan {
             part.request.only_as_previewed = as_previewed;
             "not attempted".clone_into(&mut part.error);
         }
-        let is_stored = self.has_level_7 && interfaces > 1;
-        if is_stored {
+        if self.has_level_7 && interfaces > 1 {
             store(admin, &parts).await?;
         }
         let mut results = Vec::new();
@@ -63,19 +62,6 @@ impl Plan {
                 .err()
                 .map(CallError::to_string)
                 .unwrap_or_default();
-            if is_stored
-                && result
-                    .as_ref()
-                    .is_err_and(|error| error.refusal().reason == Reason::Stale)
-                && part.response.appended == 0
-            {
-                // Its caller is told to plan again. If this fails, the status shows the stored part.
-                let request = EndRepairRequest {
-                    interface: part.request.interface.clone(),
-                    decision: Some(Decision::AbandonId(self.id.clone())),
-                };
-                let _ = part.pinned(admin).end_repair(request).await;
-            }
             first = first.and(result);
         }
         first
@@ -88,20 +74,8 @@ async fn store(admin: &Admin, parts: &[&mut Part]) -> Result<(), CallError> {
         return Ok(());
     };
     first.store(admin, true).await?;
-    let mut outcome = Ok(());
-    calls::run(
-        parts.len() - 1,
-        INTERFACES_AT_ONCE,
-        |index| parts[index + 1].store(admin, false),
-        |_, result| {
-            if outcome.is_ok() {
-                outcome = result;
-            }
-            outcome.is_err()
-        },
-    )
-    .await;
-    outcome?;
+    let store_other = |index: usize| parts[index + 1].store(admin, false);
+    calls::first_error(parts.len() - 1, INTERFACES_AT_ONCE, store_other, |_| true).await?;
     first.store(admin, false).await
 }
 

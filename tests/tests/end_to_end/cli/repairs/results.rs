@@ -3,7 +3,9 @@
 use std::sync::{Arc, Mutex};
 
 use ordo_client::proto::{NoteDeliveryRequest, RepairKind, RepairMessagesRequest};
-use ordo_client::{Admin, Outcome, Worker};
+use ordo_client::{Admin, Outcome, Reason, Worker};
+use ordo_model::browse::Filter;
+use ordo_model::resend::{Plan, Repair};
 use ordo_tests::{PATIENCE, eventually};
 
 use super::procedure::{commands, until_all};
@@ -179,7 +181,7 @@ async fn a_held_destination_gets_nothing_until_its_differences_are_repaired() {
                         "ordo repair show --wait 10m && ordo cancel lab/a {last} --destination lis"
                     ),
                     0,
-                    "only a copy of #2",
+                    "only a copy of #2; if an earlier version was delivered",
                 )
                 .await;
         }
@@ -557,4 +559,71 @@ async fn dismissing_the_rejection_of_a_repeat_is_a_difference() {
         .ok("ordo delivery dismiss lab/a 4 --destination lis")
         .await;
     assert_eq!(incident.kinds().await, ["withdrawn"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interface_whose_messages_change_during_a_repair_of_many_stays_in_the_status() {
+    let incident = Incident::new("lab/a", "", RIGHT).await;
+    let shell = &incident.shell;
+    shell.ok("ordo interface create lab/b --keep-payload 1d && echo x | ordo produce lab/b && ordo consume lab/b --count 1").await;
+    let filter = Filter {
+        prefix: "lab/".into(),
+        ..Filter::default()
+    };
+    let repair = Repair {
+        repeat_later: true,
+        ..RepairKind::Resend.into()
+    };
+    let mut plan = Plan::matching(&incident.admin, filter, repair, 100)
+        .await
+        .unwrap();
+    shell.ok("echo next | ordo produce lab/a --key P1").await;
+    assert_eq!(incident.received().await, "next!");
+
+    let refused = plan
+        .execute(&incident.admin, true, || true)
+        .await
+        .unwrap_err();
+    assert_eq!(refused.refusal().reason, Reason::Stale);
+    shell.says("ordo repair show", 4, "1 of 2 interfaces").await;
+    assert!(
+        shell
+            .run("ordo status")
+            .await
+            .1
+            .contains("unfinished repair")
+    );
+    shell
+        .says(
+            "ordo resend --finish --dry-run",
+            0,
+            "1 later delivered message",
+        )
+        .await;
+    shell
+        .ok("ordo resend --finish && ordo repair show && ordo consume lab/b --count 1")
+        .await;
+    assert_eq!(incident.received().await, "order! cancel! next!");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_forgets_a_repair_as_soon_as_it_is_checked() {
+    let shell = Shell::new().await;
+    shell.ok("ordo interface create lab --stage map --keep-payload 1d --keep-original && seq 2 | ordo produce lab").await;
+    shell
+        .says(
+            "ordo resend lab 1 --reprocess --destination default",
+            0,
+            "pass only the stages that they have left",
+        )
+        .await;
+    assert!(shell.run("ordo status").await.1.contains("not checked yet"));
+    let cluster = shell.nodes.cluster().unwrap();
+    let _worker = cluster
+        .worker()
+        .stage_sync("map", |_| Outcome::complete())
+        .start()
+        .unwrap();
+    shell.ok("ordo repair show --wait 10m").await;
+    assert!(!shell.run("ordo status").await.1.contains("repair"));
 }

@@ -52,6 +52,8 @@ struct Repair<'a> {
     progress: RepairProgress,
     /// The destination whose receiver is behind, and gets all that it lacks by the current plan.
     mends: Option<DestinationNumber>,
+    /// True if the repair has other interfaces too, and the cluster stores such repairs in advance.
+    is_stored_part: bool,
 }
 
 impl Operator {
@@ -84,11 +86,7 @@ impl Operator {
             return Err(Failure::from(&Refusal::RepairAbandoned));
         }
         if request.store && !request.finish {
-            let step = RepairStep::Store {
-                request: request::encode(&request),
-                id: request.id,
-            };
-            self.change(manage(snapshot.id, step)).await?;
+            self.change(store(snapshot.id, &request)).await?;
             return Ok(v1::RepairMessagesResponse::default());
         }
         let contents = v1::MessageEdit {
@@ -126,6 +124,7 @@ impl Operator {
         }
         let mut repair = Repair {
             operator: self,
+            is_stored_part: level >= FeatureLevel::V7 && request.interfaces > 1,
             request,
             edit,
             snapshot,
@@ -169,6 +168,14 @@ impl Operator {
 
 fn manage(interface: ordo_core::InterfaceId, step: RepairStep) -> Command {
     Command::ManageRepair(Box::new(ManageRepair { interface, step }))
+}
+
+fn store(interface: ordo_core::InterfaceId, request: &v1::RepairMessagesRequest) -> Command {
+    let step = RepairStep::Store {
+        request: request::encode(request),
+        id: request.id.clone(),
+    };
+    manage(interface, step)
 }
 
 impl Repair<'_> {
@@ -224,17 +231,7 @@ impl Repair<'_> {
                 self.check_start(&plan)?;
             }
             if is_stale && !self.request.dry_run {
-                if has_begun {
-                    self.mends = None;
-                    self.propose(
-                        RepairPart::End {
-                            moves_arrivals: false,
-                        },
-                        Vec::new(),
-                    )
-                    .await?;
-                }
-                let text = "the messages have changed since the dry run, so nothing was appended; repeat the dry run";
+                let text = self.give_up_stale(has_begun).await?;
                 return Err(Failure::new(Reason::Stale, text));
             }
             response.is_finished = plan.origins.is_empty()
@@ -259,6 +256,33 @@ impl Repair<'_> {
             return Err(Failure::new(Reason::Trimmed, text));
         }
         Ok(response)
+    }
+
+    /// Lets the interface go on after its messages have changed since the preview, and says what the operator can do.
+    async fn give_up_stale(&mut self, has_begun: bool) -> Result<&'static str, Failure> {
+        if has_begun {
+            self.mends = None;
+            self.propose(
+                RepairPart::End {
+                    moves_arrivals: false,
+                },
+                Vec::new(),
+            )
+            .await?;
+        }
+        if !self.is_stored_part {
+            return Ok(
+                "the messages have changed since the dry run, so nothing was appended; repeat the dry run",
+            );
+        }
+        // Other interfaces may be repaired already, so the status has to show this one even if the caller is gone.
+        self.operator
+            .change(store(self.snapshot.id, &self.request))
+            .await?;
+        Ok(
+            "the messages have changed since the dry run, so nothing was appended here and the repair stays unfinished; \
+            `ordo resend --finish --dry-run` shows what it would do now",
+        )
     }
 
     async fn plan(&self) -> Result<Plan, Failure> {
