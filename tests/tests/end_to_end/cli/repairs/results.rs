@@ -627,3 +627,20 @@ async fn the_status_forgets_a_repair_as_soon_as_it_is_checked() {
     shell.ok("ordo repair show --wait 10m").await;
     assert!(!shell.run("ordo status").await.1.contains("repair"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_keeps_its_key_although_the_copy_for_another_destination_has_none() {
+    let incident = Incident::new("lab/a", "", |text| WRONG(text).with_key("ward")).await;
+    let shell = &incident.shell;
+    shell.ok("seq 2 | ordo produce lab/a && ordo consume lab/a --destination lis --exec 'grep -q 2 || exit 65' --count 1").await;
+    incident.received().await;
+    incident.deploy(RIGHT).await;
+    shell
+        .ok("ordo resend lab/a 3 --reprocess --destination ris")
+        .await;
+    incident.open().await;
+    shell
+        .ok("ordo dlq redrive lab/a 3 --destination lis --repeat-later")
+        .await;
+    assert_eq!(incident.received().await, "1? 2?");
+}

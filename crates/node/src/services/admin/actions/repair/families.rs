@@ -159,7 +159,21 @@ impl Family {
         // What is parked under its old key would stay there without a message to wait for.
         let frees_old_key =
             self.may_hold_key && self.members.iter().any(|member| !member.waiting.is_empty());
-        if !keys.is_empty() && !frees_old_key || self.has_lost_key() {
+
+        // A version that is sent as it is keeps its key, even if a newer copy for another destination has none.
+        let keeps_key = match request.kind() {
+            RepairKind::Redrive => true,
+            RepairKind::Resend => {
+                !request.repeat_later && self.selected().all(|member| member.message.key.is_some())
+            }
+            _ => false,
+        };
+        let ignores_old_keys = if keys.is_empty() {
+            self.has_lost_key() && !keeps_key
+        } else {
+            !frees_old_key
+        };
+        if ignores_old_keys {
             return keys;
         }
         for member in &self.members {
