@@ -3,6 +3,10 @@
 //! An answer counts only under the current epoch, which keeps a former holder of the grant from moving the checkpoint
 //! (guarantee 6). An answer that interrupts delivery starts a new epoch too, so that answers to the deliveries already
 //! in flight behind it are refused and cannot skip a message.
+//!
+//! For example, the checkpoint is 6, and messages 7 and 8 are sent in epoch 3. The consumer asks to retry 7, which
+//! starts epoch 4. Its acknowledgment of 8 still carries epoch 3 and is refused. Acknowledgments are cumulative, so
+//! accepting it would move the checkpoint past 7, which the receiver has not accepted.
 
 use super::dead_letter::Failure;
 use super::{CommandContext, InterfaceContext};
@@ -128,6 +132,7 @@ impl InterfaceContext<'_> {
         reply: Option<Box<ReceiverReply>>,
     ) -> Result<(), Refusal> {
         let is_absent = reply.as_ref().is_some_and(|it| it.is_absent);
+        // If the answer describes an attempt, this says whether the message was sent and what the receiver replied.
         let attempt = match kind {
             AnswerKind::Behind { .. } => None,
             AnswerKind::Unavailable { sent, .. } if is_absent || reply.is_none() => {
@@ -143,7 +148,8 @@ impl InterfaceContext<'_> {
         };
         let before = self.destination(number).extension.replies.head;
         if let Some((sent, kind)) = attempt {
-            // The attempt to which a late reply belongs may not have been reported.
+            // A late reply belongs to the previous send, so it does not count as another one. If no send has been
+            // counted yet, the consumer never reported that send, and it is counted now.
             let is_late =
                 reply.as_ref().is_some_and(|it| it.is_late) && before.is_some_and(|it| it.sent > 0);
             self.count_attempt(number, sent && !is_late, kind);
@@ -244,8 +250,10 @@ impl InterfaceContext<'_> {
         self.event(head, EventKind::DeliveryRepeated, place, reason);
     }
 
-    /// Adds the attempts that got no answer to the history of a head that a destination is done with. An outage may cause
-    /// any number of them, so they are not written as they happen, and only those that the destination still has.
+    /// Writes the head's unanswered delivery attempts to its history, just before the checkpoint passes it.
+    ///
+    /// An outage can cause any number of such attempts, so they are not written as they happen. The destination
+    /// remembers its last `TRIES_MAX` attempts, and only the unanswered ones among those are written.
     pub(super) fn note_attempts(&mut self, number: DestinationNumber) {
         let interface = &*self.interface;
         let destination = &interface.destinations[usize::from(number.0)];
@@ -309,9 +317,10 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Suspends a destination, and voids the deliveries sent before.
+    /// Suspends a destination for `after_ms`, and invalidates the deliveries in flight.
     ///
-    /// The reason tells a later leader that checkpoint + 1 was tried and must be tried alone, so there is always one.
+    /// The stored reason is never empty, because its presence tells a later leader that checkpoint + 1 was already
+    /// tried and must be sent alone.
     pub(super) fn postpone(
         &mut self,
         number: DestinationNumber,
@@ -336,7 +345,8 @@ impl InterfaceContext<'_> {
         self.begin_epoch(number);
     }
 
-    /// Begins another epoch and turn: what was sent before is void, and decisions that have not seen this are refused.
+    /// Raises a destination's epoch and turn. Answers to earlier deliveries, and decisions that name an earlier turn,
+    /// are refused from now on.
     pub(super) fn begin_epoch(&mut self, number: DestinationNumber) {
         let rules = self.rules;
         let destination = self.destination(number);
@@ -371,8 +381,10 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Turns the message into a dead letter for this destination, which goes on behind it. At the dead letters' cap the
-    /// refusal changes nothing, not even the attempts: they are stored only with an answer that counted.
+    /// Turns the head into a dead letter for this destination, and moves the checkpoint past it.
+    ///
+    /// If the dead letters are over their cap, the command is refused and nothing changes, not even the count of
+    /// attempts.
     pub(super) fn reject_delivery(
         &mut self,
         number: DestinationNumber,

@@ -35,8 +35,11 @@ impl InterfaceContext<'_> {
         self.release();
     }
 
-    /// Counts and reports outcomes up to what is, or is about to be, a destination's checkpoint. `by` has moved it, if it
-    /// is about to move. Returns false if a slot is missing.
+    /// Counts a destination's unreported outcomes up to `checkpoint`, and reports them to watchers. If the step budget
+    /// runs out first, `reported_through` records where to continue.
+    ///
+    /// `by` is the decider if the caller is about to move the checkpoint to `checkpoint`, and `None` if the caller only
+    /// continues earlier work. Returns false if a slot is missing, which is a broken invariant.
     pub(super) fn report_outcomes(
         &mut self,
         number: DestinationNumber,
@@ -127,7 +130,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// The same for a number of them at most, without taking steps. Returns how many there were.
+    /// Like `pass_over`, but passes at most `most` sequences and does not use the step budget. Returns how many it
+    /// passed.
     fn pass_over_up_to(&mut self, number: DestinationNumber, most: u64) -> u64 {
         let interface = &mut *self.interface;
         let before = interface.destinations[usize::from(number.0)].checkpoint;
@@ -160,7 +164,8 @@ impl InterfaceContext<'_> {
             .saturating_sub(self.interface.finished_through().0);
         for _ in 0..self.take_steps(count) {
             let sequence = self.interface.finished_through().next();
-            // A repair may come here with a slot too many.
+            // The repair of a quarantined interface calls this on a state that may have a surplus slot. `sequence` then
+            // does not follow the last remembered message.
             if !self.interface.remembered.precedes(sequence) {
                 return self.broken(UNFINISHED);
             }
@@ -169,7 +174,7 @@ impl InterfaceContext<'_> {
             };
             self.finish_one(sequence, slot);
         }
-        // Most interfaces are idle most of the time.
+        // Free spare memory now, because most interfaces are idle most of the time and would keep it unused.
         self.interface.slots.release_memory();
         self.interface.release_ids();
     }
@@ -179,14 +184,16 @@ impl InterfaceContext<'_> {
         let corrects = self.interface.corrects(&slot);
         self.remember(sequence, &slot);
         if let Some(redriven) = slot.redrive_of() {
-            // A redrive that failed has already replaced its dead letter, under this key or another.
+            // Remove the dead letter only if it still points to this message. If the redrive failed too, a new dead
+            // letter has already replaced the old one, possibly under the same `DeadLetterKey`.
             if self.interface.dead_letters.redriven_as(*redriven) == Some(sequence) {
                 self.remove_dead_letter(*redriven);
             }
         }
         let derived = slot.origin() != sequence;
         if self.interface.config.keep_payload_hours > 0 {
-            // A repair may have to be repeated, and the dead letter that kept the original is gone.
+            // A copy that a repair appended keeps its body even if it was not delivered. The operator may have to
+            // repeat the repair, and the dead letter that kept the original contents is gone.
             let is_of_repair = || {
                 slot.details
                     .as_ref()

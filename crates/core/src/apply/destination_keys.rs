@@ -1,8 +1,18 @@
 //! Keys that are held for one destination, whose `on_failure` is `hold key`.
 //!
-//! A backlog may have millions of messages, so they are screened shortly before the destination gets them, and the leader
-//! sends nothing beyond. A message of a held key is parked for the destination. After the decision, a message that would
-//! overtake an earlier origin that has re-entered is moved to the tail likewise. Both leave a skip marker.
+//! When the receiver rejects a message, later messages with its key may already be released, and the backlog may be too
+//! long to search in one command. The backlog is therefore *screened* as the destination advances: each message is
+//! checked at most `SCREENED_AHEAD` sequences ahead of the checkpoint, and the leader sends only screened messages.
+//! Screening parks a message whose key is held. After the operator's decision, it moves a message to the tail if that
+//! message would overtake an earlier origin of its key that has re-entered. In both cases this destination gets a skip
+//! marker, and the other destinations get the message as usual.
+//!
+//! For example, messages 7, 9 and 3000 have key A, and the watermark and the last sequence are 5000.
+//!
+//! 1. The receiver rejects 7, which starts the hold of A. Screening covers 8 to 1031, and parks 9.
+//! 2. The operator retries. Messages 7 and 9 re-enter as 5001 and 5002, and the hold ends.
+//! 3. Screening later reaches 3000, which would overtake both, and moves it to 5003.
+//! 4. Screening stops once the destination has acknowledged 5003.
 
 use super::InterfaceContext;
 use crate::ids::{DeadLetterKey, DestinationNumber, Sequence};
@@ -15,13 +25,15 @@ use crate::mutation::EventKind;
 enum Screened {
     Passes,
     SetAside,
-    /// It can't be set aside now, and the destination stops before it.
+    /// The message must be parked or moved, but a cap is reached or no id is free. Delivery stops before it.
     Blocks,
 }
 
 impl InterfaceContext<'_> {
-    /// Holds the key of the head that a destination's receiver has refused, if it has one. Everything behind it is
-    /// screened again: what was sent of it is void.
+    /// Holds the key of a rejected head, if the message has a key and the destination holds keys.
+    ///
+    /// Screening restarts behind the head. That includes messages that were already sent, because the rejection starts
+    /// a new epoch, which invalidates those deliveries.
     pub(super) fn hold_refused_key(&mut self, number: DestinationNumber, sequence: Sequence) {
         let slot = self.interface.slot(sequence);
         let Some(key) = slot.and_then(|slot| slot.key()).cloned() else {
@@ -29,7 +41,8 @@ impl InterfaceContext<'_> {
         };
         let scope = Some(number);
         if self.interface.holds(scope).contains_key(&key) {
-            // An earlier origin, which had passed the hold.
+            // The key is already held. Screening let this message through because its origin is earlier than those of
+            // all held messages. It now joins the existing hold.
             self.park_failed(DeadLetterKey {
                 sequence,
                 destination: scope,
@@ -98,7 +111,8 @@ impl InterfaceContext<'_> {
             }
             self.park_for(number, at);
         } else if interface.overtakes_for(number, sequence, slot) {
-            // No cap applies: the dead letters that fill it may be behind this very message.
+            // The move creates a dead letter, but ignores their cap. The cap may be filled by dead letters whose
+            // redrives are queued behind this message, so waiting for capacity could deadlock.
             let Ok(block) = self.block_of_dead_letters(std::iter::once(at)) else {
                 self.leave_work();
                 return Screened::Blocks;

@@ -1,8 +1,21 @@
-//! Held keys: when a message fails, later messages of its key are parked until an operator decides (`ResolveKey`).
+//! Key holds: when a message fails, later messages with its key are parked until an operator decides (`ResolveKey`).
 //!
-//! Waiting in place would block all other keys too. So they are parked as dead letters when the watermark passes them,
-//! and leave skip markers. The decision appends them at the tail in one command and in order of origin, which preserves
-//! the order within the key.
+//! If these messages waited in place, they would block all other keys too. Instead, each becomes a dead letter when the
+//! watermark passes it, and leaves a skip marker. The operator's decision makes them *re-enter*: one command appends
+//! them at the tail as a *block* of consecutive new sequences. The block is sorted by origin, which preserves the order
+//! within the key.
+//!
+//! For example, messages 7, 9 and 10 have key A, 8 has key B, and 10 is the last sequence.
+//!
+//! 1. Message 7 fails. Its release starts the hold of A.
+//! 2. Message 8 is released normally and 9 is parked, while 10 is still in a stage.
+//! 3. The operator retries. Messages 7, 9 and 10 re-enter as 11, 12 and 13, and sequence 10 becomes a skip marker.
+//!    Message 10 has to move although it was never parked, because it would otherwise be delivered before 7 and 9.
+//!
+//! If the operator skips instead, 7 remains a dead letter, and 9 and 10 re-enter as 11 and 12.
+//!
+//! A `scope` of `None` means a hold for the whole interface. `Some` means a hold for one destination, which
+//! `destination_keys.rs` describes.
 
 use super::dead_letter::Failure;
 use super::report::Assigned;
@@ -22,7 +35,8 @@ pub(super) struct Reentry {
     pub(super) origin: Sequence,
     /// Its sequence until now.
     pub(super) sequence: Sequence,
-    /// The destination whose dead letter it is; `None` for a message of its own.
+    /// The destination for which the message is a dead letter. It is `None` for an unreleased message, and for a dead
+    /// letter of the whole interface.
     pub(super) destination: Option<DestinationNumber>,
     /// Its new id.
     message_id: MessageId,
@@ -43,14 +57,16 @@ impl CommandContext<'_> {
             sequence: held.failed,
             destination: scope,
         };
-        // An operator may have cancelled it.
+        // The failed message's dead letter may be gone, for example because an operator has canceled it.
         let is_there = context.interface.dead_letters.get(failed).is_some();
         match command.decision {
             Decision::Edit(_) if !is_there => return Err(Refusal::UnknownDeadLetter(failed)),
             Decision::Retry | Decision::Edit(_) if is_there => members.push(held.failed),
             _ => {}
         }
-        // A destination's backlog may be full because of this very hold. What it has not reached yet is moved when it does.
+        // A destination's hold needs neither step. Screening moves the key's other messages when the destination gets
+        // near them. A capacity check could refuse the decision forever, because the hold itself may be why the backlog
+        // is full.
         if scope.is_none() {
             members.extend(context.unreleased_of(&command.key));
             context.check_capacity(members.len())?;
@@ -67,7 +83,8 @@ impl CommandContext<'_> {
                 context.end_hold(None, command.key);
                 context.reenter(block);
             }
-            // In this order the destination never stops screening.
+            // The block must re-enter before the hold ends. Otherwise screening would stop in between and restart at
+            // the watermark, and unscreened messages in the backlog could overtake the block.
             Some(_) => context.as_one_block(|context| {
                 context.reenter(block);
                 context.end_hold(scope, command.key);
@@ -85,7 +102,8 @@ impl InterfaceContext<'_> {
     /// Prepares the release of a message with a key. Returns false if it can't be released yet.
     pub(super) fn release_keyed(&mut self, sequence: Sequence) -> bool {
         if self.keep_order_of_key(sequence).is_err() {
-            // The next attempt derives other ids.
+            // The message must move to the tail, but every id tried for its copy was in use. A `Continue` command will
+            // try again with different ids.
             self.leave_work();
             return false;
         }
@@ -96,8 +114,16 @@ impl InterfaceContext<'_> {
         true
     }
 
-    /// Holds the key of a failed message that is being released, parks a message whose key is held already, or moves one
-    /// behind the earlier origins of its key that have re-entered.
+    /// Preserves the order within a key when the watermark is about to pass a ready or failed message. A message that
+    /// was given up is left alone. For any other, the first rule that matches applies:
+    ///
+    /// 1. If the key is already held, the message is parked. `Interface::parks` has the exceptions.
+    /// 2. If the message has failed and the interface holds keys, a hold of its key begins.
+    /// 3. If the interface holds keys and an earlier origin with the same key has re-entered behind the message, the
+    ///    message moves to the tail. This rule applies from feature level 3 on.
+    ///
+    /// As an example of rule 3, messages 7 and 9 with key A re-enter as 11 and 12 while message 10 has no key yet. A
+    /// stage then gives 10 the key A. When the watermark reaches 10, that message moves to 13 and leaves a skip marker.
     fn keep_order_of_key(&mut self, sequence: Sequence) -> Result<(), Refusal> {
         let interface = &*self.interface;
         let Some(slot) = interface.slot(sequence) else {
@@ -142,8 +168,10 @@ impl InterfaceContext<'_> {
         self.interface.insert_hold(scope, key, held);
     }
 
-    /// Frees the failed message of a hold, and appends the parked ones that belong before it. The hold goes on as if that
-    /// message had been canceled.
+    /// Takes the failed message `at` out of its key hold, so that a repair can redrive it.
+    ///
+    /// Parked messages whose origin is not later than that of `at` re-enter now, so that they come before the redrive.
+    /// The key stays held for the other parked messages, as if the failed message had been canceled.
     pub(super) fn detach_failed(&mut self, at: DeadLetterKey, key: &MessageKey) {
         let scope = at.destination;
         let origin_of = |sequence| {
@@ -155,7 +183,7 @@ impl InterfaceContext<'_> {
             .parked(scope, key)
             .filter(|parked| origin_of(*parked) <= origin_of(at.sequence))
             .collect();
-        // Without free ids they stay parked, and so the key stays held.
+        // If no unused ids can be derived, the earlier messages stay parked, and so the key stays held.
         if let Ok(block) = self.block(scope, earlier) {
             self.reenter(block);
         }
@@ -184,7 +212,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Ends the hold of a key if nothing is kept for it any more: later messages would wait for no decision.
+    /// Ends the hold of a key if neither its failed message nor a parked one is left. An operator would have nothing to
+    /// decide, so later messages have no reason to wait.
     pub(super) fn end_empty_hold(&mut self, scope: Option<DestinationNumber>, key: MessageKey) {
         if self.interface.first_held_origin(scope, &key).is_none() {
             self.end_hold(scope, key);
@@ -227,8 +256,10 @@ impl InterfaceContext<'_> {
         self.interface.touch_slot(sequence);
     }
 
-    /// Unreleased messages of a key that may still be delivered. From feature level 3 on only the first ones of a long
-    /// window: the others move behind the block when they are released.
+    /// Returns the unreleased messages with this key that may still be delivered.
+    ///
+    /// From feature level 3 on, both the search and the result are limited in length. `keep_order_of_key` moves any
+    /// message that is left out to the tail when the watermark reaches it.
     fn unreleased_of(&self, key: &MessageKey) -> Vec<Sequence> {
         let rules = self.rules;
         let (looked_at, most) = match self.level >= FeatureLevel::V3 {
@@ -240,9 +271,11 @@ impl InterfaceContext<'_> {
         of_key.map(|(sequence, _)| sequence).take(most).collect()
     }
 
-    /// The messages that have to enter again because a stage now gives one of them a key: unreleased ones of that key
-    /// with earlier origins stand behind it, as after a hold. From feature level 3 on there are none: each moves once, at
-    /// its release.
+    /// Returns the messages that must re-enter because a stage is giving the assigned message a new `key`.
+    ///
+    /// If an earlier origin with that key has re-entered behind the assigned message, the assigned message would
+    /// overtake it. The result is then the assigned message and the key's unreleased messages with later origins. From
+    /// feature level 3 on the result is always empty, because `keep_order_of_key` moves each message at its release.
     pub(super) fn block_behind(
         &mut self,
         assigned: Assigned,
@@ -255,7 +288,8 @@ impl InterfaceContext<'_> {
         if self.level >= FeatureLevel::V3 || !interface.config.hold_key || slot.key() == Some(key) {
             return Ok(Vec::new());
         }
-        // Only what was made from others can have an earlier origin than a message before it.
+        // Only a copy, such as a redrive, can have an earlier origin than a message ahead of it in the queue. It is
+        // therefore enough to search the index of copies.
         let earlier = |class| interface.made_before(class, key, slot.origin());
         let overtaken = |(at, there): (Sequence, &Slot)| at >= assigned.sequence && goes_on(there);
         if !earlier(false).chain(earlier(true)).any(overtaken) {
@@ -319,7 +353,7 @@ impl InterfaceContext<'_> {
             .or(slot.map(|it| (it.origin(), it.message_id)))
     }
 
-    /// Refuses a block that would go beyond the backlog. It may go beyond the window.
+    /// Refuses to append this many messages if they would exceed the backlog limit. The window limit does not apply.
     pub(super) fn check_capacity(&self, messages: usize) -> Result<(), Refusal> {
         let (count, backlog) = (messages as u64, self.interface.config.backlog);
         match self.interface.backlog() + count <= backlog {
@@ -358,7 +392,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Makes an unreleased message that enters again a skip marker. Reports about it come too late from now on.
+    /// Turns the old sequence of a re-entering message into a skip marker, unless it is already released. Workers'
+    /// reports about that sequence are refused from now on.
     pub(super) fn leave(&mut self, sequence: Sequence) {
         let is_released = sequence <= self.interface.watermark;
         let Some(slot) = self.interface.slot_mut(sequence).filter(|_| !is_released) else {
@@ -386,7 +421,8 @@ impl InterfaceContext<'_> {
         self.interface.change_made(sequence, |old| {
             old.past.change(|past| past.redrive_of = None)
         });
-        // It stays until the copy has its own, so that the destination does not stop screening.
+        // `change_made` has removed the old message's entry from `redelivered`. Restore the entry until the copy has
+        // its own. If the destination had no entry, screening would restart at the watermark and miss the backlog.
         if let Some(entry) = &redelivered {
             self.interface.rare.redelivered.insert(entry.clone());
         }

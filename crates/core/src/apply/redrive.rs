@@ -83,7 +83,10 @@ impl CommandContext<'_> {
         })
     }
 
-    /// Appends the next edit of each origin, with the original as its contents. Held keys park it like any message.
+    /// Appends one copy for each origin, which passes the stages again with the message's original contents. The
+    /// contents are stored as a new edit of the origin, so they count toward `EDITS_MAX`.
+    ///
+    /// Unlike `resend`, this function does not refuse a message whose key is held. The hold parks the copy later.
     pub(super) fn reprocess(&mut self, command: &mut Reprocess) -> Result<Reply, Refusal> {
         self.check_level(FeatureLevel::V5, "reprocessing")?;
         let mut context = self.interface(command.interface)?;
@@ -123,10 +126,12 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Appends a copy of a message, with other contents if there is an edit. Only an original passes the stages.
+    /// Appends `slot` as a copy of the message `source`. If there is an `edit`, it replaces the copy's contents.
+    ///
+    /// The copy passes the stages again only if the edit has `is_original` set. Any other copy is ready at once.
     ///
     /// # Errors
-    /// If its origin was edited too often.
+    /// If the message's origin was edited too often.
     pub(super) fn append_copy(
         &mut self,
         source: Sequence,
@@ -173,7 +178,8 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// An edit that was made in a later stage already has the results of those before it.
+    /// Advances a copy to the stage in which an operator edited its contents, because those contents already include
+    /// the results of the earlier stages. If that stage no longer exists, the copy stays in the first stage.
     fn skip_stages_before_edit(&self, slot: &mut Slot) {
         let Some(EditStart::Stage { name, chosen }) =
             slot.details_mut().edit().map(|edit| edit.start.clone())
@@ -220,7 +226,8 @@ impl InterfaceContext<'_> {
             if message.sequence > checkpoint {
                 return Err(Refusal::NotFinished(message.sequence));
             }
-            // Its record may have gone since the leader read it, and nothing is noted about a message without one.
+            // Retention may have deleted the body or the record since the leader read them. The record is needed
+            // because the copy is noted in the source's history, and no event may be added to a deleted history.
             if !interface.has_body(message.body) || !interface.has_history(message.sequence) {
                 return Err(Refusal::Trimmed(message.sequence));
             }

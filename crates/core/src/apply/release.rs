@@ -1,8 +1,13 @@
 //! Release: moves the watermark over messages whose outcome is final, strictly in order (guarantee 5).
 //!
-//! It runs within the command that ends the wait, so a release needs no further round of consensus. Releasing can
-//! finish messages, free capacity among the dead letters or append messages, each of which may allow another release.
-//! It therefore loops until nothing moves, and a nested call leaves the work to that loop.
+//! For example, the watermark is 6, message 7 is still in a stage, 8 is ready, 9 has failed and 10 is ready. When 7
+//! completes its last stage, the watermark moves to 10 under the failure policy `skip`, and 9 becomes a skip marker.
+//! Under `halt` the watermark stops at 8 until an operator decides about 9.
+//!
+//! A release runs within the command that ends the wait, so it needs no further round of consensus unless the step
+//! budget (`steps.rs`) runs out. A release can finish messages, free capacity among the dead letters or append
+//! messages, each of which may allow another release. `release` therefore loops until nothing moves. A nested call
+//! returns at once and leaves the work to that loop.
 
 use super::InterfaceContext;
 use crate::effect::Effect;
@@ -14,7 +19,8 @@ impl InterfaceContext<'_> {
     /// Moves the watermark over every final outcome, and checkpoints over messages that are meant for other
     /// destinations.
     ///
-    /// A message that this finishes may resolve a dead letter, which may free capacity for a FAILED one at the head.
+    /// Finishing a redriven message removes its dead letter. That may unblock a failed message at the head, which
+    /// cannot be released while the dead letters are over their cap.
     pub(super) fn release(&mut self) {
         if std::mem::replace(&mut self.defers_release, true) {
             return;
@@ -29,7 +35,8 @@ impl InterfaceContext<'_> {
                 }
                 self.finish();
             }
-            // What is moved to the tail for a destination is to be released there.
+            // Screening may append messages at the tail, and a checkpoint that moves may finish messages or allow more
+            // screening. In both cases the loop must run again.
             let has_screened = self.screen_destinations();
             if !self.acknowledge_received() && !has_screened {
                 break;
@@ -41,8 +48,11 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Runs something that appends messages, with no others between or behind them. From feature level 3 on a release may
-    /// append messages itself, so it waits until the end.
+    /// Runs `append` so that the messages which it appends get consecutive sequences and are last in the queue when it
+    /// returns.
+    ///
+    /// Appending a ready message triggers a release, and from feature level 3 on a release may append messages itself.
+    /// This function therefore postpones the release until `append` has returned.
     pub(super) fn as_one_block<T>(&mut self, append: impl FnOnce(&mut Self) -> T) -> T {
         if self.level < FeatureLevel::V3 || self.defers_release {
             return append(self);

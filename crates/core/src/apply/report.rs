@@ -2,7 +2,12 @@
 //!
 //! A message may be assigned more than once, so reports can be late or repeated. Each names the stage and turn of its
 //! assignment, and `pending_mut` refuses those that are out of date (guarantee 11). Only `complete` also counts from an
-//! earlier turn in the same stage, because the work has been done.
+//! earlier turn, because the work has been done. That turn must not be from before the message entered the stage or was
+//! last redriven.
+//!
+//! For example, worker A gets message 7 in turn 1 and lets its lease expire, so worker B gets 7 in turn 2. A late
+//! `retry` or `reject` from A is refused. A late `complete` from A is accepted if 7 is still pending in that stage, and
+//! B's report is then refused, because 7 has left the stage.
 
 use super::chain::InChain;
 use super::dead_letter::Failure;
@@ -98,7 +103,7 @@ impl InterfaceContext<'_> {
                 reason,
             } => return self.unavailable(assigned, *after_ms, *generation, take(reason)),
         }
-        // Whatever else a probe came to: what its stage waited for is there.
+        // Any outcome of a probe other than `unavailable`, even `retry` or `reject`, shows that the outage is over.
         self.probe_succeeded(assigned);
         self.clear_suspect(assigned);
         Ok(())
@@ -241,8 +246,11 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Counts an attempt, also of a suspended stage's probe: a worker that finds the outage going on says so. If it did
-    /// not count, one message that always fails would keep its stage suspended for ever.
+    /// Counts a failed attempt. The message is assigned again after a backoff, or fails if it has reached
+    /// `max_attempts`.
+    ///
+    /// A probe's `retry` counts too, because a worker that finds the outage still going on reports `unavailable`
+    /// instead.
     fn retry(&mut self, assigned: Assigned, reason: String, jitter: u16) -> Result<(), Refusal> {
         let now = self.clock.cluster_time;
         let config = Arc::clone(&self.interface.config);
@@ -273,7 +281,10 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Counts a loss, also of a suspended stage's probe, as [`Self::retry`] counts an attempt.
+    /// Counts a loss. The message is assigned again, or fails if it has reached `max_losses`.
+    ///
+    /// The loss of a probe counts too. Otherwise a message that crashes every worker could keep its stage suspended
+    /// forever.
     fn lose(&mut self, assigned: Assigned, reason: String, timed_out: bool) -> Result<(), Refusal> {
         let config = Arc::clone(&self.interface.config);
         let sequence = assigned.sequence;

@@ -1,7 +1,10 @@
 //! `Resolve`: retries, edits or skips an unreleased message that failed or is delayed, or one that a receiver refused.
 //!
-//! The leader ends a timed hold with the same command. Both can name the turn that they saw, so when an operator and
-//! the timer decide at the same time, only the first decision counts.
+//! The leader ends a timed hold with the same command. The operator and the leader can each name the turn that they
+//! saw, so when they decide at the same time, only the first decision counts.
+//!
+//! For example, the failed message 7 is held in turn 2. An operator retries it just as the leader proposes `TimeUp`,
+//! and both name turn 2. If the retry comes first in the log, it raises the turn, and `TimeUp` is refused as stale.
 
 use super::answer::{GIVEN_UP, RejectedBy};
 use super::{CommandContext, InterfaceContext};
@@ -28,7 +31,10 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Decides about an unreleased message that failed. Returns its turn.
+    /// Applies a decision about an unreleased message, and returns the message's turn afterward.
+    ///
+    /// The message must have failed, with two exceptions: `Retry` also ends the wait of a delayed message, and `Skip`
+    /// also fails the suspect message of a stage (see `note_suspect`).
     fn resolve_failed(
         &mut self,
         sequence: Sequence,
@@ -70,8 +76,8 @@ impl InterfaceContext<'_> {
         Ok(slot.map_or(current.next(), |slot| slot.turn))
     }
 
-    /// Refuses a decision about a message that is released, or about which another one came first. Returns its turn and
-    /// status.
+    /// Refuses a decision if the message is already released, or if `given` names a turn other than the current one.
+    /// Otherwise returns the message's turn and status.
     pub(super) fn check_decision(
         &mut self,
         sequence: Sequence,
@@ -150,8 +156,10 @@ impl InterfaceContext<'_> {
         self.head_changed();
     }
 
-    /// Gives a dead letter other contents. Those that it had stay with the message's history. Returns the terms for the
-    /// message that redrives it.
+    /// Replaces a dead letter's contents. The previous contents stay with the message's history.
+    ///
+    /// Returns the search index terms of the new contents. The caller must index them under the sequence that redrives
+    /// the dead letter.
     pub(super) fn edit_dead_letter(
         &mut self,
         at: DeadLetterKey,
@@ -209,7 +217,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// A dead letter that holds its key keeps that key, because only the key keeps the parked messages behind it.
+    /// Clears the note that an operator edited a dead letter, and restores the producer's key. A dead letter that
+    /// belongs to a key hold keeps its current key, because only the shared key orders the parked messages behind it.
     fn undo_edit_and_key(&self, at: DeadLetterKey, dead_letter: &mut DeadLetter) {
         let holds_key = self.interface.held_key_of(at, dead_letter).is_some();
         let details = dead_letter.details.get_or_insert_default();

@@ -1,4 +1,7 @@
-//! Records what receivers replied and how destinations were done with messages, and `DismissRejections`.
+//! Records receivers' replies, settlements and late rejections, and applies `DismissRejections`.
+//!
+//! A *settlement* records how the delivery of one message to one destination ended: who decided, when, and after how
+//! many attempts. A *late rejection* is a receiver's rejection of a message that the checkpoint has already passed.
 //!
 //! Nothing here has an effect below feature level 5, and nothing here changes what is delivered.
 
@@ -76,7 +79,8 @@ impl InterfaceContext<'_> {
         self.change_replies(number, |it| it.head = Some(Attempts { sent, reply }));
     }
 
-    /// Records how a destination was done with a message, unless that is recorded already or it gets a skip marker.
+    /// Stores a message's settlement for one destination. Does nothing if the message already has one for that
+    /// destination, or if the destination does not get the message.
     pub(super) fn settle(&mut self, sequence: Sequence, settlement: Settlement) {
         let (level, number) = (self.level, settlement.destination);
         let slot = self.interface.slot_mut(sequence);
@@ -105,7 +109,12 @@ impl InterfaceContext<'_> {
         self.settle(head, settlement);
     }
 
-    /// Settles what is not plain about an acknowledgment: a head that was tried before, and a missing reply to `through`.
+    /// Settles the two messages of an acknowledgment that may differ from the usual "sent once and accepted":
+    /// `through`, if the consumer acknowledged it without a reply from the receiver, and the head, if it was sent
+    /// before. `settle_reported` handles all other messages.
+    ///
+    /// For example, the head 7 was sent twice without success, and the receiver then accepts 7 to 9. This function
+    /// settles 7 with three attempts, and leaves 8 and 9 to `settle_reported`.
     pub(super) fn settle_acknowledged(
         &mut self,
         number: DestinationNumber,
@@ -150,8 +159,13 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Settles the other messages of acknowledgments, of which `from + 1..=through` are being reported. `by` made the
-    /// newest one, which goes up to `checkpoint`.
+    /// Gives each message in `from + 1..=through` that has no settlement yet the default one, with the decider and time
+    /// of the acknowledgment that covered it. If a new acknowledgment is moving the checkpoint to `checkpoint`, `by` is
+    /// its decider.
+    ///
+    /// `through` is less than `checkpoint` when the step budget has run out. Acknowledgments that reach beyond
+    /// `through` are kept in `unsettled`, so that a later entry settles their messages with the original decider and
+    /// time.
     pub(super) fn settle_reported(
         &mut self,
         number: DestinationNumber,
@@ -159,6 +173,8 @@ impl InterfaceContext<'_> {
         by: Option<Decider>,
     ) {
         let is_alone = self.interface.destinations.len() == 1;
+        // The common case stores no settlements: the receiver of the only destination has acknowledged, and all
+        // outcomes are reported now. `Unlisted::Acknowledged` in the message's record stands for that case.
         let by = by.filter(|by| !is_alone || *by != Decider::Receiver || through < checkpoint);
         let newest = by.map(|by| (checkpoint, by, self.clock.wall_time));
         let earlier = self.destination(number).extension.replies.unsettled.clone();
@@ -202,8 +218,11 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Records a reply to a message that the destination is done with. A record cannot be changed, so queries combine it
-    /// with the message's events.
+    /// Records a reply to a message that the destination's checkpoint has already passed. A rejection is also added to
+    /// the destination's late rejections.
+    ///
+    /// The settlement is updated only while the message is unfinished. A finished message's stored `Record` cannot be
+    /// changed, so queries combine that record with the message's events.
     pub(super) fn reply_came_late(
         &mut self,
         number: DestinationNumber,
@@ -294,7 +313,8 @@ impl InterfaceContext<'_> {
         );
     }
 
-    /// Stops keeping those of these messages that no destination lists any more.
+    /// Undoes `keep_rejected` for each of these messages that is no longer on any destination's list of late
+    /// rejections.
     pub(super) fn release_rejected(&mut self, mut sequences: BTreeSet<Sequence>) {
         sequences.retain(|sequence| self.interface.rejected_messages.contains(*sequence));
         if sequences.is_empty() {

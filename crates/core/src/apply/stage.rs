@@ -1,7 +1,15 @@
 //! Outages and deferrals: `ProbeStage`, `ExpireDeadline`, and what reports mean for a suspended stage.
 //!
-//! A stage is suspended as a whole, by one row, however many messages wait in it. While it is, the leader assigns only
-//! the probe, which the log knows by its turn: no other report, late or not, says anything about the outage.
+//! A suspension is stored once for the stage, however many messages wait in it. While a stage is suspended, the leader
+//! assigns only one message, the probe. The state records the probe's sequence and turn, and only a result that matches
+//! both resumes the stage or lengthens its pause. Any other report may describe the time before the outage.
+//!
+//! For example, messages 7 and 8 are assigned, both in turn 1.
+//!
+//! 1. The worker reports `unavailable` for 7 and names no pause. The stage is suspended for 1 s, and 7 is in turn 2.
+//! 2. A `complete` for 8 arrives. It is accepted, but the stage stays suspended.
+//! 3. After the pause, `ProbeStage` makes 7 the probe, in turn 3.
+//! 4. If the report for turn 3 is `unavailable`, the pause doubles to 2 s. Any other outcome resumes the stage.
 
 use super::dead_letter::Failure;
 use super::report::Assigned;
@@ -17,7 +25,8 @@ use crate::reply::{Refusal, Reply};
 use bytes::Bytes;
 
 impl CommandContext<'_> {
-    /// Chooses the message with which a suspended stage is tried. Its turn rises, so that only this try counts as one.
+    /// Makes a message the probe of a suspended stage. The message's turn is raised, so that a report from an earlier
+    /// assignment cannot be mistaken for the probe's result.
     pub(super) fn probe_stage(&mut self, command: &ProbeStage) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let (stage, sequence, rules) = (command.stage, command.sequence, context.rules);
@@ -74,7 +83,8 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Lets a message wait, with what its worker wants back. The first deferral in a stage begins its deadline.
+    /// Delays a message's next assignment by `after_ms`, and stores `state` for the worker that gets that assignment.
+    /// The message's first deferral in a stage starts the time until its deadline.
     pub(super) fn defer(
         &mut self,
         assigned: Assigned,
@@ -113,8 +123,8 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Lets a message be assigned now that was deferred or backs off, and has its stage probed now if that is suspended.
-    /// Returns false if it waits for no time.
+    /// Ends a message's deferral or backoff. If its stage is suspended, also ends the pause before the next probe.
+    /// Returns false if the message is not delayed in any of these ways.
     pub(super) fn end_delay(&mut self, sequence: Sequence) -> bool {
         let now = self.clock.cluster_time;
         let slot = self.interface.slot(sequence);
@@ -153,7 +163,11 @@ impl InterfaceContext<'_> {
         self.fail(sequence, failure);
     }
 
-    /// Suspends the stage for which a worker found something unavailable. The message itself is ready again.
+    /// Applies a report of `unavailable`. The message stays pending in its stage, and no attempt is counted.
+    ///
+    /// The probe's report lengthens the pause. Any other report suspends a running stage, but only if the stage's
+    /// `generation` has not changed since the assignment. A late report therefore cannot restart an outage that is
+    /// over.
     pub(super) fn unavailable(
         &mut self,
         assigned: Assigned,
@@ -162,6 +176,8 @@ impl InterfaceContext<'_> {
         reason: String,
     ) -> Result<(), Refusal> {
         let slot = self.current_mut(assigned)?;
+        // This matters only for probes. Becoming the probe raises the turn once, so a probe that has had no earlier
+        // result in this stage is exactly one turn past the turn in which it entered.
         let is_first_try = slot.turn == slot.past.turn_entered().next();
         slot.turn = slot.turn.next();
         if self.level >= FeatureLevel::V7 {
@@ -188,10 +204,17 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Looks for a message that fails while others pass, with each report of `unavailable`.
+    /// Updates a stage's suspect after a report of `unavailable`, to tell one bad message from a real outage.
     ///
-    /// Say that 7 suspends the stage, 8 passes beside it or as a probe, and 7 fails again: then 7 is named. If the new
-    /// message 9 next fails as a probe, the outage is real, and 7 is not named until another message has passed.
+    /// The *suspect* is the earliest message that was reported `unavailable` and has had no other outcome since. The
+    /// suspicion is confirmed, by setting `reason`, when the suspect is reported `unavailable` again although another
+    /// message has passed the stage. For example:
+    ///
+    /// 1. Message 7 is reported `unavailable`. It suspends the stage and becomes the suspect.
+    /// 2. Message 8 passes the stage, either as the probe or because it was already assigned.
+    /// 3. Message 7 is reported `unavailable` again, which confirms the suspicion.
+    /// 4. Message 9, which was never tried before, is reported `unavailable` as the probe. That points to a real
+    ///    outage, so `reason` is cleared. It can be set again only after another message's probe has resumed the stage.
     fn note_suspect(&mut self, assigned: Assigned, is_first_try: bool, reason: &str) {
         let Assigned {
             sequence, stage, ..
@@ -270,7 +293,8 @@ impl InterfaceContext<'_> {
         self.clear_suspect(assigned);
         self.end_probe(assigned);
         self.end_pause(assigned.stage);
-        // To give it up would let the later messages of its key pass, which is a decision of its own.
+        // A message that is given up starts no key hold, so later messages with its key would pass. The operator must
+        // decide that separately, with `ResolveKey`. The message therefore only fails here.
         if holds_key {
             if let Some(slot) = self.interface.slot_mut(sequence) {
                 slot.turn = slot.turn.next();
@@ -328,13 +352,15 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Ends the try of a suspended stage with a message that goes on without a report: the leader tries another one.
+    /// Clears the stage's probe if it is this message, without resuming the stage or lengthening the pause. The leader
+    /// then chooses a new probe. Callers use this when an assignment ends in a way that says nothing about the outage.
     pub(super) fn end_probe(&mut self, assigned: Assigned) {
         self.report_probe(assigned, false);
     }
 
-    /// Ends the try of a suspended stage with a message that goes on. Returns true if it goes on because of the report
-    /// that the stage waits for; otherwise the leader tries another message.
+    /// Clears the stage's probe if it is this message. Returns true if `assigned` also has the probe's turn, which
+    /// means that its result shows whether the outage is over. `resumes` says whether the caller would then resume the
+    /// stage; the production rules ignore it.
     fn report_probe(&mut self, assigned: Assigned, resumes: bool) -> bool {
         if self.interface.outage(assigned.stage).is_none() {
             return false;

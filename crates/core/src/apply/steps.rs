@@ -1,7 +1,15 @@
-//! Bounds the work of one log entry (guarantee 15), and `Continue`, which does the rest in later entries.
+//! Bounds the work of one log entry (guarantee 15), and applies `Continue`, which does the rest in later entries.
 //!
-//! Whatever is left to do follows from the state: the watermark is behind a message that waits for nothing, a checkpoint
-//! stands before a message for others, or outcomes are not reported and messages not finished up to the checkpoints.
+//! A *step* releases, passes over, reports, screens or finishes one message. From feature level 3 on, each command has
+//! a few steps of its own, and then draws on a budget that all commands of its entry share.
+//!
+//! For example, an interface's only destination acknowledges 100,000 messages, which takes 200,000 steps: one to report
+//! and one to finish each message. A command that is alone in its entry has 64 + 65,536 steps. The acknowledgment moves
+//! the checkpoint all the way and reports 65,600 outcomes, and three `Continue` commands do the rest.
+//!
+//! There is no queue of remaining work. `Continue` finds the work in the state: messages that can be released or
+//! screened, checkpoints that stand before messages for other destinations, and acknowledged messages that are not yet
+//! reported or finished.
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::Continue;
@@ -59,7 +67,8 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Takes up to `wanted` steps, and returns how many there were. If they are fewer, work is left.
+    /// Takes up to `wanted` steps from the budget, and returns how many it got. If it got fewer than `wanted`, it asks
+    /// the leader for a `Continue`.
     #[inline]
     pub(super) fn take_steps(&mut self, wanted: u64) -> u64 {
         let steps = &mut *self.steps;
