@@ -19,7 +19,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl CommandContext<'_> {
-    /// Below feature level 6, nothing has recorded whether stages set keys.
+    /// Runs when the cluster reaches feature level 6. Lower levels do not record whether stages set keys, so each
+    /// interface with stages notes that its unfinished messages may have such keys.
     pub(super) fn note_unknown_keys(&mut self) {
         let waiting = self
             .state
@@ -66,7 +67,8 @@ impl CommandContext<'_> {
                     .execute_change(command, origin, change, message_id)
                     .is_err()
                 {
-                    // `check_repair` has ruled this out, and the changes so far cannot be taken back.
+                    // `check_repair` has verified that every change is possible, so an error means a broken invariant.
+                    // The earlier changes cannot be rolled back, so the interface is quarantined.
                     return context.broken(COUNTED);
                 }
                 let Some((sequence, destinations)) = selected else {
@@ -105,7 +107,8 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// The sequence and the destinations that a selected message is about to get.
+    /// Returns the sequence and the destinations that a change is about to give a message that the operator selected.
+    /// Returns `None` for moves and repeats, which only keep later messages in order.
     fn place_of_selected(&mut self, change: &RepairChange) -> Option<(Sequence, DestinationSet)> {
         let next = self.interface.last_sequence.next();
         match change {
@@ -175,7 +178,8 @@ impl InterfaceContext<'_> {
         let progress = match &interface.repairs.unfinished {
             Some(own) if !is_first => own.progress.clone(),
             None if is_first && interface.repairs.finished(&command.id).is_none() => {
-                // The backlog of a receiver that is behind cannot drain without its repair.
+                // A repair for a receiver that has lost messages (`mends`) may exceed the backlog limit. The
+                // destination is held until that repair, so a full backlog would never drain to make room for it.
                 if command.mends.is_none() {
                     self.check_capacity(command.changes.len())?;
                 }
@@ -195,6 +199,8 @@ impl InterfaceContext<'_> {
         {
             return Err(Refusal::RepairOutdated);
         }
+        // A single command is planned while the interface runs, so any arrival, release or copy since then outdates it.
+        // After `Begin`, releases are stopped and `End` handles the arrivals, so only a new copy of a message does.
         let is_current = match command.part {
             RepairPart::Whole => command.basis == interface.repair_basis(),
             RepairPart::Begin(_) => command.changes.is_empty(),
@@ -227,7 +233,8 @@ impl InterfaceContext<'_> {
             Some(copy) => {
                 copy.body.origin() == origin && edits.is_none_or(|edits| edits == copy.body.edits())
             }
-            // Stages go on during a repair.
+            // Stages keep running during a repair, so one may have filtered the message since the plan was made. That
+            // leaves nothing to withdraw, and does not invalidate the plan.
             None => interface
                 .slot(at.sequence)
                 .is_some_and(|slot| slot.status == Status::Filtered),
@@ -259,7 +266,11 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Moves for all messages that producers have sent after a sequence, whatever their keys.
+    /// Returns a move to the tail for each message that a producer has sent after `after`, whatever its key. The
+    /// planner has not seen these messages, and planning again for each arrival might never end.
+    ///
+    /// For example, the plan saw sequences up to 20, a `Middle` command appended copy 21, and a producer sent 22. If
+    /// `End` appends copy 23, then 22 moves to 24. Sequence 21 stays, because it is a copy.
     fn moves_of_arrivals(&self, after: Sequence) -> Result<Vec<(Sequence, RepairChange)>, Refusal> {
         if self.interface.last_sequence.0.saturating_sub(after.0) > REPAIR_ARRIVALS_MAX {
             return Err(Refusal::RepairOutdated);
@@ -328,7 +339,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Notes that a stage gives a message this key.
+    /// Sets `stages_set_keys` the first time that a stage changes a message's key. From then on the planner assumes
+    /// that any message in a stage may still get another key.
     pub(super) fn note_key_of_stage(&mut self, sequence: Sequence, key: &MessageKey) {
         if self.level >= FeatureLevel::V6
             && !self.interface.repairs.stages_set_keys
@@ -341,7 +353,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Notes that all late rejections of a destination are about to be dismissed.
+    /// Records the time at which all late rejections of a destination are dismissed, if it has more than it can list.
+    /// The unlisted ones get no event in their histories, so the planner compares their times with this one.
     pub(super) fn note_dismissal_of_all(&mut self, number: DestinationNumber) {
         if self.level >= FeatureLevel::V6
             && self.destination(number).extension.replies.late_unlisted > 0

@@ -14,7 +14,8 @@ use crate::mutation::{EventKind, EventRow};
 use crate::reply::Refusal;
 
 impl InterfaceContext<'_> {
-    /// Records that a delivery may have arrived, on it and on the copy that is about to take its place.
+    /// Records that a delivery which is being withdrawn may have reached the receiver. The record goes on the withdrawn
+    /// message and into the history of the next sequence, so call this just before appending the replacement.
     pub(super) fn note_possibly_sent(&mut self, at: DeadLetterKey) {
         let is_released = self
             .interface
@@ -25,7 +26,8 @@ impl InterfaceContext<'_> {
         };
         let now = self.clock.wall_time;
         let destination = self.destination(number);
-        // The attempts at the head are recorded when it is withdrawn.
+        // If the message is the head and has counted attempts, `withdraw_delivery` records those. Otherwise, record one
+        // attempt without a reply.
         if at.sequence != destination.checkpoint.next() || destination.head_attempts().sent == 0 {
             let attempts = Attempts {
                 sent: 1,
@@ -53,7 +55,8 @@ impl InterfaceContext<'_> {
         self.put_event(self.interface.last_sequence.next(), row);
     }
 
-    /// A dead letter that holds its key leaves the hold, so that the parked messages can move behind it.
+    /// Redrives a dead letter, in place or at the tail. If it has caused a key hold, it is first detached from that
+    /// hold, so that later changes of the repair can move the parked messages behind it.
     pub(super) fn redrive_planned(
         &mut self,
         redrive: RepairRedrive,
@@ -116,7 +119,8 @@ impl InterfaceContext<'_> {
         if key.is_some() && copy.edit.is_some() {
             slot.details_mut().rekey(key);
         }
-        // First, because the copy keeps the bodies of a dead letter that it replaces.
+        // Append the copy before withdrawing what it replaces. Removing a dead letter deletes its bodies unless another
+        // message, here the copy, still needs them.
         self.append_copy(copy.source.sequence, slot, copy.edit)?;
         for (at, _) in copy.replaces {
             let Some(waiting) = self.interface.waiting_copy(at) else {
@@ -170,7 +174,8 @@ impl InterfaceContext<'_> {
         self.interface.held_key_of(at, &dead_letter).cloned()
     }
 
-    /// A dead letter stays, and so does a message that is parked behind one: they will come later anyway.
+    /// Moves a waiting message to the tail under a new sequence. A dead letter is not moved, and neither is a message
+    /// that is parked behind one: if they are ever sent, they join the tail at that time.
     pub(super) fn move_to_tail(&mut self, at: DeadLetterKey, message_id: MessageId) {
         match (
             self.interface.waiting_copy(at).map(|it| it.place),

@@ -42,8 +42,9 @@ pub(crate) struct DeliveryQueue {
     pub(super) sent_before: Sequence,
     /// The epoch under which sending stopped last, and the last sequence that may have been sent under it.
     pub(super) last_sent: (Epoch, Sequence),
-    /// A head that a relay may have begun under an earlier epoch, with the end of the destination's pause at that time.
-    /// Every answer changes one of the two.
+    /// The head that a relay may have begun to pass to its receiver, with the destination's `suspended_until` at that
+    /// time. It is kept across epochs. Every answer moves the checkpoint or changes `suspended_until`, so the head is
+    /// still unanswered as long as `head_of` returns this pair.
     pub(super) unanswered: Option<(Sequence, ClusterTime)>,
     /// The stream that was granted last, on which all that is in flight was sent.
     pub(super) granted_to: Option<Arc<LastSeen>>,
@@ -81,7 +82,8 @@ pub(crate) struct Subscriber {
 pub(super) enum GrantPhase {
     /// Waits for the grant; so does a holder that has come back, until it is granted again.
     Waiting,
-    /// Its grant is on its way, or applied with a higher epoch than this.
+    /// A `Grant` was proposed for the subscription while the destination's epoch was `above`. Sending starts once the
+    /// state names this consumer as the holder under a higher epoch.
     Granted { above: Epoch },
 }
 
@@ -165,7 +167,7 @@ impl DeliveryQueue {
         Some(gone)
     }
 
-    /// Reads something of each part of it; the value has no meaning.
+    /// Prefetches the queue into the CPU cache by reading a few of its fields. The returned value has no meaning.
     pub(super) fn read_ahead(&self) -> u64 {
         let sent = self.active.as_ref().map_or(0, |active| active.sent.0);
         let first = self.subscribers.front();
@@ -206,7 +208,11 @@ impl DeliveryQueue {
         }
     }
 
-    /// Follows the grant as it was applied: starts sending afresh when its epoch is new.
+    /// Follows the applied grant. It stops sending if no subscriber holds the grant, and restarts behind the checkpoint
+    /// if the epoch or the subscription is new.
+    ///
+    /// For example, 5 to 8 are sent under epoch 3, and the consumer acknowledges 5 and reconnects. Under epoch 4
+    /// sending restarts at 6, and `sent_before` records that everything up to 8 may have been sent.
     pub(super) fn follow(&mut self, interface: &Interface, destination: &Destination) {
         let holder = destination.holder.as_ref().map(|holder| holder.consumer);
         let granted = holder
@@ -223,7 +229,7 @@ impl DeliveryQueue {
         if same {
             return;
         }
-        // Any answer to the head but an ack: it is tried again alone.
+        // If the head has been tried without success, it is sent alone, as a probe, until the checkpoint moves.
         let tried = destination.attempts > 0 || !destination.reason.is_empty();
         let granted = DeliverPush::Granted {
             number: subscriber.key.number,
@@ -233,7 +239,7 @@ impl DeliveryQueue {
             destination: self.key.destination,
             incarnation: interface.incarnation,
         };
-        // A stream that has ended reports that itself.
+        // A send error can be ignored: a stream that has ended notifies the releaser itself.
         let _ = subscriber.push.send(granted);
         let subscription = subscriber.key;
         let relay = subscriber.is_relay.then(Box::default);
@@ -271,7 +277,7 @@ impl DeliveryQueue {
                 continue;
             }
             subscriber.announced_holder = Some(QUARANTINED.to_owned());
-            // A stream that has ended reports that itself.
+            // A send error can be ignored: a stream that has ended notifies the releaser itself.
             let _ = subscriber.push.send(DeliverPush::Waiting {
                 number: subscriber.key.number,
                 holder: QUARANTINED.to_owned(),
@@ -320,7 +326,8 @@ impl DeliveryQueue {
         let head = || interface.slot(destination.checkpoint.next());
         if interface.has_work_left && head().is_some_and(|head| !head.destinations.contains(number))
         {
-            // Only the head can be refused, and the checkpoint has not reached it yet.
+            // The checkpoint has yet to pass over messages for other destinations. A consumer can refuse only the head,
+            // so wait until the next message for this destination has become the head.
             return;
         }
         let last = interface.sendable_through(number);
@@ -330,6 +337,9 @@ impl DeliveryQueue {
             && active.unacknowledged_bytes < bytes_max
             && active.sent < last
         {
+            // After an answer, apply is only certain to pass over `PASSED_AT_ONCE` (10,000) sequences that are for
+            // other destinations. Sending further ahead could draw a refusal of a message that is not yet the head. For
+            // example, if only 1 and 15,000 are for this destination, 15,000 is not sent while 1 is unacknowledged.
             let ahead = active.sent.0.saturating_sub(destination.checkpoint.0);
             if ahead >= PASSED_AT_ONCE + active.unacknowledged.len() as u64 {
                 break;
@@ -387,7 +397,7 @@ impl Active {
             self.unacknowledged_bytes -= u64::from(bytes);
         }
         if self.unacknowledged.is_empty() {
-            // Most destinations are idle most of the time, whatever was sent at once before.
+            // Free the capacity that a burst has left behind, because most destinations are idle most of the time.
             self.unacknowledged.shrink_to(IDLE);
         }
         self.sent = self.sent.max(checkpoint);
@@ -426,7 +436,7 @@ impl Subscriber {
 
     /// Tells the consumer that its subscription is over.
     pub(super) fn end(self, reason: Reason, text: impl Into<String>) {
-        // A stream that has ended reports that itself.
+        // A send error can be ignored: a stream that has ended notifies the releaser itself.
         let _ = self.push.send(DeliverPush::Ended {
             number: self.key.number,
             reason,
@@ -469,7 +479,7 @@ fn delivery(
         .details
         .as_deref()
         .and_then(|details| details.resend_of);
-    // Below the watermark nothing is PENDING.
+    // A released slot is never pending, so a slot without a skip reason is a message that is ready.
     let content = match skip_reason(slot.status_for(number)) {
         Some(reason) => skip(reason),
         None => Content::Message {

@@ -33,7 +33,8 @@ use tokio::time::Instant;
 const CONSUMERS_MAX: usize = 256;
 /// Pause before a grant that could not be proposed is tried again.
 const RETRY: Duration = Duration::from_millis(200);
-/// Holders looked at in one tick. One heartbeat speaks for all grants of a stream, so thousands are due at once.
+/// The most grant holders that one tick checks. All grants of a stream share one heartbeat, so thousands of deadlines
+/// can expire together.
 const DUE_AT_ONCE: usize = 500;
 /// Pause before the next tick where more are due.
 const NEXT_TICK: Duration = Duration::from_millis(1);
@@ -50,7 +51,8 @@ pub(crate) struct Releaser {
     holds: Holds,
     pub(super) continuations: Continuations,
     pub(super) replies: ReplyIndex,
-    /// The next look at each holder, until it is found served: from then on its stream is watched.
+    /// When to check each grant's holder for silence, or to retry a proposal. Once a check finds the holder connected
+    /// and granted, the entry is dropped, and `subscriptions` keeps one deadline for the holder's whole stream.
     deadlines: Deadlines<Instant, DestinationKey>,
     /// Queues that may have something to send.
     changed: Vec<DestinationKey>,
@@ -60,7 +62,10 @@ pub(crate) struct Releaser {
 }
 
 impl Releaser {
-    /// Creates a new leader's releaser: holders may take as long to come back as they may be silent.
+    /// Creates a new leader's releaser. Each grant's holder has `SILENCE_MAX` from now to reconnect.
+    ///
+    /// What the previous leader sent is not replicated, so the new one assumes the most. For example, with checkpoint 4
+    /// and watermark 9, it treats 5 to 9 as possibly sent if the destination has ever been granted.
     pub(crate) fn new(state: &State, now: Now) -> Self {
         let mut releaser = Self::default();
         for interface in state.interfaces() {
@@ -91,10 +96,11 @@ impl Releaser {
                 if destination.holder.is_some() {
                     let queue = releaser.queue(interface, key, now);
                     if interface.sends_to(destination, now.cluster) {
-                        // The leader before may have sent it.
+                        // The previous leader may have sent everything that is sendable under this epoch.
                         queue.last_sent = (destination.epoch, interface.sendable_through(number));
                     }
-                    // It may have been under way when an operator hold began, or its pause over by the last leader's clock.
+                    // The head may be in flight even if nothing can be sent now. It may have been sent before an
+                    // operator hold began, or the suspension may already have ended by the previous leader's clock.
                     if destination.checkpoint < interface.watermark
                         && !destination.is_held()
                         && (destination.operator_hold().is_some()
@@ -151,20 +157,20 @@ impl Releaser {
         }
     }
 
-    /// Reads a little of each of these queues, which one is about to look at in turn: as [`State::read_ahead`] does for
-    /// interfaces.
+    /// Prefetches these queues into the CPU cache before the caller handles them one by one, so that the cache misses
+    /// overlap. `State::read_ahead` does the same for interfaces.
     pub(crate) fn read_ahead(&self, keys: impl Iterator<Item = DestinationKey>) {
         let queues = keys.filter_map(|key| self.queues.get(&key));
         black_box(queues.fold(0, |read, queue| read ^ queue.read_ahead()));
     }
 
-    /// The same for their interfaces, too.
+    /// Prefetches these queues and their interfaces into the CPU cache.
     fn read_all_ahead(&self, state: &State, keys: &[DestinationKey]) {
         state.read_ahead(keys.iter().map(|key| (key.interface, Sequence::ZERO)));
         self.read_ahead(keys.iter().copied());
     }
 
-    /// Follows an order that was begun.
+    /// Tracks the expiry time of a multipart order.
     pub(crate) fn order(&mut self, state: &State, interface: InterfaceId, order: MessageId) {
         self.holds.follow(state, (interface, Period::Order(order)));
     }
@@ -183,7 +189,8 @@ impl Releaser {
             return;
         };
         match found {
-            // An acknowledgement, as nearly always: there is nothing to settle, and the holder's timer runs.
+            // This is the fast path for an acknowledgment. The grant is unchanged and its holder is already being
+            // watched for silence, so `settle` is not needed.
             Some((interface, destination)) if queue.goes_on(interface, destination) => {
                 queue.count(destination, &mut self.acknowledged);
                 queue.update_relay(state.level(), interface, destination);
@@ -195,8 +202,9 @@ impl Releaser {
         }
     }
 
-    /// Notes until when a destination is suspended, even while no consumer is there: its return, or a later leader, must
-    /// find that the time has passed. What is held waits for no time.
+    /// Sets or clears the timer for the end of a destination's suspension. The timer runs even without a consumer,
+    /// because it keeps cluster time advancing in the log (see `is_waiting`). A returning consumer or a later leader
+    /// then sees that the time has passed. A hold or a quarantine has no end time, and gets no timer.
     fn follow_suspension(&mut self, state: &State, key: DestinationKey, now: Now) {
         let waits = find(state, key).filter(|(interface, destination)| {
             destination.suspended_until > now.cluster
@@ -267,7 +275,8 @@ impl Releaser {
         let holder = find(state, key).and_then(|(_, destination)| destination.holder.as_ref());
         let holder = holder.map(|holder| holder.consumer);
         if let Some(gone) = queue.at(subscription).and_then(|at| queue.remove(at)) {
-            // A consumer that only waited has nothing to give back, and does not change what the holder said.
+            // A standby consumer has no grant to give back. It must not overwrite `given_back`, which may record that
+            // the holder has left.
             if gone.phase != GrantPhase::Waiting || holder == Some(gone.consumer) {
                 queue.given_back = Some(gone.consumer);
             }
@@ -294,7 +303,7 @@ impl Releaser {
         }
     }
 
-    /// Takes what a relay says about its grant.
+    /// Stores the latest report of a relay: a consumer, such as the gateway, whose receiver cannot discard repeats.
     pub(crate) fn take_report(&mut self, key: DestinationKey, report: RelayReport) {
         if let Some(queue) = self.queues.get_mut(&key) {
             queue.take_report(report);
@@ -303,7 +312,8 @@ impl Releaser {
 
     // ----- grants -----
 
-    /// Compares a delivery queue with the state and acts on the difference: starts or restarts sending, grants, ends.
+    /// Reconciles a delivery queue with the replicated state. As needed, it starts or stops sending, proposes a grant
+    /// or the end of one, and closes the queue.
     fn settle(&mut self, state: &State, key: DestinationKey, now: Now) {
         let Some((interface, destination)) = find(state, key) else {
             self.close(state, key);
@@ -355,7 +365,12 @@ impl Releaser {
         self.deadlines.clear(key);
     }
 
-    /// Ends the grant of a holder that left or is silent; otherwise sets the time for the next look at it.
+    /// Proposes to end the grant if its holder has given it back or has been silent for `SILENCE_MAX`. Otherwise it
+    /// schedules the next check.
+    ///
+    /// For example, the checkpoint is 4, and 5 to 7 are in flight when the holder falls silent. After `SILENCE_MAX`,
+    /// the `GrantEnd` names the head, 5, as lost. If the holder unsubscribes instead, the grant ends at once without a
+    /// loss.
     fn watch_holder(
         &mut self,
         state: &State,
@@ -398,6 +413,8 @@ impl Releaser {
         let (sent_under, sent_through) = queue.last_sent;
         let was_sent = sent_under == destination.epoch && head <= sent_through;
         let is_lost = !left && (was_sent || queue.unanswered == Some(head_of(destination)));
+        // An excused loss marks the head as a possible repeat, but is not counted. The message is not to blame if it
+        // was not sent under this epoch, or if the consumer's access has ended.
         let is_excused = !was_sent
             || queue
                 .granted_to
@@ -548,7 +565,8 @@ impl Releaser {
         }
     }
 
-    /// The stream of a grant's holder, if it is here, is not silent, and has what it asked for.
+    /// Returns the stream of the grant's holder, if the holder is subscribed, is not silent, and does not wait for a
+    /// new grant to be proposed.
     fn served_on(&self, state: &State, key: DestinationKey, now: Now) -> Option<SessionId> {
         let holder = find(state, key)?.1.holder.as_ref()?;
         let queue = self.queues.get(&key)?;
@@ -597,7 +615,8 @@ impl Releaser {
         )
     }
 
-    /// True while a period runs that outlives this leader, so that the log has to carry cluster time on.
+    /// True while a suspension, hold or multipart order waits for a cluster time. The leader must then keep recording
+    /// cluster time in the log, so that its successor does not repeat the wait.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.suspended.is_empty() || self.holds.next().is_some()
     }

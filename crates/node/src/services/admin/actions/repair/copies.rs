@@ -32,6 +32,9 @@ impl Planner<'_> {
                     .iter()
                     .filter(|standing| awaiting.contains(standing.target.number))
                     .collect();
+                // An unreleased message keeps its sequence, unless it would then overtake an earlier origin that this
+                // repair appends. For example, dead letter 5 is redriven as 9, and 8 has the same key and is in a
+                // failure hold. If 8 is selected too, it is redriven as 10.
                 let in_place = is_unreleased
                     && !reached
                         .iter()
@@ -125,6 +128,10 @@ impl Planner<'_> {
     }
 
     /// Merges copies for single destinations into one for each edit that is in force, and one for the original.
+    ///
+    /// For example, message 5 was delivered to `lab` with edit 1, which can be reprocessed, and to `billing` and
+    /// `archive` unedited. Reprocessing makes two copies: one from edit 1 for `lab`, and one from the original for the
+    /// other two.
     fn by_version(
         &self,
         copies: Vec<RepairCopy>,
@@ -162,7 +169,8 @@ impl Planner<'_> {
         let mut served = DestinationSet::NONE;
         for (standing, copies) in versions.into_values().rev() {
             let copy = merged(copies, standings).and_then(|mut copy| {
-                // They await one copy together, which a newer edit replaces.
+                // Two versions overlap if their destinations await the same waiting copy, which can be replaced only
+                // once. The newer edit was handled first and wins.
                 if copy.destinations.intersection(served) != DestinationSet::NONE {
                     return Err(RepairReason::Edited);
                 }
@@ -197,7 +205,9 @@ impl Planner<'_> {
                 earlier,
             );
         }
-        // New routing must not take it to another destination than the one for which it was withdrawn or edited.
+        // Reprocessing may route the message to a destination that it did not go to before. If it was withdrawn or
+        // edited at any destination, that would bypass the decision, so it is allowed only if the operator names the
+        // message.
         let is_guarded = self.request.kind() == RepairKind::Reprocess
             && self.request.selection() != RepairSelection::Named;
         let decision = standings.iter().filter_map(Standing::decision).min();
@@ -225,7 +235,8 @@ impl Planner<'_> {
             }
         }
         if is_guarded && decision.is_none() && !copies.is_empty() {
-            // The filter has matched it elsewhere, and the stages may now route it to these.
+            // The selection matched the message at some destination. Also allow the destinations that the stages did
+            // not choose last time, because they may choose them now.
             let passed = standings.iter().filter(|standing| {
                 let was_named = self.request.selection() == RepairSelection::Differing
                     && standing.newest.is_selected;
@@ -272,7 +283,11 @@ pub(super) fn copy_for(standing: &Standing<'_>, source: &Member) -> RepairCopy {
     }
 }
 
-/// One copy in place of several, which replaces their waiting copies, and so also goes to whoever else awaits those.
+/// Merges copies for single destinations into one, which replaces all that those destinations await of the origin. A
+/// shared waiting copy can only be withdrawn as a whole, so its other destinations get the replacement too.
+///
+/// For example, 5 is still in a stage and can reach `lab` and `billing`. Reprocessing it for `lab` withdraws it for
+/// both, so the copy goes to both. The merge fails if that would undo a decision at `billing`.
 fn merged(copies: Vec<RepairCopy>, standings: &[Standing<'_>]) -> Result<RepairCopy, RepairReason> {
     let approved: DestinationSet = copies
         .iter()

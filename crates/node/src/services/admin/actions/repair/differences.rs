@@ -1,8 +1,8 @@
 //! Compares what has become of a repair's copies with what its preview announced. It reads nothing itself.
 //!
-//! A preview announces that each copy reaches the destinations that it was made for, under the key that it had or started
-//! with, and before everything that the repair has put behind it. All of that follows from the copy's lineage and from
-//! the earlier versions, so no preview is stored.
+//! A preview announces that each copy reaches the destinations that it was made for, under the key that it had or
+//! started with, and before everything that the repair has put behind it. All of that follows from the copy's lineage
+//! and from the earlier versions, so no preview is stored.
 
 use super::families::{Families, Family, Snapshot};
 use super::plan::LISTED_MAX;
@@ -18,12 +18,14 @@ pub(super) struct Differences<'a> {
     snapshot: &'a Snapshot,
     /// By origin, destination and kind.
     found: BTreeMap<(u64, String, i32), RepairDifference>,
-    /// The sequences under which later origins reach a destination last, for each key and for all keys (`None`).
+    /// For each origin compared so far, the sequence of its last copy that reaches a destination. Each sequence is
+    /// filed under the copy's key, and also under `None`, which stands for all keys.
     later: BTreeMap<(DestinationNumber, Option<&'a MessageKey>), BTreeSet<Sequence>>,
 }
 
 impl<'a> Differences<'a> {
-    /// The members in the runs of the check are selected. There are no families if they were too many to read.
+    /// Computes the verdict of a check. In `families`, the sequences of `check.runs` must be marked as selected. `None`
+    /// means that there were too many to read, which gives an `Unknown` difference at every destination.
     pub(super) async fn find(
         snapshot: &'a Snapshot,
         check: &RepairCheck,
@@ -51,7 +53,8 @@ impl<'a> Differences<'a> {
         differences.into_verdict()
     }
 
-    /// Takes the families in descending order of origin.
+    /// Finds the differences of one family. Call it in descending order of origin, so that `later` holds exactly the
+    /// later origins.
     fn compare(&mut self, family: &'a Family) {
         let mut gained = Vec::new();
         let mut rerouted = BTreeSet::new();
@@ -107,7 +110,8 @@ impl<'a> Differences<'a> {
                 }
             }
         }
-        // A further destination alone is what the operator has asked for by naming it.
+        // A copy that only gains a destination is no difference, because the operator included that destination in the
+        // repair. The gain is reported only if the same copy has also lost a destination.
         for (planned_as, difference) in gained {
             if rerouted.contains(&planned_as) {
                 self.add(difference);
@@ -115,8 +119,12 @@ impl<'a> Differences<'a> {
         }
     }
 
-    /// The planner has repeated, moved or counted the later messages of the keys that it knew. So if a copy was planned as
-    /// 8 and goes out as 12, only those between 8 and 12 are unannounced, but under a new key all before 12 are.
+    /// Reports a copy that arrives after a later origin of the same key, unless the preview has accounted for that. A
+    /// copy without a key is compared with all later origins.
+    ///
+    /// For example, a copy of 5 is planned as 8, is parked, and goes out as 12. A message of its key that goes out as
+    /// 10 is a difference. One that went out as 7 is not, because the planner saw it and repeated or counted it. But if
+    /// the stages gave the copy a key that the planner did not know, a message 7 with that key is a difference too.
     fn of_order(
         &self,
         family: &Family,
@@ -216,7 +224,8 @@ fn was_passed(before: &[Version<'_>]) -> bool {
         .is_some_and(|earlier| earlier.state == Some(State::Passed))
 }
 
-/// Compares the newest version with the one before the repair. Sending an old version again does not change that.
+/// Compares the outcome, route and key of the newest version with those before the repair. Resends of contents that the
+/// destination has already received are ignored, so they cannot hide a difference.
 fn of_contents<'a>(
     before: &[Version<'a>],
     checked: &[Version<'a>],
@@ -225,9 +234,11 @@ fn of_contents<'a>(
     let copy = *checked.iter().rfind(|copy| !copy.is_resend)?;
     let member = copy.member;
     let was_passed = was_passed(before);
-    // A redriven message is the message itself, so giving it up is an ordinary decision.
+    // Canceling or discarding a replacement leaves the repair incomplete, and is a difference. A redriven message
+    // replaces nothing, so giving it up is an ordinary decision about a dead letter.
     let is_replacement = member.details.resend_of.is_some();
-    // A redriven message gets its first route and key, which only an operator who has held delivery wants to see.
+    // A redriven message may be getting its route and key for the first time. Those count as differences only if the
+    // destination is held for this check, which shows that an operator wants to review the result.
     let is_strict = is_replacement || is_held;
     let has_new_key = || {
         let key = member.message.key.as_ref();
@@ -257,8 +268,11 @@ fn of_contents<'a>(
     Some((kind, copy))
 }
 
-/// Without a repeat, the receiver may end with the earlier message that the repair has sent before it.
-/// A dismissed rejection says that the receiver has not filed the copy, whether that is a repeat or a new version.
+/// Reports `Withdrawn` if the receiver has not filed the repair's last copy: either a resend or repeat was canceled or
+/// discarded, or the receiver rejected a copy after delivery and an operator dismissed the rejection.
+///
+/// For example, a repair reprocesses 5 as 9 and repeats 6 as 10. If 10 is canceled, the last thing that the receiver
+/// gets for the key is the older message 5.
 fn of_repeat<'a>(checked: &[Version<'a>]) -> Option<(DifferenceKind, Version<'a>)> {
     let copy = *checked
         .iter()

@@ -1,4 +1,5 @@
-//! Reads what a repair is planned from: the selected messages, the later ones that they may pass, and all their copies.
+//! Reads the planner's input: the selected messages, the later messages whose order a repair may disturb, and all
+//! copies of both.
 
 use super::request::restarts;
 use crate::leader::{DestinationKey, LeaderView};
@@ -16,7 +17,8 @@ use ordo_wire::v1::{self, RepairKind, RepairSelection};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Sequences that the plan of a new repair examines. One that has begun also takes its own copies and new arrivals.
+/// The most sequences that the plan of a new repair may examine. A repair that has begun is exempt: it must be able to
+/// finish, although its own copies and new arrivals add to the count.
 pub(super) const EXAMINED_MAX: usize = 1_000_000;
 /// Sequences or origins in one question to the machine thread, and in one read of the store.
 const AT_ONCE: usize = 500;
@@ -37,7 +39,7 @@ pub(super) struct Snapshot {
     pub(super) targets: Vec<Target>,
 }
 
-/// One of its destinations.
+/// One destination in a snapshot.
 pub(super) struct Target {
     pub(super) number: DestinationNumber,
     pub(super) name: String,
@@ -45,7 +47,7 @@ pub(super) struct Target {
     /// The last sequence that may have been sent there.
     pub(super) sent_through: Sequence,
     pub(super) has_deliveries_in_flight: bool,
-    /// Late rejections until this time are dismissed, unless they are listed.
+    /// Late rejections up to this time count as dismissed, unless the destination still lists them as open.
     pub(super) all_dismissed_at: Option<WallTime>,
 }
 
@@ -56,9 +58,10 @@ pub(super) struct Family {
     pub(super) members: Vec<Member>,
     pub(super) has_bodies: bool,
     edits: u16,
-    /// True if its interface has held keys.
+    /// True if the interface currently has a key hold, for any key.
     may_hold_key: bool,
-    /// The sizes of its original (0) and of its edits before their stages, by their numbers, if they are needed and kept.
+    /// The size of each body before its stages, by edit number (0 is the original). A body has an entry only if it is
+    /// still stored and the request may start a copy from it.
     pub(super) original_bytes: BTreeMap<u16, usize>,
 }
 
@@ -148,15 +151,19 @@ impl Family {
         first.sequence == first.body.origin()
     }
 
-    /// Each destination may need a copy of its own.
+    /// True if the origin has enough edit numbers left for the worst case, in which each destination needs its own
+    /// copy.
     pub(super) fn has_room_for_edits(&self) -> bool {
         usize::from(self.edits) + DESTINATIONS_MAX <= usize::from(EDITS_MAX)
     }
 
-    /// The keys whose later messages have to stay behind its new copy.
+    /// Returns the keys whose later messages have to stay behind the family's new copy. Normally these are the key that
+    /// the request sets, or else the keys of all members.
     pub(super) fn keys_under(&self, request: &v1::RepairMessagesRequest) -> BTreeSet<MessageKey> {
         let mut keys: BTreeSet<_> = MessageKey::new(&request.key).into_iter().collect();
-        // What is parked under its old key would stay there without a message to wait for.
+        // If the family may have caused a key hold, its old keys count even when the request sets a new one. For
+        // example, 6 is parked behind dead letter 5 under key A, and the repair gives 5 key B. Unless 6 moves too, it
+        // stays parked with no dead letter to wait for.
         let frees_old_key =
             self.may_hold_key && self.members.iter().any(|member| !member.waiting.is_empty());
 
@@ -254,7 +261,11 @@ impl Families {
         Ok(families)
     }
 
-    /// The sequences that may have to follow the selected families, which are the only ones so far.
+    /// Returns the sequences that may have to be moved or repeated behind the selected families. Call it while
+    /// `by_origin` contains only those families.
+    ///
+    /// The search index supplies the later messages of known keys. Where a key is absent or may change, all sequences
+    /// after `all_after` are candidates too.
     async fn later_sequences(
         &self,
         reader: &Reader,
@@ -283,7 +294,8 @@ impl Families {
             }
         }
         let id = snapshot.id;
-        // The index no longer has the dead letters and open rejections that have outlived the other records.
+        // Dead letters and open late rejections are kept beyond the retention period, but the search index may have
+        // dropped them. They are therefore read from the state, whatever their keys.
         let first = self.by_origin.keys().next().copied().unwrap_or(last);
         let outlived = reader.read_again(&snapshot.name, id, move |interface| {
             interface
@@ -363,7 +375,8 @@ impl Families {
                     members.insert(place, member);
                 }
             }
-            // The histories that link their copies may be gone.
+            // Copies are normally found through the events of their sources. For an expired origin those events may be
+            // gone, so its copies are looked up in the search index.
             for some in expired.chunks(AT_ONCE) {
                 let origins = some.to_vec();
                 let id = snapshot.id;
@@ -389,7 +402,10 @@ const fn examined_max(snapshot: &Snapshot) -> usize {
     }
 }
 
-/// Reads the state before the histories, so that a history is never older than what apply compares.
+/// Reads the member for each sequence, or `None` if it has no record.
+///
+/// The state is read before the histories, because apply validates a plan only against the state. In the opposite
+/// order, an edit between the two reads would be missing from the history, and apply would still accept the plan.
 async fn members(
     reader: &Reader,
     snapshot: &Snapshot,

@@ -1,5 +1,12 @@
-//! The planner: goes through the origins in order, and decides for each destination what is appended, withdrawn, moved
-//! or repeated. It reads nothing itself.
+//! The repair planner. It goes through the origins in ascending order, and decides for each destination what is
+//! appended, withdrawn, moved or repeated. It does no I/O: the `families` module reads its input.
+//!
+//! A repair appends its copies at the tail, behind newer messages of the same key. To restore their order, the planner
+//! *moves* the undelivered ones behind the copy. With `repeat_later` it also *repeats* the delivered ones.
+//!
+//! For example, on an interface whose stages set no keys, 5 and 6 are delivered, and 7 and 8 wait for delivery. Message
+//! 7 has key B, and the others have key A. Reprocessing 5 with `repeat_later` appends its copy as 9, repeats 6 as 10,
+//! leaves 7 in place, and moves 8 to 11. Without `repeat_later`, 8 moves to 10, and 6 is counted as out of order.
 
 use super::copies::copy_for;
 use super::families::{Families, Family, Member, Snapshot};
@@ -13,15 +20,15 @@ use ordo_wire::v1::{self, RepairKind, RepairReason, RepairSelection};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 
-/// Sequences in one list of a response.
+/// The most entries that one list in a response can have.
 pub(super) const LISTED_MAX: usize = 1_000;
 
 /// What is left to do of a repair.
 #[derive(Default)]
 pub(super) struct Plan {
-    /// In order of origin. The copies lack their new contents.
+    /// The changes, in order of origin. Edited or original contents are added later, when the commands are built.
     pub(super) origins: Vec<OriginPlan>,
-    /// It has an entry for each destination, in the order of their numbers.
+    /// The summary for the operator. Its `destinations` are indexed by destination number.
     pub(super) response: v1::RepairMessagesResponse,
     /// The destinations that lose a released message.
     pub(super) withdraws_from: DestinationSet,
@@ -37,13 +44,15 @@ pub(super) struct OriginPlan {
     pub(super) original_bytes: usize,
 }
 
-/// What the repair has sent to one destination so far.
+/// The keys of the selected messages that the plan has so far appended for one destination. They determine which later
+/// messages must be moved or repeated there.
 #[derive(Clone, Default)]
 struct Affected {
     keys: BTreeSet<MessageKey>,
-    /// A message without a key may concern any later one.
+    /// True if all later messages are affected, whatever their keys. A repaired message without a key can cause this,
+    /// because it may be related to any of them.
     has_keyless: bool,
-    /// A stage may yet give one of them the key of any later message.
+    /// True if an appended message has yet to pass stages that may give it the key of any later message.
     has_open_key: bool,
 }
 
@@ -51,7 +60,7 @@ pub(super) struct Planner<'a> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) request: &'a v1::RepairMessagesRequest,
     pub(super) named: DestinationSet,
-    /// Those that a redrive selects.
+    /// The dead letters that a redrive request selects.
     pub(super) dead_letters: BTreeSet<DeadLetterKey>,
     affected: Vec<Affected>,
     digest: Sha256,
@@ -84,7 +93,8 @@ impl Plan {
             }
         }
         if request.selection() == RepairSelection::Missing {
-            // All waiting messages move, whatever their keys.
+            // A receiver that has lost messages must get them before anything else, so all waiting messages move behind
+            // the copies, whatever their keys.
             for number in planner.named.numbers() {
                 planner.affected[usize::from(number.0)].has_keyless = true;
             }
@@ -108,7 +118,8 @@ impl Plan {
         }
         let mut plan = planner.plan;
         if request.selection() == RepairSelection::Missing {
-            // The range also has skip markers and earlier copies, which the receiver does not lack.
+            // The selected range also covers skip markers and superseded copies, which the receiver does not need.
+            // Report only the messages that cannot be sent because their records or contents are gone.
             plan.response.left_out.retain(|finding| {
                 matches!(
                     finding.reason(),
@@ -157,7 +168,8 @@ fn selected_dead_letters(
         .collect()
 }
 
-/// Adds a line to the digest of a preview. Its form is fixed, so that another version can confirm the plan.
+/// Adds one planned action to the digest by which an operator confirms a preview. The format must not change, because a
+/// leader that runs another version of Ordo may have to compute the same digest.
 fn announce(digest: &mut Sha256, what: &str, body: BodyId, destinations: DestinationSet) {
     digest.update(format!("\n{what} {} {} ", body.origin().0, body.edits()));
     for number in destinations.numbers() {
@@ -166,7 +178,8 @@ fn announce(digest: &mut Sha256, what: &str, body: BodyId, destinations: Destina
 }
 
 impl Planner<'_> {
-    /// Takes account of an origin that an earlier command of the repair has dealt with.
+    /// Rebuilds `affected` for an origin that an earlier command of this repair has already handled, so that later
+    /// origins still move behind its copies.
     fn recall(&mut self, family: &Family, began_after: Sequence) {
         if family.selected().next().is_some() {
             for copy in family.members.iter().filter(|it| {
@@ -185,7 +198,8 @@ impl Planner<'_> {
             && member.details.producer_key() == member.message.key.as_ref()
     }
 
-    /// Notes that a family goes to the tail. Returns false if no later message has to follow it.
+    /// Records that a copy of the family is appended for these destinations, so that later messages of its keys follow
+    /// it. Returns false if no later message has to.
     fn affect(&mut self, family: &Family, destinations: DestinationSet) -> bool {
         if destinations == DestinationSet::NONE {
             return false;
@@ -225,7 +239,11 @@ impl Planner<'_> {
             .is_some_and(|key| affected.keys.contains(key))
     }
 
-    /// True if a waiting copy has, or may yet have, the key of a message that the repair has sent so far.
+    /// True if a waiting copy belongs behind the messages that the plan has appended so far, because it shares a key
+    /// with one of them, may do so once the stages have run, or because all later messages are affected.
+    ///
+    /// For example, 5 is resent with key A, and 6 and 7 have key B. If stages set keys and 7 is unreleased, 7 must
+    /// follow, because it may still get key A. If 6 is released, its key is final, and it stays.
     pub(super) fn must_follow(&self, standing: &Standing<'_>, copy: &WaitingCopy) -> bool {
         let affected = &self.affected[usize::from(standing.target.number.0)];
         affected.has_keyless
@@ -246,6 +264,8 @@ impl Planner<'_> {
             }
     }
 
+    /// Plans one origin: first its redrives or copies, if it is selected, and then for each destination the moves and
+    /// repeats that keep it behind the earlier origins. Origins must be added in ascending order.
     fn add(&mut self, origin: Sequence, family: &Family) {
         let snapshot = self.snapshot;
         let standings: Vec<_> = snapshot
@@ -266,7 +286,8 @@ impl Planner<'_> {
                     &mut to_tail
                 };
                 *set = set.union(awaiting);
-                // A message that fails again in place differs only in its history.
+                // A message that is redriven in place and fails again keeps its sequence and body. The digest includes
+                // its number of events, so that the old preview cannot confirm a second redrive.
                 let events: usize = family.selected().map(|member| member.events.len()).sum();
                 let what = format!("redrive {} after {events}", redrive.at.sequence.0);
                 announce(
@@ -303,7 +324,8 @@ impl Planner<'_> {
         }
         let own = taken.clone();
         let mut possibly_sent = Vec::new();
-        // A receiver that is behind has neither the selected messages nor any that was sent after them.
+        // A receiver that is behind has lost the selected messages and has accepted nothing since. So no message counts
+        // as delivered or possibly delivered to it.
         let is_behind = self.request.selection() == RepairSelection::Missing;
         for (index, standing) in standings.iter().enumerate() {
             let number = standing.target.number;
@@ -358,6 +380,8 @@ impl Planner<'_> {
                 }
             }
 
+            // Here "passed" means that the copy of an earlier origin will arrive after this message. If the receiver
+            // already has this message, the order is restored only if another copy of it follows, or a repeat.
             let is_passed = has_key || is_later && self.request.repeat_later;
             if has_message && (is_sent || is_passed) {
                 announce(
@@ -381,6 +405,7 @@ impl Planner<'_> {
                 }
             }
         }
+        // The records of some later messages have expired, so the planner cannot tell whether they had the same key.
         if self.affect(family, to_tail) && origin < snapshot.forgotten_through && !is_behind {
             announce(&mut self.digest, "unknown", BodyId::of(origin), to_tail);
             for (counts, target) in self

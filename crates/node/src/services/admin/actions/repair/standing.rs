@@ -18,52 +18,54 @@ pub(super) enum State {
     Dismissed,
     Cancelled,
     Discarded,
-    /// A repair has withdrawn it before its delivery, and the repair's copy was canceled.
+    /// The destination still lacks the message: a repair withdrew it before delivery, and the replacement was canceled.
     Owed,
     /// Filtered, or routed elsewhere.
     Passed,
 }
 
-/// A member that was meant for a destination.
+/// One sequence of a family (the original or a copy), as seen from a destination that it was meant for.
 #[derive(Clone, Copy)]
 pub(super) struct Version<'a> {
     pub(super) member: &'a Member,
-    /// `None` if it goes on as another copy.
+    /// `None` if a later copy has taken its place, for example after a move or a redrive.
     pub(super) state: Option<State>,
     /// True if the destination has received these contents before.
     pub(super) is_resend: bool,
     is_edited: bool,
 }
 
-/// An origin at a destination.
+/// What one destination has received of an origin and its copies, and what it still awaits.
 pub(super) struct Standing<'a> {
     pub(super) target: &'a Target,
     family: &'a Family,
-    /// The last copy, and its state. It has the newest version, or one that an operator has gone back to.
+    /// The copy that is in force, which `state` describes. It is the last one that was neither replaced nor taken back.
+    /// Its contents are the newest, unless an operator has resent an older version.
     pub(super) newest: &'a Member,
     state: State,
     /// The copies that were meant for the destination.
     pub(super) copies: Vec<Version<'a>>,
-    /// Those that it has received, and those of them whose late rejections are open.
+    /// The copies that the destination has received. `rejected` lists those with an open late rejection.
     delivered: Vec<&'a Member>,
     pub(super) rejected: Vec<Sequence>,
-    /// Those that it can still receive, each with all the destinations that await it.
+    /// The copies that the destination can still receive, each with all the destinations that await it.
     pub(super) waiting: Vec<(WaitingCopy, DestinationSet)>,
     /// True if the newest version has an operator's contents.
     pub(super) is_edited: bool,
-    /// Those contents, if they can pass the stages again.
+    /// The operator's edit in the newest version, if it is kept and can pass the stages again.
     pub(super) reprocessable_edit: Option<&'a OperatorEdit>,
     /// True if the record of what happened last is gone.
     has_expired: bool,
 }
 
-/// A repair sends a copy of this member, and perhaps warns.
+/// The decision to send a copy of `source`, with an optional warning for the operator.
 pub(super) struct Approval<'a> {
     pub(super) source: &'a Member,
     pub(super) warning: Option<RepairReason>,
 }
 
 impl<'a> Standing<'a> {
+    /// Computes the standing by replaying the family's members in order of sequence.
     pub(super) fn of(snapshot: &Snapshot, family: &'a Family, target: &'a Target) -> Self {
         let first = &family.members[0];
         let is_reprocessed = |it: &Member| {
@@ -80,7 +82,8 @@ impl<'a> Standing<'a> {
             waiting: Vec::new(),
             reprocessable_edit: None,
             has_expired: false,
-            // The history that says who made this version may have expired.
+            // The event that created the first member's body may have expired. A body other than the original counts as
+            // an operator's edit, unless the member is a reprocessed copy.
             is_edited: first.message.body.edits() > 0 && !is_reprocessed(first),
         };
         let applies = |event: &&EventRow| {
@@ -109,7 +112,8 @@ impl<'a> Standing<'a> {
                 .state
                 .number_at(sequence, target.number)
                 .is_some_and(|it| meant_for.contains(it));
-            // Its stages may have routed it elsewhere since.
+            // The redrive of a failed copy continues that copy's history at this destination, even if the stages have
+            // since routed it elsewhere.
             let is_redrive = standing.copies.last().is_some_and(|last| {
                 matches!(last.member.status, Status::Failed(_))
                     && last.member.events.iter().any(|event| {
@@ -125,11 +129,12 @@ impl<'a> Standing<'a> {
             }
             let events = Vec::from_iter(member.events.iter().filter(applies));
             standing.waiting.extend(waiting);
-            // Only a restart from the original has a reason.
             let is_resend = standing
                 .delivered
                 .iter()
                 .any(|it| it.message.body == member.message.body);
+            // A restart from the original also writes an `Edited` event, but with a reason. An event without a reason
+            // is an operator's edit.
             let is_edited = member.details.edit().is_some()
                 || match events.iter().rfind(|it| it.kind == EventKind::Edited) {
                     Some(edit) => edit.reason.is_empty(),
@@ -142,6 +147,8 @@ impl<'a> Standing<'a> {
                 .or_else(|| settled_state(member, target, &events));
             let is_of_repair =
                 member.details.resend_of.is_some() && member.details.planned_as().is_some();
+            // Canceling a resend or a repair's copy gives up only that copy, not the message. The same holds for
+            // discarding one, provided that the destination has received some version.
             let is_only_copy = match state {
                 Some(State::Cancelled) => is_resend || is_of_repair,
                 Some(State::Discarded) => is_resend || is_of_repair && standing.was_delivered(),
@@ -194,7 +201,10 @@ impl<'a> Standing<'a> {
         standing
     }
 
-    /// Goes back to how things stood before a copy that was canceled or discarded. A delivered version stays in force.
+    /// Goes back to how things stood before a copy that was canceled or discarded.
+    ///
+    /// For example, a repair reprocesses 5 as 9, and an operator cancels 9. If 5 was delivered, it stays in force as
+    /// `Delivered`. If the repair withdrew 5 before its delivery, the destination has neither, and 5 becomes `Owed`.
     fn take_back(&mut self, copy: Version<'a>) {
         let planned_as = copy.member.details.planned_as();
         let replaced = self
@@ -212,7 +222,8 @@ impl<'a> Standing<'a> {
         self.is_edited = in_force.unwrap_or(&copy).is_edited;
     }
 
-    /// The newest version that has passed its stages, if any has. A copy that has not has the producer's payload and key.
+    /// Returns the newest copy if it has passed its stages, otherwise the last delivered one, and failing that the
+    /// newest after all. A copy that has not passed its stages may lack the payload and key that they produce.
     pub(super) fn processed(&self) -> &'a Member {
         match self.delivered.last() {
             Some(delivered) if self.newest.status != Status::Ready => delivered,
@@ -240,7 +251,9 @@ impl<'a> Standing<'a> {
         !self.delivered.is_empty()
     }
 
-    /// True if a released copy may have reached the destination without a refusal, or an earlier one that was withdrawn.
+    /// True if the receiver may have the message although it has not acknowledged this released copy. Either the copy
+    /// may have been sent and was not refused, or an earlier copy may have arrived before a repair withdrew it. A copy
+    /// that was created during the current operator hold cannot have been sent.
     pub(super) fn may_have_been_sent(&self, copy: &WaitingCopy) -> bool {
         let (state, sequence) = (&self.target.state, copy.at.sequence);
         let member = self.members().find(|it| it.message.sequence == sequence);
@@ -265,7 +278,8 @@ impl<'a> Standing<'a> {
         self.state == State::Passed
     }
 
-    /// The decision by which it must not be sent unless an operator names it.
+    /// Returns why the message must not be sent unless an operator names it: it was corrected, canceled or discarded,
+    /// its late rejection was dismissed, or the history that would show such a decision has expired.
     fn withdrawal(&self) -> Option<RepairReason> {
         match self.state {
             _ if self.is_corrected() => Some(RepairReason::Cancelled),
@@ -277,7 +291,7 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// The decision that reprocessing it would undo.
+    /// Returns the decision that reprocessing would undo: a `withdrawal`, or an edit that cannot pass the stages again.
     pub(super) fn decision(&self) -> Option<RepairReason> {
         self.withdrawal()
             .or((self.is_edited && self.reprocessable_edit.is_none())
@@ -324,7 +338,12 @@ impl<'a> Standing<'a> {
             .any(|it| it.kind == kind && it.place == self.target.name)
     }
 
-    /// Decides whether a repair sends a selected origin to the destination.
+    /// Decides whether a repair sends a selected origin to the destination, or returns the reason to leave it out.
+    ///
+    /// A selection by filter must not undo an earlier decision or repair by accident. If the operator names the
+    /// sequence, most such reasons become warnings. For example, 5 was reprocessed as 9, and both are delivered.
+    /// Reprocessing with a filter that matches only 5 leaves it out as `Replaced`. Naming 5 reprocesses it with that
+    /// warning.
     pub(super) fn judge(
         &self,
         request: &v1::RepairMessagesRequest,
@@ -386,7 +405,8 @@ impl<'a> Standing<'a> {
             RepairKind::Redrive => return Err(RepairReason::NoDeadLetter),
             RepairKind::HandBack if self.was_passed() => return Err(RepairReason::OtherOutcome),
             RepairKind::Reprocess | RepairKind::HandBack | RepairKind::Unspecified => {
-                // A replacement that has failed has repaired nothing.
+                // An earlier replacement is no reason to leave the message out if that replacement has failed, is
+                // parked or was canceled, because the destination has not received it.
                 let has_failed = matches!(
                     self.state,
                     State::Waiting(WaitingPlace::Failed | WaitingPlace::Parked) | State::Owed
@@ -419,9 +439,13 @@ impl<'a> Standing<'a> {
         })
     }
 
-    /// A receiver that is behind gets the last version that it has lost, unless another copy is on its way.
+    /// Decides for a receiver that is behind, that is, one that has lost messages which it had acknowledged. It gets
+    /// the last version that it has lost, unless another copy is on its way.
     fn judge_missing(&self) -> Result<Approval<'a>, RepairReason> {
         let lost = self.last_selected_delivery()?;
+        // A lost copy is not needed if the receiver has regained its source. For example, the receiver loses 6 to 10,
+        // acknowledges their copies 11 to 15, and then reports position 7. It has 6 and 7 again, so 11 and 12 are left
+        // out.
         if let Some(gap) = self.target.state.extension.gap
             && let Some(from) = gap.regained_from
             && let Some(source) = lost.details.resend_of
@@ -502,7 +526,7 @@ impl<'a> Standing<'a> {
     }
 }
 
-/// The state of a copy that does not wait for a destination; `None` if it goes on as another copy.
+/// Returns the state of a copy that the destination does not await, or `None` if a later copy has taken its place.
 fn settled_state(member: &Member, target: &Target, events: &[&EventRow]) -> Option<State> {
     let has = |kind| events.iter().any(|it| it.kind == kind);
     let sequence = member.message.sequence;
