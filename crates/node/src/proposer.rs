@@ -1,9 +1,16 @@
-//! The proposer: every change of the state goes through it, in numbered entries of many commands.
+//! The proposer batches commands into numbered Raft log entries. Every change of the state goes through it.
 //!
-//! Two queues feed one task: commands that empty the node (reports, answers, grants, losses, administration) go before
-//! those that fill it (ingest). While entries are on their way the next commands gather; a lone proposal goes out at
-//! once. Entries are numbered (term, run, n). Whenever one fails, or its outcome is unknown, a new run begins and every
-//! ingest stream of the old run ends, so that nothing sent later can overtake what was lost.
+//! Two queues feed one task. Urgent commands (reports, answers, grants, losses, administration) go before ingest,
+//! because they finish work while ingest adds more. Commands accumulate while earlier entries are in flight, that is,
+//! submitted to consensus but not yet applied. An idle proposer submits a proposal at once.
+//!
+//! A *run* is a series of entries that one leader numbers consecutively, as (term, run, n). When an entry fails or its
+//! outcome is unknown, the proposer begins a new run, and every ingest stream of the old run ends. This keeps a
+//! producer's later messages from overtaking the lost ones.
+//!
+//! For example, entries n = 4, 5 and 6 of a run are in flight, and consensus refuses 5 but appends 6. The state machine
+//! executes no ingest of entry 6, because 6 does not follow 4. The proposer starts the next run at n = 1, and fails the
+//! old run's queued ingest with `RunEnded`. The producers reconnect and resend their messages in order.
 
 mod alarm;
 mod clock;
@@ -84,7 +91,7 @@ pub(crate) enum Class {
 pub(crate) enum Listener {
     /// The caller, who may have left since. The capacity reserved for the messages is kept until there is an answer.
     Caller(oneshot::Sender<Proposed>, Vec<AdmissionPermit>),
-    /// The leader's loops.
+    /// The leader's loops (the dispatcher and the releaser in `leader.rs`), which identify the proposal by its tag.
     Loops(Tag),
 }
 
@@ -127,7 +134,7 @@ pub(crate) struct SharedProposer {
     pub(crate) quorum: QuorumLease,
     pub(crate) level: Arc<ClusterLevel>,
     pub(crate) period_runs: AtomicBool,
-    /// A quorum follows this leader, but a full link delays its acknowledgments.
+    /// True if a quorum still follows this leader, but a saturated network link delays its acknowledgments.
     is_link_full: AtomicBool,
     pub(crate) wall: WallClock,
     wall_steps: Mutex<WallSteps>,
@@ -187,11 +194,12 @@ impl Proposer {
         Pending(receiver)
     }
 
-    /// Proposes ingest of a stream that belongs to `run`: in that run or not at all. Releases `permits` once there is
-    /// an answer, even if nobody waits for it any more.
+    /// Proposes ingest from a stream that belongs to `run`. The proposal fails if that run ends before it is submitted.
+    /// The proposer holds `permits` until the proposal has a result, even if the caller has stopped waiting.
     ///
     /// # Errors
-    /// [`ProposeError::Full`] at once, so that the stream can end before it reads a frame that would overtake this one.
+    /// Returns [`ProposeError::Full`] if the queue is over its limit. This error is returned directly and not through
+    /// the future, so that the stream can end before it reads a later frame, which would overtake the refused one.
     pub fn propose_ingest(
         &self,
         commands: Vec<Command>,
@@ -225,7 +233,8 @@ impl Proposer {
         self.propose_with(command, Vec::new()).await
     }
 
-    /// The same, and releases `permits` once there is an answer, even if nobody waits for it any more.
+    /// Proposes one urgent command and waits for its reply. The proposer holds `permits` until the proposal has a
+    /// result, even if the caller has stopped waiting.
     ///
     /// # Errors
     /// See [`ProposeError`].
@@ -292,7 +301,8 @@ impl Proposer {
         self.shared.quorum.is_valid()
     }
 
-    /// Sets whether a period of cluster time is running, so that entries must carry the time on.
+    /// Sets whether the leader's loops are waiting for a deadline in cluster time, such as the end of a failure hold.
+    /// While they are, an idle proposer writes empty entries, so that the next leader knows how much time has passed.
     pub(crate) fn set_period_runs(&self, runs: bool) {
         self.shared.period_runs.store(runs, Ordering::Relaxed);
     }
@@ -303,7 +313,8 @@ impl Proposer {
         (self.shared.wall)()
     }
 
-    /// The wall clock, and the translation of recorded times to it. Only a leader translates.
+    /// Returns the current wall time, and a mapping that corrects the wall times recorded in the state for later jumps
+    /// of the wall clock. Only a leader tracks such jumps; on other nodes the mapping changes nothing.
     pub(crate) fn wall_times(&self) -> (WallTime, WallTimes) {
         if self.run().is_none() {
             return (WallTime(self.wall_ms()), WallTimes::default());

@@ -27,7 +27,8 @@ pub enum LeadershipStatus {
     Leading {
         /// The current run.
         run: RunId,
-        /// The first run since it opened to clients: their streams end where another one begins.
+        /// The first run of this period of leadership. If it changes, the node has stopped leading and started again.
+        /// The leader's loops have then forgotten the existing client streams, so those streams must end.
         first: RunId,
     },
     /// The node is stopping.
@@ -191,7 +192,11 @@ impl QuorumLease {
         let _ = self.term.set((lease, age));
     }
 
-    /// Returns true if the lease is valid now.
+    /// Returns true if a quorum's last acknowledgement is younger than the lease, and came after the last suspension.
+    ///
+    /// For example, the lease is 1 s, and the machine is suspended for 10 minutes, 500 ms after an acknowledgement. On
+    /// waking, the acknowledgement still looks 500 ms old, but the machine has been awake for 0 ms, so the lease is
+    /// invalid.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         // Read before the acknowledgement's age: in the other order, one from before a suspension could pass.

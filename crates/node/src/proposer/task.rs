@@ -25,9 +25,9 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span, field};
 
-/// Size at which an entry ends, in bytes; a larger frame is an entry of its own.
+/// Most bytes in an entry that combines several proposals. A larger proposal gets an entry of its own.
 const ENTRY_BYTES: usize = 32 * 1024;
-/// Most commands in an entry made of several frames.
+/// Most commands in an entry that combines several proposals.
 const ENTRY_COMMANDS: usize = 1_024;
 /// Most entries on their way at once.
 const IN_FLIGHT: usize = 48;
@@ -36,21 +36,24 @@ const IN_FLIGHT: usize = 48;
 const IN_FLIGHT_EAGER: usize = 2;
 /// Most bytes on their way at once; a single entry may be larger.
 const IN_FLIGHT_BYTES: usize = 16 * 1024 * 1024;
-/// Interval between two looks at the clock while this node leads.
+/// Interval at which the task checks the quorum lease, advances cluster time, and submits an empty entry if one is due.
 const TICK: Duration = Duration::from_millis(200);
-/// While a period runs there is an entry at least every second: this leaves it a margin of one tick.
+/// Idle time after which the leader submits an empty entry while a deadline in cluster time is pending. The check may
+/// come one tick late, and the log must still record the time at least once per second.
 const ENTRY_EVERY: Duration = Duration::from_millis(700);
 /// Time that the term's first entry waits for a quorum to acknowledge the new leader: consensus refuses it before.
 const ACKNOWLEDGED_WITHIN: Duration = Duration::from_secs(1);
 /// Pause after a proposal was refused while this node still leads, as happens during a leadership transfer.
 const HOLD: Duration = Duration::from_millis(50);
-/// Lease periods without a quorum's acknowledgement after which a leader steps down and ends its streams: another node
-/// leads by then, if one can, and an idle stream would keep its client here for ever.
+/// Number of lease periods without a quorum's acknowledgement after which a leader steps down and ends its streams. By
+/// then the other nodes have elected a new leader if they can, and a client with an idle stream would never notice.
 const STEP_DOWN_LEASES: u32 = 4;
 /// Time that a stopping node waits for the entries that it has sent.
 const STOP_WITHIN: Duration = Duration::from_secs(5);
-/// A leader's runs are numbered from its node id on: with openraft's leader ids two nodes can lead in one term, the
-/// higher one later, and their runs must not be taken for each other.
+/// Number of low bits of a run number that count a leader's runs. The high bits hold the leader's node id.
+///
+/// openraft lets two nodes lead in the same term, the one with the higher id later, and the later leader needs higher
+/// run numbers. For example, node 1 starts at run 2^32 + 1, and node 3 in the same term at run 3 * 2^32 + 1.
 const RUNS_BITS: u32 = 32;
 
 const _: () = assert!(ENTRY_BYTES <= IN_FLIGHT_BYTES);
@@ -84,8 +87,8 @@ pub trait Replicate: Send + Sync + 'static {
     fn submit(&self, data: Bytes, leader: LeaderId) -> impl Future<Output = Submitted> + Send;
     /// The id as which this node leads; `None` while it does not.
     fn leading(&self) -> Option<LeaderId>;
-    /// Waits until [`Replicate::leading`] may have changed; with `quorum` also until a quorum may have acknowledged
-    /// this leader.
+    /// Waits until [`Replicate::leading`] may have changed. If `quorum` is true, it also returns as soon as a quorum
+    /// may have acknowledged this leader.
     fn changed(&mut self, quorum: bool) -> impl Future<Output = ()> + Send;
     /// Time for which a quorum's acknowledgement of this leader is good, and the source of the last one's age.
     fn quorum_lease(&self) -> (Duration, QuorumAge);
@@ -181,7 +184,7 @@ struct Core<R, L> {
     alarm: Alarm,
     /// Earliest time of the next submission, after consensus refused one.
     hold_until: Instant,
-    /// A slow transfer of leadership ends a run at each attempt.
+    /// Throttles the warning about a lost proposal. During a slow leadership transfer, every retry would log it.
     lost_log: LogThrottle,
 }
 
@@ -212,6 +215,8 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
                 !paced.is_zero() && self.gathered() > 0 && self.in_flight.len() < IN_FLIGHT_EAGER;
             let held_until = self.hold_until;
             let has_quorum = self.shared.quorum.is_valid();
+            // The term's first entry, and proposals queued without a valid lease, wait for a quorum's acknowledgement.
+            // Only in those cases does an acknowledgement need to wake the task.
             let opens = matches!(self.leadership, Leadership::Elected { .. })
                 || !has_quorum && self.gathered() > 0;
             // Biased: the order of the branches, not a random number, decides which of several is taken.
@@ -265,7 +270,8 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             Leadership::SteppedDown { leader, last } => Some((leader, last)),
             _ => None,
         };
-        // An openraft leader considers itself the leader until it learns of another one.
+        // An openraft leader considers itself the leader until it learns of another one. After stepping down, this node
+        // therefore ignores that claim until a quorum acknowledges it again.
         let leading = self.raft.leading().filter(|leader| {
             !(no_quorum && stepped_down.is_some_and(|(as_leader, _)| as_leader == *leader))
         });
@@ -277,13 +283,15 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             self.refuse_all(&ProposeError::NotLeader { leader: None });
             return;
         };
-        // The first entry brings no time: the state's time stands, and this leader and its loops count from there.
+        // The first entry carries cluster time 0, which leaves the state's time unchanged. Once that entry is applied,
+        // `open` starts the clock from the state's time.
         self.shared.clock.clear();
         *self.shared.wall_steps() = super::WallSteps::default();
         let first = RunId {
             term: leader.term(),
             run: (leader.node_id() << RUNS_BITS) + 1,
         };
+        // A leader that resumes after stepping down has the same leader id as before, and must not reuse a run number.
         let again = stepped_down.filter(|(before, _)| *before == leader);
         let run = again.map_or(first, |(_, last)| RunId {
             run: last.run + 1,
@@ -362,7 +370,8 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             }
             Leadership::Elected { .. } | Leadership::Opening { .. } | Leadership::Leading(_) => {}
         }
-        // Consensus refuses what comes while no quorum acknowledges, and then every stream has to begin again.
+        // Proposals stay queued while the lease is invalid. Consensus would refuse them, which would end the run and
+        // with it every ingest stream.
         while self.may_submit(now) && self.shared.quorum.is_valid() {
             self.submit_next().await;
         }
@@ -373,6 +382,9 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         self.urgent.bytes + self.ingest.bytes
     }
 
+    /// Returns true if another entry may be submitted now. An entry has a fixed cost, so a busy leader waits until it
+    /// can fill one. For example, with 2 small entries in flight, 10 KiB of queued commands wait, but 32 KiB are
+    /// submitted at once. With 48 entries in flight, everything waits.
     fn may_submit(&self, now: Instant) -> bool {
         let gathered = self.gathered();
         let entries = self.in_flight.len();
@@ -382,7 +394,8 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         self.leadership.is_open() && gathered > 0 && worth_it && fits
     }
 
-    /// Submits one entry of waiting proposals: urgent ones first, and always whole frames.
+    /// Builds one entry from queued proposals, urgent ones first, and submits it. A proposal is never split. For
+    /// example, queued proposals of 20, 10 and 40 KiB become an entry of 30 KiB and, in the next call, one of 40 KiB.
     async fn submit_next(&mut self) {
         let run = self.leadership.lead().map(|lead| lead.run);
         let mut commands = Vec::new();
@@ -413,7 +426,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             bytes += proposal.bytes;
             listeners.push((proposal.commands.len(), proposal.listener));
             match commands.is_empty() {
-                // A large frame is an entry of its own, and is not copied.
+                // The entry takes over the first proposal's vector, so that a large proposal is not copied.
                 true => commands = proposal.commands,
                 false => commands.append(&mut proposal.commands),
             }
@@ -483,7 +496,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         } else if let Leadership::Opening { lead, .. } = self.leadership
             && lead.run == run
         {
-            // Until this node leads, the first entry is the only one of its run.
+            // In the `Opening` state the run has only one entry, so the entry just applied is the leader's first.
             self.open(lead).await;
         }
     }
@@ -571,7 +584,12 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             .set(gauge_of((self.in_flight_bytes + waiting) as u64));
     }
 
-    /// Steps down and ends all streams when no quorum has acknowledged for long; leads again once one does.
+    /// Steps down and ends all streams when no quorum has acknowledged this leader for `STEP_DOWN_LEASES` lease
+    /// periods, unless a saturated link explains the delay. Resumes leading when a quorum acknowledges it again.
+    ///
+    /// For example, with a lease of 1 s and a last acknowledgement at 10 s, the leader stops submitting at 11 s and
+    /// steps down at the first tick from 14 s on. If a quorum acknowledges it at 20 s, it reopens with the next run of
+    /// the same term.
     fn check_quorum(&mut self) {
         if let Leadership::Leading(Lead { leader, run, .. }) = self.leadership
             && self.shared.quorum.is_lapsed_for(STEP_DOWN_LEASES)
@@ -594,6 +612,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         self.check_quorum();
         let open = self.leadership.is_open();
         let clock = &self.shared.clock;
+        // Reading the clock advances it. It counts at most one second per reading, so every tick must read it.
         let _ = clock.now();
         // Time in which the cluster may have had no leader, or another one, must not count.
         match open && self.shared.quorum.is_valid() {
@@ -601,7 +620,9 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             false => clock.stop(),
         }
         let idle = self.last_entry.elapsed();
-        // Retention always runs, and time that is not in the log is lost with this leader.
+        // The next leader resumes from the last cluster time in the log, so an idle leader records the time in empty
+        // entries. Retention is measured in cluster time too, so one entry per retention interval is needed even when
+        // no other deadline is pending.
         let is_retention_due =
             idle >= retention_interval() && self.shared.level.get() >= FeatureLevel::V7;
         let due = idle >= ENTRY_EVERY

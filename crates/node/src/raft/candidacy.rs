@@ -26,13 +26,15 @@ impl Candidacy {
         }
     }
 
-    /// Takes the index of a committed membership, before consensus starts. A log that lacks it could win an election only
-    /// among nodes that were removed or reverted.
+    /// Keeps this node from standing for election until it has the membership at `index` or a later one. It is called
+    /// before consensus starts, if a peer has committed a newer membership than this node has. Without that membership,
+    /// this node could win only with the votes of nodes that were removed or reverted to old data.
     pub(crate) fn awaits(&self, index: u64) {
         *self.lock() = index.checked_sub(1);
     }
 
-    /// Takes a membership that consensus is about to get from a leader.
+    /// Turns elections off if `membership` lists this node's id with another storage id. It must be called before
+    /// consensus receives that membership from the leader.
     pub(super) fn receives(&self, raft: &Raft, index: u64, membership: &Membership) {
         if membership.get_node(&self.own.node_id).is_some() && !self.own.is_in(membership) {
             let mut foreign_index = self.lock();
@@ -41,8 +43,12 @@ impl Candidacy {
         }
     }
 
-    /// Takes the memberships that consensus has now. A voter may stand until its removal is committed, because it may
-    /// have the longest log.
+    /// Turns elections on if the current membership lists this node with its own storage id and is newer than
+    /// `foreign_index`, and off otherwise.
+    ///
+    /// If the effective membership does not list this node's id, the committed one decides, because a voter that is
+    /// being removed may have the longest log. For example, if the committed membership at index 50 has node 3 as a
+    /// voter and the one at index 60 drops it, node 3 may stand until it learns that index 60 is committed.
     pub(crate) fn update(
         &self,
         raft: &Raft,

@@ -7,7 +7,8 @@
 //! disk under that vote. This knowledge has two uses:
 //!
 //! - A node asks the others when it starts (`recall.rs`), is told in every poll (`histories.rs`), and stops when it has
-//!   less than they remember. Positions are kept by process, so that a late answer leaves out what the node has got since.
+//!   less than they remember. Each process of the node has its own position, so that the node's log at startup is
+//!   compared only with what its earlier processes acknowledged.
 //! - A leader stops replicating to a follower that lacks entries which it acknowledged to this very leader: the disk
 //!   below a running process lost them, or nobody could be asked at the start.
 //!
@@ -22,7 +23,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use uuid::Uuid;
 
-/// Processes of a peer that are kept apart.
+/// Most processes of one peer whose positions are stored separately. Each restart of the peer is a new process.
 const PROCESSES_MAX: usize = 4;
 
 /// Log positions that all peers have shown.
@@ -40,7 +41,8 @@ pub(crate) struct Fence {
 
 #[derive(Debug, Default)]
 struct State {
-    /// What each process has shown, in the order in which they made contact. The first includes all before it.
+    /// The highest position of each of the peer's processes, by process id, in the order of their first contact. When
+    /// the list is full, the two oldest elements are merged, so the first also covers all earlier processes.
     shown: Vec<(u64, LogPosition)>,
     closed: Option<Lost>,
 }
@@ -174,7 +176,8 @@ impl Fence {
         let mut state = self.state();
         let place = state.place_of(process_id);
         let (_, shown) = &mut state.shown[place];
-        // A higher vote starts afresh: logs may have been truncated for it.
+        // Positions compare by vote first. A higher vote wins even with a lower index, because the new leader may have
+        // truncated the peer's log.
         *shown = LogPosition { vote, index }.max(*shown);
     }
 
@@ -192,7 +195,11 @@ impl Fence {
         self.state().shown.iter().map(to_proto).collect()
     }
 
-    /// The highest position that the peer's processes before this one showed.
+    /// Returns the highest position that the peer showed before its process `process_id`. That process must have found
+    /// at least this position on its disk when it started.
+    ///
+    /// For example, under one vote, process A acknowledges index 10. The peer restarts as process B with index 10, and
+    /// reaches 50 before its start is checked. The result for B is 10; comparing with 50 would report a false loss.
     pub(crate) fn shown_before(&self, process_id: u64) -> LogPosition {
         let mut state = self.state();
         let place = state.place_of(process_id);
@@ -201,8 +208,12 @@ impl Fence {
 
     /// Notes that the peer reported to the leader named by `vote` that its entry at `index` is not the leader's.
     ///
+    /// For example, the peer has acknowledged index 10 to this leader. A conflict at 11 is normal. A conflict at 10 or
+    /// below means that the peer lost entries, and this leader stops replicating to it.
+    ///
     /// # Errors
-    /// When the peer had acknowledged that very entry; logged once.
+    /// Fails if the peer had acknowledged that entry to this leader, or if this leader has already found a loss. The
+    /// loss is logged once.
     pub(crate) fn conflict(&self, vote: LeaderId, index: u64) -> Result<(), Lost> {
         self.check(vote)?;
         let mut state = self.state();

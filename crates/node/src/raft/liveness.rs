@@ -34,8 +34,9 @@ pub(crate) const LARGE_PROBE_EVERY: Duration = Duration::from_secs(2);
 const FAILURES_MAX: u32 = 3;
 /// Age from which a response is ignored.
 const RESPONSE_OLD: Duration = Duration::from_secs(3);
-/// Time for which a node that gave way once is a successor only for a leader with a known fault, and the time by which
-/// it stands for election later than the others. Both double each time that it gives way again.
+/// Time for which a node backs off after it gave way, that is, tried to hand over leadership because of a fault. During
+/// the backoff, another leader gives way to this node only if that leader's own fault is proven, and this node stands
+/// for election `CANDIDACY_DELAY` later than the others. Both times double if it soon gives way again.
 const BACKOFF_PERIOD: Duration = Duration::from_secs(120);
 const BACKOFF_DOUBLINGS_MAX: u32 = 5;
 const CANDIDACY_DELAY: Duration = Duration::from_secs(2);
@@ -80,7 +81,8 @@ struct State {
     flushes: Stall,
     /// The duration of the last write to the log, at each observation.
     writes: Recent,
-    /// This leader's last log indexes, from one that is [`STALLED_AFTER`] old on.
+    /// Samples of this leader's last log index, oldest first. Of the samples that are at least [`STALLED_AFTER`] old,
+    /// only the newest is kept. It gives the index that a healthy follower should have stored by now.
     appended: VecDeque<(Instant, u64)>,
     /// When this node last gave way, and how often it had done so shortly before.
     gave_way: Option<(Instant, u32)>,
@@ -163,10 +165,11 @@ impl Liveness {
         }
     }
 
-    /// Takes this node's situation.
+    /// Records an observation, and updates the stall timers of replication, commits and apply.
     pub(crate) fn observe(&self, mut seen: Observation) {
         let (state, now) = (&mut *self.lock(), Instant::now());
-        // A leader whose disk hangs cannot save its successor's vote, and consensus then goes on naming it.
+        // A leader whose disk hangs cannot save its successor's vote, so openraft keeps reporting it as the leader.
+        // That report is ignored once a probe shows that a peer follows a later leader.
         seen.leads &= state.later_leader(seen.vote).is_none();
         let continues = seen.leads && state.own.leads && seen.vote == state.own.vote;
         let last = seen.last_log_id.map_or(0, |id| id.index);
@@ -189,7 +192,8 @@ impl Liveness {
         while (state.appended.get(1)).is_some_and(|(at, _)| now - *at >= STALLED_AFTER) {
             state.appended.pop_front();
         }
-        // Consensus names this node until a transfer has succeeded, or this node has stood for election again.
+        // Leading counts as contact with a leader, but not once this node has begun a leadership transfer: openraft
+        // keeps reporting it as the leader until the transfer succeeds or it stands for election again.
         if seen.leads && seen.vote != state.transferred {
             self.led();
         }
@@ -219,7 +223,8 @@ impl Liveness {
         self.update(node_id, |link| match response {
             None => link.small_failures = link.small_failures.saturating_add(1),
             Some(response) => {
-                // Large probes of a node that was down say nothing about their size.
+                // The peer was unreachable even for small probes, so the large probes that failed meanwhile are no
+                // evidence that the link drops large packets.
                 if std::mem::take(&mut link.small_failures) >= FAILURES_MAX {
                     link.large_failures = 0;
                 }
@@ -254,7 +259,7 @@ impl Liveness {
         });
     }
 
-    /// Returns true unless entries have just shown what a large probe would.
+    /// Returns true unless a large request, such as an append, has reached the peer within half a probe interval.
     pub(crate) fn needs_large_probe(&self, node_id: u64) -> bool {
         let at = self.lock().links.get(&node_id).and_then(|it| it.large_at);
         at.is_none_or(|at| at.elapsed() >= LARGE_PROBE_EVERY / 2)
@@ -271,7 +276,9 @@ impl Liveness {
         at.elapsed()
     }
 
-    /// Notes that this node gives way.
+    /// Starts a backoff because this node gives way. The length doubles if the previous backoff began less than twice
+    /// its own length ago. For example, giving way at 0 s starts a backoff of 120 s. Giving way a second time starts
+    /// one of 240 s if it happens at 200 s, but one of 120 s if it happens at 300 s.
     pub(crate) fn gives_way(&self) {
         let mut state = self.lock();
         let last = (state.gave_way).filter(|(at, n)| at.elapsed() < 2 * BACKOFF_PERIOD * (1 << n));
@@ -279,12 +286,17 @@ impl Liveness {
         state.gave_way = Some((Instant::now(), doublings));
     }
 
-    /// Returns true while this node lets the others stand for election first. They do so within `election`. It is
-    /// never barred, since it may have the longest log.
+    /// Returns true while this node lets the others stand for election first, because it is backing off or its disk is
+    /// slow. `election` is the longest time that they take to stand after a leader's last request. The delay is
+    /// bounded, because this node may have the longest log and be the only one that can win.
+    ///
+    /// For example, if `election` is 2 s, a node in its first backoff waits until 2 + 2 = 4 s after the leader's last
+    /// request, and a node with a slow disk until 2 + 5 = 7 s.
     pub(crate) fn delays_candidacy(&self, election: Duration) -> bool {
         let state = self.lock();
         let backoff = state.backoff().map(|n| CANDIDACY_DELAY * (1 << n));
-        // A slow disk would delay its request for votes until that only deposes the next leader.
+        // A candidate saves its own vote before it asks for votes. With a slow disk, its request could arrive after
+        // another node has won, and would only depose that new leader.
         let slow = (!state.own.writes.slow_for.is_zero()).then_some(STALLED_AFTER);
         let delay = backoff.max(slow).map(|it| it.min(CANDIDACY_DELAY_MAX));
         delay.is_some_and(|delay| self.unled_for() < election + delay)
@@ -300,7 +312,8 @@ impl Liveness {
 }
 
 impl State {
-    /// A leader keeps a pair while one of the two is down, because that does not show that their link works again.
+    /// Returns the pairs (from, to) of other voters where this node reaches both, but `from` reports that it cannot
+    /// reach `to`. A leader keeps a known pair while either node is down, since their link may still be broken.
     fn find_splits(&self) -> BTreeSet<(u64, u64)> {
         let voters = self
             .own

@@ -1,6 +1,11 @@
-//! Replaces a leader as soon as the rules allow when its process has died, which its connections tell at once.
+//! Starts an election early when the leader's process dies, which followers notice because its connections close.
 //!
-//! Without this, followers wait for an election time-out besides the lease that every leader has.
+//! Followers normally wait for the leader's lease to expire, and then for an election time-out. Here they wait only for
+//! the lease, and then stand one after another so that they do not split the vote.
+//!
+//! For example, with election time-outs of 500 to 1,000 ms, the lease is 1,000 ms and candidacies are 500 / 4 = 125 ms
+//! apart. When the append streams of leader 1 close, node 2 stands after 1,010 ms (the lease plus `MARGIN`). Node 3
+//! stands after 1,135 ms, but only if it still regards node 1 as the leader.
 
 use super::candidacy::may_stand;
 use super::handle::Raft;
@@ -14,7 +19,7 @@ use tokio::runtime::Handle;
 
 /// Least time between the candidacies of two followers: the first one should win, and not share the votes.
 const APART_MIN: Duration = Duration::from_millis(100);
-/// Time by which other followers may have received the leader's last message later.
+/// Extra wait after the lease, because other followers may have received the leader's last message slightly later.
 const MARGIN: Duration = Duration::from_millis(10);
 
 /// Stands for election after a leader's death.
@@ -26,7 +31,7 @@ pub(crate) struct Succession {
     liveness: Arc<Liveness>,
 }
 
-/// A stream of appends, while it lasts.
+/// Guard for an incoming stream of appends. Dropping it schedules a candidacy, because the leader may have died.
 pub(crate) struct AppendsFrom {
     succession: Succession,
     node_id: u64,
@@ -42,7 +47,7 @@ impl Succession {
         }
     }
 
-    /// Watches a stream of appends from this node.
+    /// Returns the guard for a stream of appends that the peer `node_id` sends to this node.
     pub(crate) fn appends_from(&self, node_id: u64) -> AppendsFrom {
         AppendsFrom {
             succession: self.clone(),
@@ -51,8 +56,12 @@ impl Succession {
         }
     }
 
-    /// Notes a candidate whose log ends at `last`. One that got its entries in batches may lack some, and then this node
-    /// does not leave it the time to win, however the leader has failed.
+    /// Handles a Pre-Vote request from `candidate`, whose log ends at `last`. If the leader has been silent for a whole
+    /// lease and this node's log is more up to date, this node stands without waiting for the candidate's turn. This
+    /// also applies when the leader's connections have not closed.
+    ///
+    /// For example, leader 1 of three nodes fails when node 3 has index 100, but node 2, which gets its entries in
+    /// delayed batches (`batching.rs`), has only 90. Node 2 asks first and cannot win, so node 3 stands at once.
     pub(crate) fn asked_by(&self, candidate: u64, last: Option<LogId>) {
         let is_silent = self.liveness.unled_for() >= self.lease();
         let leader = self.raft.server_metrics().borrow_watched().current_leader;
@@ -63,11 +72,14 @@ impl Succession {
         }
     }
 
-    /// Asks for votes after `wait` and the turns of those before this node, except `outranked`, if `leader` still leads
-    /// then. A leader that lives loses nothing: each node refuses for as long as it receives its messages.
+    /// Schedules a candidacy, and cancels any earlier one. This node waits for `wait`, plus one interval for each voter
+    /// that stands before it. `outranked` names a voter that is not counted because its log is behind this node's.
+    ///
+    /// A false alarm does not depose a live leader: the election begins with a Pre-Vote, which each node refuses while
+    /// it still receives the leader's messages.
     fn stand_after(&self, leader: u64, wait: Duration, outranked: Option<u64>) {
         let planned = self.planned.fetch_add(1, Ordering::AcqRel) + 1;
-        // A node that stops has no runtime any more.
+        // While the node shuts down, a stream may be dropped outside the Tokio runtime.
         let (Some(place), Ok(runtime)) =
             (self.place_behind(leader, outranked), Handle::try_current())
         else {
@@ -79,7 +91,8 @@ impl Succession {
         let this = self.clone();
         runtime.spawn(async move {
             tokio::time::sleep(wait + apart * place).await;
-            // Unless another one stands already.
+            // The candidacy is dropped if a newer call has canceled it, if this node no longer regards `leader` as the
+            // leader, or if elections are turned off.
             if this.planned.load(Ordering::Acquire) == planned
                 && this.place_behind(leader, None).is_some()
                 && may_stand(&this.raft)
@@ -90,7 +103,9 @@ impl Succession {
         });
     }
 
-    /// How many others stand before this node when this leader is gone; `None` if it does not lead.
+    /// Returns how many voters, other than `leader` and `outranked`, stand before this node. Voters stand in the order
+    /// of their node ids, but those that avoid leadership go last. Returns `None` if `leader` is not the current
+    /// leader.
     fn place_behind(&self, leader: u64, outranked: Option<u64>) -> Option<u32> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -117,7 +132,7 @@ impl AppendsFrom {
 
 impl Drop for AppendsFrom {
     fn drop(&mut self) {
-        // A heartbeat is a stream of one request.
+        // Each heartbeat is a stream of one request, so only the end of a longer stream suggests that the leader died.
         if self.requests > 1 {
             let wait = self.succession.lease() + MARGIN;
             self.succession.stand_after(self.node_id, wait, None);

@@ -39,7 +39,8 @@ pub(super) fn open(
     numbers.drain(..obsolete.len());
 
     let mut found = Found::read(&*disk, &meta, &numbers, options.index_step_bytes)?;
-    // End of the records on the disk, which a purge past the end does not change.
+    // The writer resumes at the index that follows the last record on the disk. It is saved here because `apply_purge`
+    // may raise `found.next_index` for a jump that is not written yet.
     let written_next = found.next_index;
     let jump_to = found.apply_purge(&meta)?;
     // Names are never reused: a crash could make a rename durable but not the creation before it, and so bring an older
@@ -49,7 +50,8 @@ pub(super) fn open(
         .filter_map(|name| spare_number(name))
         .max()
         .unwrap_or(0);
-    // The data just read, names included, may be in the page cache only.
+    // After a process crash, the file names and data just read may exist only in the page cache. They must be synced
+    // before the log treats them as durable.
     disk.sync_directory()
         .map_err(LogError::io("sync the directory of", "segments"))?;
     let resume = match found.segments.back() {
@@ -116,7 +118,11 @@ fn list(disk: &dyn Disk) -> Result<(Vec<String>, Vec<u64>), LogError> {
     Ok((names, numbers))
 }
 
-/// Ends what was read: from here on nothing behind this point, torn or whole, reads as valid.
+/// Writes and syncs a batch with a new salt after the last valid batch, so that no later recovery accepts the old data
+/// beyond it. With `jump_to`, the batch also completes an interrupted purge by restarting the log at that index.
+///
+/// For example, a crash tore the batch at offset 8192 but left the next one, at 12288, intact. The new batch fills the
+/// block at 8192. The next recovery reaches the batch at 12288, and rejects it because it has the old salt.
 fn cut(writer: &mut LogWriter, jump_to: Option<u64>) -> Result<(), LogError> {
     match jump_to {
         Some(next_index) => writer.jump(next_index)?,
@@ -254,6 +260,9 @@ impl Found {
             let end = headers.get(at + 1).map(|(_, next)| next.previous_end);
             found.read_segment(segment, header, end, at == 0, step, &mut data)?;
         }
+        // Each batch records the generation that the meta file had when the batch was written. If a batch has
+        // generation 8 and the meta file only 7, the meta file has lost a synced update, and this node might vote twice
+        // in a term.
         if found.meta_generation > meta.meta.generation {
             let what = format!(
                 "it is at generation {}, but the log was written after generation {}: a vote may be lost",
@@ -264,7 +273,9 @@ impl Found {
         Ok(found)
     }
 
-    /// Reads one segment into `data`, and takes its batches, up to `end` if a later one says where it ended.
+    /// Reads one segment into `data` and replays its batches. `end` is the segment's end as recorded in the next
+    /// segment's header, or `None` for the last segment. Only the last segment can have a torn tail, because the writer
+    /// syncs a segment before it begins the next.
     fn read_segment(
         &mut self,
         segment: &Arc<Segment>,
@@ -330,10 +341,15 @@ impl Found {
         Ok(())
     }
 
-    /// Returns true if a batch behind `here` says that the log was synced beyond `here`.
+    /// Returns true if a batch later in the file has a sync marker beyond `here`. The invalid batch at `here` was then
+    /// synced, so it is damaged and not torn.
     ///
-    /// Batches of a part that an earlier recovery cut may still lie there. Their markers are true as well, and no
-    /// higher than that cut, so they do no harm.
+    /// For example, the batch at offset 8192 is invalid and the one at 12288 is intact. If the latter's marker is 8192,
+    /// both belonged to one write that may never have been synced, and recovery cuts the log at 8192. If its marker is
+    /// 12288, the invalid batch had been synced, and recovery fails.
+    ///
+    /// The scan may also find batches that an earlier recovery cut off. Their markers are no higher than the position
+    /// of that cut, so they cause no false alarm.
     fn is_marked(&self, data: &[u8], here: Position) -> bool {
         let blocks = data[here.offset as usize..].chunks(BLOCK as usize).skip(1);
         blocks.filter_map(BatchHeader::decode).any(|(header, _)| {
@@ -360,7 +376,8 @@ impl Found {
         Ok(())
     }
 
-    /// Accepts a batch if it is the next one.
+    /// Replays a batch if it continues the log, updating the log's bounds and its index. All checks come before the
+    /// first change, so a rejected batch leaves `self` as it was.
     fn take(
         &mut self,
         batch: &RawBatch,
@@ -458,8 +475,11 @@ impl Found {
         Ok(None)
     }
 
-    /// Writes once more what may not have been synced. If its sync failed, the system may have it only in memory and
-    /// take it for written, so that another sync alone would do nothing.
+    /// Rewrites the part of the last segment that no sync marker covers. After a failed sync, the kernel may keep that
+    /// data in the page cache but mark it as clean, so that another sync alone would not write it.
+    ///
+    /// For example, if the last batch ends at offset 16384 and its marker is 8192, the bytes `8192..16384` are
+    /// rewritten.
     fn write_again(&self, active: &Segment) -> Result<(), LogError> {
         let from = match self.marker.segment == active.number {
             true => self.marker.offset,

@@ -24,7 +24,8 @@ pub(crate) enum Op {
     Truncate {
         from: u64,
     },
-    /// `jumps` is true if the point lies past the end, so that the log starts over behind it.
+    /// Discards the records through `point`. `jumps` is true if the index after the point is outside the log's bounds,
+    /// so that the log restarts, empty, at that index.
     Purge {
         point: PurgePoint,
         jumps: bool,
@@ -91,8 +92,12 @@ pub(crate) struct State {
     pub next_index: u64,
     /// Index below which everything is synced, as far as it is still part of the log.
     pub synced_next: u64,
-    /// Number of queued truncations and jumps. While there are any, the writer may be finishing records that are no
-    /// longer part of the log, so its progress says nothing about those that took their indexes.
+    /// Number of truncations and jumps that are queued or not yet synced. While there are any, the writer's progress
+    /// does not advance `synced_next`, because the writer may be syncing records that have since been replaced.
+    ///
+    /// For example, while the writer syncs records 7 to 9, consensus truncates from 8 and appends a new 8 and 9. If
+    /// that sync moved `synced_next` to 10, the new records would count as durable and could be dropped from `tail`,
+    /// and readers would get the old ones from the disk.
     pub cuts_queued: u32,
     pub vote: Option<Vote>,
     pub purge: Option<PurgePoint>,
@@ -128,7 +133,8 @@ impl State {
     }
 
     pub fn set_committed(&mut self, index: u64) {
-        // An index that the log does not hold must not be trusted after a restart.
+        // The committed index is stored with the next batch and trusted after a restart, so an index beyond the end of
+        // the log is ignored.
         if index < self.next_index && Some(index) > self.committed {
             self.committed = Some(index);
         }
@@ -306,7 +312,8 @@ impl State {
         plan
     }
 
-    /// Adds the regions of `plan.start..plan.disk_end`. Returns false if they hold more than was asked for.
+    /// Adds to `plan` the file regions that hold the records `plan.start..plan.disk_end`. Returns false if it stopped
+    /// at `plan.bytes_max`. The caller must then add no records from memory, because they could follow a gap.
     fn plan_regions(&self, plan: &mut ReadPlan) -> bool {
         let mut at = self
             .index
@@ -333,7 +340,7 @@ impl State {
                 file_end,
                 index_end,
             });
-            // Only the regions after the first are certainly wanted in full.
+            // The first region does not count toward the limit, because most of it may lie before `plan.start`.
             bytes += if plan.regions.len() == 1 {
                 0
             } else {
@@ -444,7 +451,8 @@ impl SharedLog {
         };
         if let Some(first) = records.first() {
             if state.is_empty() && state.next_index != first.index {
-                // The writer restarts the log here, as after a purge past the end.
+                // An empty log that was never purged may begin at any index. The writer will write a jump to that
+                // index, and decrement `cuts_queued` once the jump is synced.
                 state.cuts_queued += 1;
                 state.first_index = first.index;
                 state.next_index = first.index;
@@ -495,7 +503,9 @@ impl SharedLog {
                 expected: state.first_index.saturating_sub(1),
             });
         }
-        // Past the end, or before the index at which an empty log would have gone on: it starts over behind the point.
+        // The log restarts at `next` if the point is past its last record, or if the log is empty, was never purged,
+        // and would have continued at a higher index. For example, with records 1 to 20, a purge through 100 jumps to
+        // 101, while a purge through 20 only empties the log.
         let jumps = next > state.next_index || next < state.first_index;
         state.purge = Some(point);
         while state.tail.front().is_some_and(|record| record.index < next) {

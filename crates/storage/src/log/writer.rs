@@ -53,14 +53,19 @@ pub struct LogWriter {
     pub(super) sealed_below: u64,
     pub(super) next_spare: u64,
     pub(super) active: Arc<Segment>,
+    /// The random value in the active segment's header. Every batch repeats it, so that recovery can reject batches
+    /// left from an earlier use of the file.
     pub(super) active_salt: u64,
-    /// The salt of new batches: the segment's, or that of the last reset in it.
+    /// The random value that new batches carry in addition to `active_salt`. It starts equal to `active_salt` and
+    /// changes at each reset, so that recovery can reject stale batches that lie after the reset in the file.
     pub(super) salt: u64,
     /// Offset in the segment at which the buffer will be written.
     pub(super) offset: u64,
+    /// The checksum of the last batch's header. The next batch stores it, which lets recovery verify their order.
     pub(super) chain: u32,
     /// Index of the next record, in the order of the queue.
     pub(super) next_index: u64,
+    /// The end of the synced data. Every batch stores the current value in its header, as its sync marker.
     pub(super) synced: Position,
     pub(super) committed: Option<u64>,
     /// True if something was written that no marker covers yet.
@@ -69,15 +74,16 @@ pub struct LogWriter {
     batch: Option<OpenBatch>,
     changes: Vec<IndexChange>,
     last_entry: Option<Position>,
+    /// True if the next batch with an appended record needs an index entry, however near the previous entry is.
     pub(super) force_entry: bool,
     group: VecDeque<Op>,
     waiting: Vec<Done>,
     probes: u64,
-    /// A spare was asked for in this segment.
+    /// True if a spare file has been requested since the active segment began.
     pub(super) spare_asked: bool,
-    /// One is being made.
+    /// True while a spare file is being created.
     pub(super) spare_is_made: bool,
-    /// True if a thread drives it, so that it may start others.
+    /// True if the writer runs on a thread of its own. Only then may it spawn helper threads.
     pub(super) has_thread: bool,
     pub(super) failed: bool,
 }
@@ -149,7 +155,11 @@ impl LogWriter {
         self.options.idle_marker_after
     }
 
-    /// Writes queued work, up to the size limit of a group, with one sync.
+    /// Executes one group of queued operations, up to the size limit of a group. Consecutive appends share one sync; a
+    /// vote, a purge or a new segment needs further syncs.
+    ///
+    /// For example, appends of records 7, 8 and 9 are queued during one step. The next step writes all three, syncs
+    /// once, and then calls their three callbacks.
     pub fn step(&mut self) -> Step {
         match self.begin_step() {
             Step::Worked => {
@@ -179,8 +189,12 @@ impl LogWriter {
         }
     }
 
-    /// Writes a marker behind the synced data, if none covers it yet. Call it when there was no work for a while, and
-    /// before a clean end.
+    /// Writes an empty batch whose sync marker covers the last write, unless that write is already covered or work is
+    /// queued. Call it when the writer has been idle for a while, and before a clean shutdown.
+    ///
+    /// A batch's marker covers only data that was synced before the batch was written. For example, a one-block batch
+    /// at offset 8192 has a marker of at most 8192, so if the disk later damages it, recovery would discard it as a
+    /// torn write. An empty batch at 12288 with marker 12288 makes recovery report the damage instead.
     pub fn write_marker(&mut self) -> Step {
         if self.failed {
             return Step::Failed;
@@ -215,7 +229,8 @@ impl LogWriter {
         }
     }
 
-    /// Takes a step for which the stopwatch was started.
+    /// Runs `step` and stops the stopwatch, which the caller must have started. The duration is recorded as disk
+    /// latency only if the step synced something.
     pub(super) fn measured(&mut self, step: fn(&mut Self) -> Step) -> Step {
         let before = self.sync_counts();
         let step = step(self);
@@ -258,6 +273,7 @@ impl LogWriter {
                 Op::Purge { point, jumps } => self.purge(point, jumps)?,
                 Op::Vote { vote, done } => {
                     self.waiting.push(done);
+                    // Earlier operations must reach the disk before the vote, which is stored in the meta file.
                     self.write_out()?;
                     self.meta.update(|meta| meta.vote = Some(vote))?;
                     self.marker_due = true;
@@ -268,7 +284,8 @@ impl LogWriter {
                 Op::RemoveSpares => self.remove_spares(1)?,
                 Op::Seal => self.seal()?,
                 Op::RemoveSealed => {
-                    // A purge that came before the seal has kept the segment that was active then.
+                    // A purge never removes the active segment. If a seal has ended that segment since, repeating the
+                    // last purge removes it, provided that all its records are purged.
                     if let Some(point) = self.meta.meta.purge {
                         self.purge(point, false)?;
                     }
@@ -300,6 +317,9 @@ impl LogWriter {
         Ok(())
     }
 
+    /// Discards the records from index `from` on by appending a truncation record, so that synced data is never
+    /// overwritten. For example, if records 7 to 9 are truncated from 8 and a new 8 is appended, the file holds 7, 8,
+    /// 9, "truncate from 8", 8. Recovery replays this, and keeps 7 and the new 8.
     fn truncate(&mut self, from: u64) -> Result<(), LogError> {
         // A truncation is the first record of its batch, so that a batch never holds an index twice.
         self.end_batch();
@@ -313,7 +333,9 @@ impl LogWriter {
     fn purge(&mut self, point: PurgePoint, jumps: bool) -> Result<(), LogError> {
         self.write_out()?;
         if jumps {
-            // The point must be durable before the log goes on behind it, or recovery would see a hole.
+            // The purge point must be durable before the jump. For example, the log ends at 20 and is purged through
+            // 100. If a crash kept only the jump, the log would begin at 101 with no record of that purge. If a crash
+            // keeps only the purge point, recovery repeats the jump.
             self.meta.update(|meta| meta.purge = Some(point))?;
             self.jump(point.index + 1)?;
             self.write_out()?;
@@ -324,6 +346,8 @@ impl LogWriter {
                 .lock()
                 .trim_index(first_needed, self.next_index, self.active.number);
         self.force_entry |= first_needed >= self.next_index;
+        // The meta file must name the new first segment before older files are recycled. Otherwise recovery would
+        // report them as missing after a crash.
         self.meta.update(|meta| {
             meta.purge = Some(point);
             meta.first_segment = first_segment;
@@ -345,7 +369,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Writes an empty batch that starts a new salt.
+    /// Chooses a new salt, and adds an empty batch with `flags` to the buffer to record the change.
     pub(super) fn reset(&mut self, flags: u32) -> Result<(), LogError> {
         self.ensure_capacity(0)?;
         self.salt = (self.options.salt)();
@@ -435,6 +459,8 @@ impl LogWriter {
         let Some(first_index) = batch.first_append else {
             return;
         };
+        // The index is sparse: a batch gets an entry if it is in another segment than the last entry or far enough from
+        // it. An entry is also forced after a truncation or a jump, so that readers skip the discarded records.
         let far = self.last_entry.is_none_or(|last| {
             last.segment != position.segment
                 || position.offset - last.offset >= self.options.index_step_bytes
