@@ -77,9 +77,10 @@ impl Archive {
     /// The latest point that can be restored. It is before the archive's end if no backup has followed a gap yet.
     pub fn latest(&self) -> Option<Target> {
         let last = self.inventory.restorable().last()?.last;
-        Some(match last >= self.end() {
-            true => (Until::End, last),
-            false => (Until::Index(last), last),
+        Some(if last >= self.end() {
+            (Until::End, last)
+        } else {
+            (Until::Index(last), last)
         })
     }
 

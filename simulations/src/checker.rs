@@ -419,12 +419,13 @@ impl Watch {
             let (window, backlog) = (u64::from(config.window), config.backlog);
             let beyond = interface.window() > window || interface.backlog() > backlog + window;
             // What was made from other messages needs no capacity.
-            let redriven = match beyond {
-                true => interface
+            let redriven = if beyond {
+                interface
                     .slots()
                     .filter(|(at, slot)| slot.redrive_of().is_some() || slot.origin() != *at)
-                    .count() as u64,
-                false => 0,
+                    .count() as u64
+            } else {
+                0
             };
             let finished = interface.last_known_messages();
             let held = [

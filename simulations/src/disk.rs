@@ -37,9 +37,10 @@ impl SimDisk {
     }
 
     fn changed(&self) -> io::Result<()> {
-        match self.host.pass(Point::FolderChanged) {
-            true => Err(gone()),
-            false => Ok(()),
+        if self.host.pass(Point::FolderChanged) {
+            Err(gone())
+        } else {
+            Ok(())
         }
     }
 }
@@ -49,9 +50,10 @@ fn gone() -> io::Error {
 }
 
 fn alive(host: &SimHost, boot: u64) -> io::Result<()> {
-    match host.is_dead(boot) {
-        true => Err(gone()),
-        false => Ok(()),
+    if host.is_dead(boot) {
+        Err(gone())
+    } else {
+        Ok(())
     }
 }
 
@@ -111,9 +113,10 @@ impl Disk for SimDisk {
     fn sync_directory(&self) -> io::Result<()> {
         self.alive()?;
         syncs(&self.host)?;
-        match bugs::has(Bug::DirectoryNeverSynced) {
-            true => Ok(()),
-            false => self.disk.sync_directory(),
+        if bugs::has(Bug::DirectoryNeverSynced) {
+            Ok(())
+        } else {
+            self.disk.sync_directory()
         }
     }
 }
@@ -127,9 +130,10 @@ struct SimFile {
 
 impl SimFile {
     fn pass(&self, segment: Point, meta: Point) -> io::Result<()> {
-        match self.host.pass(if self.is_meta { meta } else { segment }) {
-            true => Err(gone()),
-            false => Ok(()),
+        if self.host.pass(if self.is_meta { meta } else { segment }) {
+            Err(gone())
+        } else {
+            Ok(())
         }
     }
 }
@@ -160,9 +164,10 @@ impl DiskFile for SimFile {
         alive(&self.host, self.boot)?;
         self.pass(Point::Written, Point::MetaWritten)?;
         syncs(&self.host)?;
-        let lies = match self.is_meta {
-            true => bugs::has(Bug::VoteNeverSynced),
-            false => bugs::has(Bug::LogNeverSynced),
+        let lies = if self.is_meta {
+            bugs::has(Bug::VoteNeverSynced)
+        } else {
+            bugs::has(Bug::LogNeverSynced)
         };
         if !lies {
             self.file.sync_data()?;

@@ -312,9 +312,10 @@ fn fault(kind: Kind, rng: &mut StdRng) -> Fault {
     match kind {
         Kind::Crash => Fault::Crash {
             who: who(rng),
-            down: match rng.random() {
-                true => Down::Killed,
-                false => Down::PowerLost,
+            down: if rng.random() {
+                Down::Killed
+            } else {
+                Down::PowerLost
             },
             down_ms: down_ms(rng),
         },
@@ -354,9 +355,10 @@ fn fault(kind: Kind, rng: &mut StdRng) -> Fault {
         },
         Kind::Disk => Fault::Disk {
             who: who(rng),
-            fault: match rng.random() {
-                true => DiskFault::SyncFails,
-                false => DiskFault::Full,
+            fault: if rng.random() {
+                DiskFault::SyncFails
+            } else {
+                DiskFault::Full
             },
         },
         Kind::Clock => Fault::Clock {

@@ -99,16 +99,18 @@ impl WatchedLog {
     /// Fails once a trap has taken the node down: its tasks still run until the end of the tick, but their effects must
     /// not be seen.
     fn alive(&self) -> io::Result<()> {
-        match self.host.is_dead(self.boot) {
-            true => Err(dead()),
-            false => Ok(()),
+        if self.host.is_dead(self.boot) {
+            Err(dead())
+        } else {
+            Ok(())
         }
     }
 
     fn pass(&self, point: Point) -> io::Result<()> {
-        match self.host.pass(point) {
-            true => Err(dead()),
-            false => Ok(()),
+        if self.host.pass(point) {
+            Err(dead())
+        } else {
+            Ok(())
         }
     }
 
@@ -272,16 +274,14 @@ impl Observer for WatchedLoops {
         let (voters, last) = (Voters::seen_by(&self.host), batch.last_log_id.index);
         self.watch.applied(&self.host, &voters, view.state, last);
         let lost;
-        let batch = match bugs::has(Bug::EffectsLost) && batch.last_log_id.index.is_multiple_of(11)
-        {
-            true => {
-                lost = ApplyBatch {
-                    last_log_id: batch.last_log_id,
-                    effects: Vec::<Effect>::new(),
-                };
-                &lost
-            }
-            false => batch,
+        let batch = if bugs::has(Bug::EffectsLost) && batch.last_log_id.index.is_multiple_of(11) {
+            lost = ApplyBatch {
+                last_log_id: batch.last_log_id,
+                effects: Vec::<Effect>::new(),
+            };
+            &lost
+        } else {
+            batch
         };
         self.loops.applied(view, batch);
         self.host.pass(Point::Applied);
@@ -293,12 +293,13 @@ impl Observer for WatchedLoops {
             Event::Tick if bugs::has(Bug::TimersNeverFire) => {}
             Event::Lead { term } => {
                 self.watch.leads(&self.host, term, view.applied_index);
-                let seen = match bugs::has(Bug::EffectsNotRebuilt) {
-                    true => View {
+                let seen = if bugs::has(Bug::EffectsNotRebuilt) {
+                    View {
                         state: &self.nothing,
                         ..view
-                    },
-                    false => view,
+                    }
+                } else {
+                    view
                 };
                 self.loops.event(seen, event);
             }
@@ -401,9 +402,10 @@ impl Replicate for WatchedConsensus {
                 return std::future::ready(Err(SubmitError::Unknown)).boxed();
             }
         }
-        let data = match bugs::has(Bug::LeasesNeverEnd) {
-            true => rewritten(&data, leases_for_ever),
-            false => data,
+        let data = if bugs::has(Bug::LeasesNeverEnd) {
+            rewritten(&data, leases_for_ever)
+        } else {
+            data
         };
         if bugs::has(Bug::ProposedTwice) {
             drop(self.consensus.submit(data.clone(), leader).await);

@@ -244,9 +244,10 @@ impl Operator {
     ) -> bool {
         let mut added = false;
         loop {
-            let result = match added {
-                false => ask(admin, Change::Add, node_id).await,
-                true => admin.promote_node(node_id).await,
+            let result = if added {
+                admin.promote_node(node_id).await
+            } else {
+                ask(admin, Change::Add, node_id).await
             };
             match result {
                 Ok(()) if added || !votes => return true,

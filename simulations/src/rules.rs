@@ -50,9 +50,10 @@ impl Rules for FaultyRules {
     }
 
     fn time(&self, state: ClusterTime, entry: ClusterTime) -> ClusterTime {
-        match has(Bug::ApplyReadsTheClock) {
-            true => ClusterTime(CLOCK.get()),
-            false => Production.time(state, entry),
+        if has(Bug::ApplyReadsTheClock) {
+            ClusterTime(CLOCK.get())
+        } else {
+            Production.time(state, entry)
         }
     }
 
@@ -64,9 +65,10 @@ impl Rules for FaultyRules {
     }
 
     fn next_sequence(&self, last: Sequence) -> Sequence {
-        match has(Bug::SequenceLeftOut) && last.0 % 3 == 2 {
-            true => last.next().next(),
-            false => Production.next_sequence(last),
+        if has(Bug::SequenceLeftOut) && last.0 % 3 == 2 {
+            last.next().next()
+        } else {
+            Production.next_sequence(last)
         }
     }
 
@@ -91,12 +93,11 @@ impl Rules for FaultyRules {
     }
 
     fn in_stage(&self, slot: &Slot, stage: StageNumber) -> bool {
-        match has(Bug::OtherStageAccepted) {
-            true => slot.status == Status::Pending,
-            false => {
-                let cancelled = slot.status == Status::Cancelled && slot.stage == stage;
-                Production.in_stage(slot, stage) || (has(Bug::CancelledCompleted) && cancelled)
-            }
+        if has(Bug::OtherStageAccepted) {
+            slot.status == Status::Pending
+        } else {
+            let cancelled = slot.status == Status::Cancelled && slot.stage == stage;
+            Production.in_stage(slot, stage) || (has(Bug::CancelledCompleted) && cancelled)
         }
     }
 
@@ -113,9 +114,10 @@ impl Rules for FaultyRules {
     }
 
     fn ends_pause(&self, probe: Option<Turn>, given: Turn, resumes: bool) -> bool {
-        let any = match resumes {
-            true => has(Bug::ResumedWithoutProbe),
-            false => has(Bug::LateReportProlongsPause),
+        let any = if resumes {
+            has(Bug::ResumedWithoutProbe)
+        } else {
+            has(Bug::LateReportProlongsPause)
         };
         any || Production.ends_pause(probe, given, resumes)
     }
@@ -125,9 +127,10 @@ impl Rules for FaultyRules {
     }
 
     fn known_outside_as(&self, origin: Sequence, sequence: Sequence) -> Sequence {
-        match has(Bug::WorkKnownBySequence) {
-            true => sequence,
-            false => origin,
+        if has(Bug::WorkKnownBySequence) {
+            sequence
+        } else {
+            origin
         }
     }
 
@@ -158,9 +161,10 @@ impl Rules for FaultyRules {
     }
 
     fn gets_edit(&self, destination: DestinationNumber) -> DestinationNumber {
-        match has(Bug::EditForAnotherDestination) {
-            true => DestinationNumber(0),
-            false => destination,
+        if has(Bug::EditForAnotherDestination) {
+            DestinationNumber(0)
+        } else {
+            destination
         }
     }
 
@@ -173,16 +177,18 @@ impl Rules for FaultyRules {
     }
 
     fn is_of_key(&self, slot: &Slot, key: &MessageKey) -> bool {
-        match has(Bug::StrangerInBlock) {
-            true => slot.key().is_some(),
-            false => Production.is_of_key(slot, key),
+        if has(Bug::StrangerInBlock) {
+            slot.key().is_some()
+        } else {
+            Production.is_of_key(slot, key)
         }
     }
 
     fn place_in_block(&self, origin: Sequence, sequence: Sequence) -> (Sequence, Sequence) {
-        match has(Bug::BlockBackwards) {
-            true => (Sequence(u64::MAX - origin.0), sequence),
-            false => Production.place_in_block(origin, sequence),
+        if has(Bug::BlockBackwards) {
+            (Sequence(u64::MAX - origin.0), sequence)
+        } else {
+            Production.place_in_block(origin, sequence)
         }
     }
 
@@ -214,9 +220,10 @@ impl Rules for FaultyRules {
     }
 
     fn next_epoch(&self, last: Epoch) -> Epoch {
-        match has(Bug::EpochNotRaised) {
-            true => last.max(Epoch(1)),
-            false => Production.next_epoch(last),
+        if has(Bug::EpochNotRaised) {
+            last.max(Epoch(1))
+        } else {
+            Production.next_epoch(last)
         }
     }
 
@@ -232,24 +239,27 @@ impl Rules for FaultyRules {
 
     fn watch_goes_on_from(&self, cursor: u64, behind: u64) -> u64 {
         // One that begins with everything that is kept is sent all of it.
-        match has(Bug::WatchSkipsAhead) && cursor > 0 {
-            true => behind.max(cursor),
-            false => Production.watch_goes_on_from(cursor, behind),
+        if has(Bug::WatchSkipsAhead) && cursor > 0 {
+            behind.max(cursor)
+        } else {
+            Production.watch_goes_on_from(cursor, behind)
         }
     }
 
     fn old_position_counts(&self, branch_point: Sequence, position: Sequence) -> Sequence {
-        match has(Bug::PositionBeyondBranchCounts) {
-            true => position,
-            false => Production.old_position_counts(branch_point, position),
+        if has(Bug::PositionBeyondBranchCounts) {
+            position
+        } else {
+            Production.old_position_counts(branch_point, position)
         }
     }
 
     fn archive_goes_on_from(&self, archive_next: u64, committed: u64) -> u64 {
         // The first leader begins correctly, so that only a leader change shows the bug.
-        match has(Bug::ArchiveSkipsAhead) && archive_next > 0 {
-            true => archive_next.max(committed),
-            false => Production.archive_goes_on_from(archive_next, committed),
+        if has(Bug::ArchiveSkipsAhead) && archive_next > 0 {
+            archive_next.max(committed)
+        } else {
+            Production.archive_goes_on_from(archive_next, committed)
         }
     }
 

@@ -81,9 +81,10 @@ impl Shape {
             retention_hour_ms: None,
             lease,
             rush,
-            messages: match rush {
-                true => rng.random_range(500..2_000),
-                false => rng.random_range(50..700),
+            messages: if rush {
+                rng.random_range(500..2_000)
+            } else {
+                rng.random_range(50..700)
             },
             producers: rng.random_range(1..=2),
             workers: rng.random_range(1..=3),
@@ -196,12 +197,13 @@ fn destination(rng: &mut StdRng, at: u32, is_latest: bool) -> DestinationConfig 
         name: format!("out{at}"),
         max_attempts: rng.random_range(1..=4),
         max_in_flight: rng.random_range(1..200),
-        on_failure: match holds_keys {
-            true => Some(FailurePolicy {
+        on_failure: if holds_keys {
+            Some(FailurePolicy {
                 action: FailureAction::HoldKey.into(),
                 hold_ms: 0,
-            }),
-            false => policy(rng, 5),
+            })
+        } else {
+            policy(rng, 5)
         },
         max_losses: counts_losses.then(|| rng.random_range(1..=3)),
         halt_after_failures: halts.then(|| rng.random_range(1..=3)),

@@ -246,9 +246,10 @@ impl Workload {
         let restless = common.shape.restless;
         for at in 0..common.shape.workers {
             let name = format!("w{at}");
-            match restless && at == 0 {
-                true => self.host(sim, common, &name, work_restlessly),
-                false => self.host(sim, common, &name, work),
+            if restless && at == 0 {
+                self.host(sim, common, &name, work_restlessly)
+            } else {
+                self.host(sim, common, &name, work)
             }
         }
         if common.shape.narrow.is_some() {
@@ -259,9 +260,10 @@ impl Workload {
         }
         for at in 0..common.shape.consumers {
             let name = format!("c{at}");
-            match restless && at == 0 {
-                true => self.host(sim, common, &name, consume_restlessly),
-                false => self.host(sim, common, &name, consume),
+            if restless && at == 0 {
+                self.host(sim, common, &name, consume_restlessly)
+            } else {
+                self.host(sim, common, &name, consume)
             }
         }
         self.host(sim, common, "watcher", watch_all);

@@ -201,9 +201,10 @@ pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
     let notes = Notes::new(show.trace);
     // Snapshots are files: they go to memory if the machine has such a directory.
     let shm = Path::new("/dev/shm");
-    let root = match shm.is_dir() {
-        true => tempfile::tempdir_in(shm),
-        false => tempfile::tempdir(),
+    let root = if shm.is_dir() {
+        tempfile::tempdir_in(shm)
+    } else {
+        tempfile::tempdir()
     };
     let root = root.expect("a temporary directory can be made");
     let (root, interfaces) = (root.path(), variant.interfaces);
@@ -240,9 +241,10 @@ pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
     let violations = notes.violations();
     RunOutcome {
         seed,
-        tail: match violations.is_empty() {
-            true => Vec::new(),
-            false => notes.last_lines(60),
+        tail: if violations.is_empty() {
+            Vec::new()
+        } else {
+            notes.last_lines(60)
         },
         violations,
         counts: notes.counts(),

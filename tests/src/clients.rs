@@ -76,13 +76,14 @@ impl Arrivals {
                 "{interface}: {} arrived where {next} was due",
                 arrival.sequence
             );
-            match arrival.sequence == next {
-                true => kept.push(arrival.clone()),
-                false => ensure!(
+            if arrival.sequence == next {
+                kept.push(arrival.clone())
+            } else {
+                ensure!(
                     kept[arrival.sequence as usize - 1] == *arrival,
                     "{interface}: {} arrived again and was another",
                     arrival.sequence
-                ),
+                )
             }
         }
         Ok(kept)
@@ -103,9 +104,10 @@ pub fn worker(cluster: &Cluster, stages: &[&str]) -> Result<Worker> {
     let mut builder = cluster.worker().name("test worker").concurrency(64);
     for stage in stages {
         builder = builder.stage(*stage, async |work| {
-            match work.payload().starts_with(b"bad") {
-                true => Outcome::reject("it is bad"),
-                false => Outcome::complete(),
+            if work.payload().starts_with(b"bad") {
+                Outcome::reject("it is bad")
+            } else {
+                Outcome::complete()
             }
         });
     }

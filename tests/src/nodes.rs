@@ -37,9 +37,10 @@ pub fn ordo() -> PathBuf {
     let test = std::env::current_exe().expect("a running program has a path");
     let directory = test.parent().expect("a program is in a directory");
     // Tests run in target/<profile>/deps, programs are one level up.
-    let directory = match directory.ends_with("deps") {
-        true => directory.parent().expect("deps is in a directory"),
-        false => directory,
+    let directory = if directory.ends_with("deps") {
+        directory.parent().expect("deps is in a directory")
+    } else {
+        directory
     };
     let program = directory.join("ordo");
     assert!(

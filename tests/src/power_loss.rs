@@ -89,9 +89,10 @@ pub enum Disk {
 /// # Errors
 /// When acknowledged data is lost, or an image can't be opened.
 pub async fn lose(images: u32, seed: u64, disk: Disk, progress: impl Fn(&Lost)) -> Result<Lost> {
-    let directory = match Path::new(MEMORY).is_dir() {
-        true => tempfile::tempdir_in(MEMORY)?,
-        false => tempfile::tempdir()?,
+    let directory = if Path::new(MEMORY).is_dir() {
+        tempfile::tempdir_in(MEMORY)?
+    } else {
+        tempfile::tempdir()?
     };
     let nodes = Nodes::configure_in(directory, 3, 3, SMALL_SNAPSHOTS)?;
     let library = compile(nodes.directory())?;

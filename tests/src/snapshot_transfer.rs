@@ -52,9 +52,10 @@ pub struct Arrived {
 /// # Panics
 /// When the cluster does not come up, or its replicas differ in the end.
 pub async fn transfer(conditions: TransferConditions, progress: impl Fn(&str)) -> Result<Arrived> {
-    let extra = match conditions.is_busy {
-        true => SNAPSHOTS.replace("[raft]\n", crate::STABLE_LEADER),
-        false => SNAPSHOTS.to_owned(),
+    let extra = if conditions.is_busy {
+        SNAPSHOTS.replace("[raft]\n", crate::STABLE_LEADER)
+    } else {
+        SNAPSHOTS.to_owned()
     };
     let mut nodes = Nodes::configure(3, &extra)?;
     let net = Net::between(&nodes).await?;

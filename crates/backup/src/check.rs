@@ -97,9 +97,10 @@ impl Checker {
         let mut checked = self.check_newest(directory, expected, now_ms).await?;
         if let Some(chain) = &self.chain {
             // Until the archive has caught up with the newest backup, what it lacks would look like a gap.
-            checked.oldest = match expected.archived_index >= Some(chain.manifest.snapshot.index) {
-                true => self.oldest.advance(directory, chain).await?,
-                false => self.oldest.found.clone(),
+            checked.oldest = if expected.archived_index >= Some(chain.manifest.snapshot.index) {
+                self.oldest.advance(directory, chain).await?
+            } else {
+                self.oldest.found.clone()
             };
         }
         Ok(checked)

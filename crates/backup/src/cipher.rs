@@ -115,9 +115,10 @@ impl Pipe {
 impl Read for Pipe {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut queue = self.lock();
-        match queue.bytes.is_empty() && !queue.is_closed {
-            true => Err(ErrorKind::WouldBlock.into()),
-            false => queue.bytes.read(buffer),
+        if queue.bytes.is_empty() && !queue.is_closed {
+            Err(ErrorKind::WouldBlock.into())
+        } else {
+            queue.bytes.read(buffer)
         }
     }
 }

@@ -31,9 +31,12 @@ pub(crate) fn encode<T: Serialize>(fields: &T) -> Bytes {
 
 pub(crate) fn decode<T: DeserializeOwned>(object: &str, bytes: &[u8]) -> Result<T> {
     // The parser's own text may quote the object, which could be anything.
-    let invalid = |error: serde_json::Error| match error.is_eof() {
-        true => Error::truncated(object, bytes.len() as u64),
-        false => Error::damaged(object, format!("line {} is invalid", error.line())),
+    let invalid = |error: serde_json::Error| {
+        if error.is_eof() {
+            Error::truncated(object, bytes.len() as u64)
+        } else {
+            Error::damaged(object, format!("line {} is invalid", error.line()))
+        }
     };
     // The version comes first, since a later format may have another checksum.
     let version: Version = serde_json::from_slice(bytes).map_err(invalid)?;

@@ -98,19 +98,21 @@ impl Identities {
         let mut parsed = Vec::new();
         for (number, line) in lines(text) {
             let key: pq::Identity = line.parse().map_err(|_| {
-                let what = match line.starts_with("age1") {
-                    true => "is a public key, but reading needs the private key",
-                    false => "is not a valid private key",
-                };
+                let what = if line.starts_with("age1") {
+"is a public key, but reading needs the private key"
+} else {
+"is not a valid private key"
+};
                 Error::Invalid(format!(
                     "line {number} {what} ({IDENTITY_PREFIX}PQ-1...); use the file that `ordo backup keygen` wrote"
                 ))
             })?;
             parsed.push((fingerprint(&key.to_public()), key));
         }
-        match parsed.is_empty() {
-            true => Err(Error::Invalid("it has no key".to_owned())),
-            false => Ok(Self(Arc::new(parsed))),
+        if parsed.is_empty() {
+            Err(Error::Invalid("it has no key".to_owned()))
+        } else {
+            Ok(Self(Arc::new(parsed)))
         }
     }
 

@@ -293,9 +293,10 @@ fn open(
 fn check_frame(object: &str, bytes: Bytes) -> Result<Bytes> {
     Header::decode(object, bytes.clone(), bytes.len() as u64)?;
     let checksum = (&bytes[CHECKED_FROM - 4..]).get_u32_le();
-    match crc32c::crc32c(&bytes[CHECKED_FROM..]) == checksum {
-        true => Ok(bytes.slice(CHECKED_FROM + 8..)),
-        false => Err(Error::damaged(object, "its checksum is wrong")),
+    if crc32c::crc32c(&bytes[CHECKED_FROM..]) == checksum {
+        Ok(bytes.slice(CHECKED_FROM + 8..))
+    } else {
+        Err(Error::damaged(object, "its checksum is wrong"))
     }
 }
 

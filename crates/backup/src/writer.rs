@@ -198,9 +198,10 @@ impl Writer {
         let backups = self.directory.backups().await?.readable;
         let numbers = backups.iter().map(|it| it.number);
         manifest.number = numbers.max().unwrap_or(0).saturating_add(1);
-        let mut reusable = match options.full {
-            true => BTreeMap::new(),
-            false => self.reusable(&backups).await?,
+        let mut reusable = if options.full {
+            BTreeMap::new()
+        } else {
+            self.reusable(&backups).await?
         };
         self.keep_readable(manifest, files, &mut reusable).await?;
         let is_new = |file: &&SnapshotFile| !reusable.contains_key(&self.content_name(file));
@@ -358,9 +359,10 @@ impl Writer {
 
     async fn check_pending(&self, id: &str) -> Result<()> {
         let name = self.directory.object(PENDING, &json_name(id));
-        match self.directory.store.exists(&name).await? {
-            true => Ok(()),
-            false => Err(self.abandoned()),
+        if self.directory.store.exists(&name).await? {
+            Ok(())
+        } else {
+            Err(self.abandoned())
         }
     }
 

@@ -108,9 +108,10 @@ mod tests {
 
     fn right(workload: &Workload, sequence: u64) -> Arrived {
         let number = workload.number(INTERFACE, sequence);
-        match workload.fails(number) {
-            true => Arrived::Skip(SkipReason::Attempts),
-            false => Arrived::Message(Some(number)),
+        if workload.fails(number) {
+            Arrived::Skip(SkipReason::Attempts)
+        } else {
+            Arrived::Message(Some(number))
         }
     }
 

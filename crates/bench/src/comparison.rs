@@ -131,9 +131,10 @@ impl Card for Comparison {
             let problems = run.report.problems.iter();
             problems.map(move |problem| format!("\nrun {number} ({}): {problem}", side(run.secure)))
         });
-        let result = match self.ok {
-            true => format!("all {} runs were correct", self.runs.len()),
-            false => format!("FAILED:{}", problems.collect::<String>()),
+        let result = if self.ok {
+            format!("all {} runs were correct", self.runs.len())
+        } else {
+            format!("FAILED:{}", problems.collect::<String>())
         };
         let throughput = self
             .throughput_ratio

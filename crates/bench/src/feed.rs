@@ -150,12 +150,11 @@ impl Source {
                 let _ = sent.send(together);
                 continue;
             }
-            thread::park_timeout(match next < due {
-                true => FULL_PAUSE,
-                false => {
-                    let until_due = schedule.due(next).saturating_sub(now);
-                    until_due.clamp(PAUSE_MIN, PAUSE_MAX)
-                }
+            thread::park_timeout(if next < due {
+                FULL_PAUSE
+            } else {
+                let until_due = schedule.due(next).saturating_sub(now);
+                until_due.clamp(PAUSE_MIN, PAUSE_MAX)
             });
         }
     }

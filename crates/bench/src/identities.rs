@@ -52,9 +52,10 @@ impl Identities {
         };
         let mut workers = Vec::new();
         for number in 1..=scenario.stages {
-            let stage = match scenario.chained {
-                true => String::new(),
-                false => workload.stage(number),
+            let stage = if scenario.chained {
+                String::new()
+            } else {
+                workload.stage(number)
             };
             workers.push(client(Role::Worker, stage, "").await?);
         }

@@ -112,9 +112,10 @@ async fn measure_and_report(global: &Global, args: Args) -> Result<ExitCode> {
         bar.set_message("cleaning up");
         anyhow::Ok((measured, target.end(&workload).await))
     };
-    let (measured, ended) = match scenario.tls {
-        true => compare(scenario.pairs, &bar, on_a_cluster).await?,
-        false => on_a_cluster(scenario.secure).await?,
+    let (measured, ended) = if scenario.tls {
+        compare(scenario.pairs, &bar, on_a_cluster).await?
+    } else {
+        on_a_cluster(scenario.secure).await?
     };
     bar.finish_and_clear();
     let judged = measured.and_then(|measured| match measured {
@@ -134,9 +135,10 @@ async fn measure_and_report(global: &Global, args: Args) -> Result<ExitCode> {
     }
     let is_ok = judged?;
     ended?;
-    Ok(match is_ok {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+    Ok(if is_ok {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     })
 }
 

@@ -42,9 +42,10 @@ impl Preload {
         while quiet_looks < LOOKS && (quiet_looks > 0 || start.elapsed() < BUSY_MAX) {
             let begin = meter.begin().await?;
             sleep(pause).await;
-            quiet_looks = match is_quiet(&meter.end(&begin).await?, pause) {
-                true => quiet_looks + 1,
-                false => 0,
+            quiet_looks = if is_quiet(&meter.end(&begin).await?, pause) {
+                quiet_looks + 1
+            } else {
+                0
             };
         }
         Ok(Self {
@@ -61,9 +62,10 @@ impl Preload {
             "{} messages at {} per second; compactions {} after {} s",
             indicatif::HumanCount(self.messages),
             decimals(self.msgs_s),
-            match self.settled {
-                true => "had settled",
-                false => "had NOT settled",
+            if self.settled {
+                "had settled"
+            } else {
+                "had NOT settled"
             },
             decimals(self.waited_s)
         )

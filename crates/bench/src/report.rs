@@ -187,9 +187,10 @@ fn each(values: &BTreeMap<String, f64>, unit: &str) -> String {
         .iter()
         .map(|(name, value)| format!("{name} {}", decimals(*value)));
     let values: Vec<_> = values.collect();
-    match values.is_empty() {
-        true => String::new(),
-        false => format!("{} {unit}", values.join(", ")),
+    if values.is_empty() {
+        String::new()
+    } else {
+        format!("{} {unit}", values.join(", "))
     }
 }
 

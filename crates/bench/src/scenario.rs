@@ -159,12 +159,13 @@ impl Scenario {
         if self.handler_time.is_some() && self.mode == Mode::Ingest {
             return Err(UsageError("--handler-time needs --mode e2e".to_owned()));
         }
-        match self.mode == Mode::E2e && self.interfaces > SUBSCRIBED_MAX {
-            true => Err(UsageError(format!(
+        if self.mode == Mode::E2e && self.interfaces > SUBSCRIBED_MAX {
+            Err(UsageError(format!(
                 "--interfaces is {}; more than {SUBSCRIBED_MAX} need --mode ingest",
                 self.interfaces
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 

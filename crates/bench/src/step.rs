@@ -202,9 +202,10 @@ impl Clients {
             {
                 return Err(failure.context("receiving"));
             }
-            let limit = match self.progress.is_wrong() {
-                true => STANDSTILL_WHEN_WRONG,
-                false => STANDSTILL_MAX,
+            let limit = if self.progress.is_wrong() {
+                STANDSTILL_WHEN_WRONG
+            } else {
+                STANDSTILL_MAX
             };
             if patience.is_over(done, limit) {
                 let missing = schedule.end() - done;

@@ -150,9 +150,10 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
 
 /// Refuses a blank value, which is usually a shell variable that is not set.
 pub fn not_blank(text: &str) -> Result<String, String> {
-    match text.trim().is_empty() {
-        true => Err("the value is empty".to_owned()),
-        false => Ok(text.to_owned()),
+    if text.trim().is_empty() {
+        Err("the value is empty".to_owned())
+    } else {
+        Ok(text.to_owned())
     }
 }
 

@@ -86,9 +86,10 @@ pub fn note(text: &str) {
 /// Prints a payload: byte for byte, unless standard output is a terminal.
 pub fn payload(bytes: &[u8]) -> Result<()> {
     let mut out = io::stdout().lock();
-    match out.is_terminal() {
-        true => out.write_all(escape::payload(bytes).as_bytes())?,
-        false => out.write_all(bytes)?,
+    if out.is_terminal() {
+        out.write_all(escape::payload(bytes).as_bytes())?;
+    } else {
+        out.write_all(bytes)?;
     }
     Ok(out.flush()?)
 }

@@ -62,9 +62,10 @@ impl StagedFile {
             .and_then(|()| file.set_len(text.len() as u64))
             .and_then(|()| file.sync_all())
             .with_context(failed)?;
-        let renamed = match self.replace {
-            true => self.temporary.persist(&self.path),
-            false => self.temporary.persist_noclobber(&self.path),
+        let renamed = if self.replace {
+            self.temporary.persist(&self.path)
+        } else {
+            self.temporary.persist_noclobber(&self.path)
         };
         if let Err(refused) = renamed {
             let (_, kept) = refused.file.keep().with_context(failed)?;

@@ -127,11 +127,12 @@ impl Dialer {
     /// Checks that a token may be sent to `address`.
     pub(crate) fn check_token(&self, address: &str) -> Result<(), ConnectError> {
         let is_encrypted = self.custom.is_some() || self.credentials.tls.is_some();
-        match is_encrypted || is_local(address, endpoint(address)?.uri()) {
-            true => Ok(()),
-            false => Err(ConnectError::PlaintextToken {
+        if is_encrypted || is_local(address, endpoint(address)?.uri()) {
+            Ok(())
+        } else {
+            Err(ConnectError::PlaintextToken {
                 address: address.to_owned(),
-            }),
+            })
         }
     }
 

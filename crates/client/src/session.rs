@@ -137,9 +137,10 @@ impl Patience {
     pub(crate) fn give_up(&mut self, address: &str, opened_at: Instant) -> Refusal {
         let silent = self.current;
         let worked = opened_at.elapsed().saturating_sub(silent);
-        self.current = match worked < WORKED_MIN {
-            true => (2 * silent).min(SILENCE_LONGEST).max(self.shortest),
-            false => self.shortest,
+        self.current = if worked < WORKED_MIN {
+            (2 * silent).min(SILENCE_LONGEST).max(self.shortest)
+        } else {
+            self.shortest
         };
         let text = format!("{address} did not respond for {silent:?}");
         Refusal::local(Code::DeadlineExceeded, text)

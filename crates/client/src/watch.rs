@@ -80,9 +80,10 @@ impl Watch {
     pub async fn advance(&mut self) -> Result<Option<WatchEvent>, CallError> {
         loop {
             if let Some(event) = self.events.pop_front() {
-                match self.events.is_empty() {
-                    true => self.returned.clone_from(&self.received),
-                    false => self.returned.clone_from(&event.cursor),
+                if self.events.is_empty() {
+                    self.returned.clone_from(&self.received);
+                } else {
+                    self.returned.clone_from(&event.cursor);
                 }
                 return Ok(Some(event));
             }

@@ -262,13 +262,15 @@ impl Access {
     pub(crate) fn set_grants(&mut self, identity: &str, grants: &[RoleGrant]) {
         self.change(identity, |access| {
             let is_admin = grants.contains(&RoleGrant::everywhere(Role::Admin));
-            match is_admin && !identity.starts_with(GROUP_PREFIX) {
-                true => access.admins.insert(identity.into()),
-                false => access.admins.remove(identity),
+            if is_admin && !identity.starts_with(GROUP_PREFIX) {
+                access.admins.insert(identity.into());
+            } else {
+                access.admins.remove(identity);
             };
-            match grants.is_empty() {
-                true => access.grants.remove(identity),
-                false => access.grants.insert(identity.into(), grants.into()),
+            if grants.is_empty() {
+                access.grants.remove(identity);
+            } else {
+                access.grants.insert(identity.into(), grants.into());
             };
         });
     }

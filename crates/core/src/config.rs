@@ -290,12 +290,13 @@ pub fn validate_name(field: &str, name: &str, bytes_max: usize) -> Result<(), Co
             allowed(),
         ));
     }
-    match name
+    if name
         .bytes()
         .all(|b| b.is_ascii_alphanumeric() || b"._/-".contains(&b))
     {
-        true => Ok(()),
-        false => Err(ConfigError::new(field, format!("{name:?}"), allowed())),
+        Ok(())
+    } else {
+        Err(ConfigError::new(field, format!("{name:?}"), allowed()))
     }
 }
 
@@ -305,13 +306,14 @@ fn within<T: PartialOrd + ToString>(
     min: T,
     max: T,
 ) -> Result<(), ConfigError> {
-    match value >= min && value <= max {
-        true => Ok(()),
-        false => Err(ConfigError::new(
+    if value >= min && value <= max {
+        Ok(())
+    } else {
+        Err(ConfigError::new(
             field,
             value,
             format!("{} to {}", min.to_string(), max.to_string()),
-        )),
+        ))
     }
 }
 

@@ -28,9 +28,10 @@ pub fn digest_in_any_order(payload: &[u8], headers: &[Header]) -> Digest {
 #[must_use]
 pub fn supplied_in_any_order(supplied: Digest, payload: &[u8], headers: &[Header]) -> Digest {
     let is_sorted = without_trace(headers).is_sorted_by_key(|header| &header.name);
-    match !is_sorted && supplied == digest_without_trace(payload, headers) {
-        true => digest_sorted(payload, without_trace(headers)),
-        false => supplied,
+    if !is_sorted && supplied == digest_without_trace(payload, headers) {
+        digest_sorted(payload, without_trace(headers))
+    } else {
+        supplied
     }
 }
 

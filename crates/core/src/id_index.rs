@@ -159,9 +159,10 @@ impl IdIndex {
     fn table_of(&self, hash: u64) -> usize {
         let all = self.tables.len().next_power_of_two();
         let at = hash as usize & (all - 1);
-        match at < self.tables.len() {
-            true => at,
-            false => at - all / 2,
+        if at < self.tables.len() {
+            at
+        } else {
+            at - all / 2
         }
     }
 

@@ -335,11 +335,12 @@ impl Loader {
 
 fn supported(level: FeatureLevel) -> Result<FeatureLevel, LoadError> {
     let latest = FeatureLevel::LATEST;
-    match level <= latest {
-        true => Ok(level),
-        false => Err(LoadError(format!(
+    if level <= latest {
+        Ok(level)
+    } else {
+        Err(LoadError(format!(
             "its feature level is {level}, and this version supports up to {latest}; upgrade this node"
-        ))),
+        )))
     }
 }
 
@@ -365,10 +366,11 @@ fn check(interface: &Interface, known_from: Option<Sequence>) -> Result<(), Load
         )));
     }
     let through = interface.finished_through();
-    match known_from.0 + interface.remembered.len() as u64 == through.0 + 1 {
-        true => Ok(()),
-        false => Err(LoadError(format!(
+    if known_from.0 + interface.remembered.len() as u64 == through.0 + 1 {
+        Ok(())
+    } else {
+        Err(LoadError(format!(
             "{name} lacks records from {known_from} to {through}"
-        ))),
+        )))
     }
 }

@@ -451,9 +451,10 @@ impl Record {
     /// The time by which it is listed. A copy from below feature level 5 has none.
     #[must_use]
     pub fn listed_at(&self) -> Option<WallTime> {
-        match self.derived {
-            true => self.details.as_deref()?.made_at(),
-            false => Some(self.accepted_at),
+        if self.derived {
+            self.details.as_deref()?.made_at()
+        } else {
+            Some(self.accepted_at)
         }
     }
 

@@ -69,9 +69,10 @@ impl State {
             let interface = self.interfaces.get_mut(&id);
             let has_more =
                 interface.is_some_and(|there| take_changes(there, AHEAD_AT_ONCE, &mut mutations));
-            match has_more {
-                true => self.dirty.push_front(id),
-                false => *left -= 1,
+            if has_more {
+                self.dirty.push_front(id);
+            } else {
+                *left -= 1;
             }
         }
         mutations

@@ -89,9 +89,10 @@ impl HeldInterfaces {
 impl Totals {
     /// Most finished messages that one of `interfaces` may remember, whatever its own `dedup_messages` says.
     pub(crate) fn share(self, interfaces: usize) -> u64 {
-        match self.dedup_messages <= DEDUP_MESSAGES_TOTAL_MAX {
-            true => u64::MAX,
-            false => (DEDUP_MESSAGES_TOTAL_MAX / (interfaces as u64).max(1)).max(1),
+        if self.dedup_messages <= DEDUP_MESSAGES_TOTAL_MAX {
+            u64::MAX
+        } else {
+            (DEDUP_MESSAGES_TOTAL_MAX / (interfaces as u64).max(1)).max(1)
         }
     }
 }

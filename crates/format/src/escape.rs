@@ -50,9 +50,10 @@ fn escaped<'a>(text: &'a str, kept: &[char], escape: fn(char) -> String) -> Cow<
     }
     let mut safe = String::with_capacity(text.len());
     for character in text.chars() {
-        match is_escaped(character) {
-            true => safe.push_str(&escape(character)),
-            false => safe.push(character),
+        if is_escaped(character) {
+            safe.push_str(&escape(character))
+        } else {
+            safe.push(character)
         }
     }
     safe.into()

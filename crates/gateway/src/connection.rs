@@ -148,9 +148,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     ) -> Result<Option<Bytes>, ReadError> {
         let mut idle = pin!(idle);
         loop {
-            let found = match self.ended {
-                true => self.codec.decode_eof(&mut self.buffer),
-                false => self.codec.decode(&mut self.buffer),
+            let found = if self.ended {
+                self.codec.decode_eof(&mut self.buffer)
+            } else {
+                self.codec.decode(&mut self.buffer)
             };
             if self.ended || !matches!(found, Ok(None)) {
                 self.begun = None;

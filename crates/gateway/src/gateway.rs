@@ -231,9 +231,10 @@ impl Gateway {
                     number: 13,
                 });
             }
-            let denials = match Template::is_meant(&interface) {
-                true => gateway.health.routed_denials.clone(),
-                false => gateway.health.denials.clone(),
+            let denials = if Template::is_meant(&interface) {
+                gateway.health.routed_denials.clone()
+            } else {
+                gateway.health.denials.clone()
             };
             let inbound = Arc::new(Inbound {
                 tls: port.clone(),

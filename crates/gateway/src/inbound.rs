@@ -138,9 +138,10 @@ impl LogThrottle {
             }
         }
         let may = window.logged < WARNINGS_MAX;
-        match may {
-            true => window.logged += 1,
-            false => window.left_out += 1,
+        if may {
+            window.logged += 1;
+        } else {
+            window.left_out += 1;
         }
         may
     }

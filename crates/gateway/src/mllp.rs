@@ -375,9 +375,11 @@ fn begins_message(bytes: &[u8]) -> Option<bool> {
         return None;
     }
     let compared = bytes.len().min(3);
-    match bytes[..compared] == b"MSH"[..compared] {
-        true if compared < 3 => None,
-        begins => Some(begins),
+    let begins = bytes[..compared] == b"MSH"[..compared];
+    if begins && compared < 3 {
+        None
+    } else {
+        Some(begins)
     }
 }
 

@@ -168,9 +168,10 @@ impl Store {
     fn run(mut self, rows: &Receiver<Refused>) {
         while let Ok(refused) = rows.recv() {
             push(&mut self.rows, refused.clone());
-            let written = match self.lines < LINES_MAX {
-                true => self.append(&refused),
-                false => self.rewrite(),
+            let written = if self.lines < LINES_MAX {
+                self.append(&refused)
+            } else {
+                self.rewrite()
             };
             match written {
                 Ok(()) => self.failed = false,

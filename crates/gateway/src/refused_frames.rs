@@ -182,12 +182,11 @@ impl Store {
     }
 
     async fn store(&mut self, frame: Message) {
-        let stored = match self.allowance.take(frame.payload.len()) {
-            true => {
-                let sent = self.producer.send(&self.interface, frame).await;
-                sent.map(drop).map_err(|error| error.to_string())
-            }
-            false => Err("inbound.refused_bytes_per_hour is used up".to_owned()),
+        let stored = if self.allowance.take(frame.payload.len()) {
+            let sent = self.producer.send(&self.interface, frame).await;
+            sent.map(drop).map_err(|error| error.to_string())
+        } else {
+            Err("inbound.refused_bytes_per_hour is used up".to_owned())
         };
         self.metrics
             .refused_frames(stored.is_ok().into(), stored.is_err().into());

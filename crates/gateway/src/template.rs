@@ -274,9 +274,10 @@ mod tests {
         ];
         for (fields, expected) in refused {
             let fields = fields.replacen("|LAB", "|LIS|LAB", 1);
-            let fields = match fields.contains("LIS") {
-                true => fields,
-                false => fields.replacen("|A|", "|A|LIS|", 1),
+            let fields = if fields.contains("LIS") {
+                fields
+            } else {
+                fields.replacen("|A|", "|A|LIS|", 1)
             };
             let header = format!("MSH|^~\\&|HIS{fields}|20240101||ORM^O01|1|P|2.5\r");
             assert_eq!(name("{MSH-4}.{MSH-6}", &header).unwrap_err(), expected);

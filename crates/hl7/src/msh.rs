@@ -229,9 +229,10 @@ impl<'a> Msh<'a> {
             return Err(MshError::Batch);
         }
         if !message.starts_with(b"MSH") {
-            return Err(match is_utf16(message) {
-                true => MshError::Utf16,
-                false => MshError::NotHl7 { first },
+            return Err(if is_utf16(message) {
+                MshError::Utf16
+            } else {
+                MshError::NotHl7 { first }
             });
         }
         let end = message
@@ -253,10 +254,11 @@ impl<'a> Msh<'a> {
         };
         msh.encoding = EncodingCharacters::from_msh2(msh.field(2));
         msh.charset = msh.find_charset(charset);
-        match msh.encoding.contains(separator) {
+        if msh.encoding.contains(separator) {
             // MSH-2 does not declare all of them: a reply's components would read as fields.
-            true => Err(MshError::FieldSeparator { found: separator }),
-            false => Ok(msh),
+            Err(MshError::FieldSeparator { found: separator })
+        } else {
+            Ok(msh)
         }
     }
 
@@ -276,15 +278,14 @@ impl<'a> Msh<'a> {
         };
         let is_ascii = |byte: &u8| byte.is_ascii_graphic() || *byte == b' ';
         let said = Charset::declared(self.character_set(), self.encoding.repetition);
-        let found = match self.segment.iter().all(is_ascii) {
+        let found = if self.segment.iter().all(is_ascii) {
             // It is the same in all of them.
-            true => said,
-            false => {
-                let multibyte = Reading::MULTIPLE_BYTES.into_iter().find_map(declared);
-                // If reading in a set does not find the MSH-18 that names it, the header is not in that set.
-                let reading = Reading::Bytes;
-                multibyte.or(said.map(|said| Charset { reading, ..said }))
-            }
+            said
+        } else {
+            let multibyte = Reading::MULTIPLE_BYTES.into_iter().find_map(declared);
+            // If reading in a set does not find the MSH-18 that names it, the header is not in that set.
+            let reading = Reading::Bytes;
+            multibyte.or(said.map(|said| Charset { reading, ..said }))
         };
         found.or(otherwise).unwrap_or(Charset::ASCII)
     }

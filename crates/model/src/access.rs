@@ -129,9 +129,10 @@ impl AccessList {
 
     /// Formats both lists for people.
     pub fn text(&self) -> String {
-        let grants = match self.grants.is_empty() {
-            true => "no grants".to_owned(),
-            false => table(&self.grants),
+        let grants = if self.grants.is_empty() {
+            "no grants".to_owned()
+        } else {
+            table(&self.grants)
         };
         match self.denied_certificates.join("\n") {
             serials if serials.is_empty() => grants,

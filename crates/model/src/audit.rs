@@ -371,9 +371,10 @@ impl Row for AccountRow {
     ];
 
     fn cells(&self) -> Vec<String> {
-        let sequences = match self.from_sequence > self.last_sequence {
-            true => "none".to_owned(),
-            false => format!("{} to {}", self.from_sequence, self.last_sequence),
+        let sequences = if self.from_sequence > self.last_sequence {
+            "none".to_owned()
+        } else {
+            format!("{} to {}", self.from_sequence, self.last_sequence)
         };
         let all_there = match self.missing_sequence {
             0 => "all accounted for".to_owned(),

@@ -214,9 +214,10 @@ impl Listing {
 }
 
 fn marked(direction: char, cursor: &str) -> String {
-    match cursor.is_empty() {
-        true => String::new(),
-        false => format!("{direction}{cursor}"),
+    if cursor.is_empty() {
+        String::new()
+    } else {
+        format!("{direction}{cursor}")
     }
 }
 
@@ -263,9 +264,12 @@ impl Page {
         headings.extend(["accepted", "outcome"].map(str::to_owned));
         // The space keeps a header's name that starts with `>` from being read as an alignment.
         let titles = self.columns.iter().map(|it| it.title.as_str());
-        headings.extend(titles.map(|it| match it.starts_with('>') {
-            true => format!(" {it}"),
-            false => it.to_owned(),
+        headings.extend(titles.map(|it| {
+            if it.starts_with('>') {
+                format!(" {it}")
+            } else {
+                it.to_owned()
+            }
         }));
         headings.extend(["key", "answer"].map(str::to_owned));
         let rows: Vec<_> = self

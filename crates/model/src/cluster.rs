@@ -564,14 +564,11 @@ impl Row for Member {
 impl Card for Status {
     fn properties(&self) -> Vec<(&'static str, String)> {
         if self.cluster_id.is_empty() {
-            let what = match self.problems.is_empty() {
-                true => {
-                    "not initialized: for a new cluster, run `ordo cluster init` once; a node joins an existing or \
+            let what = if self.problems.is_empty() {
+                "not initialized: for a new cluster, run `ordo cluster init` once; a node joins an existing or \
                      restored one by `ordo cluster add`"
-                }
-                false => {
-                    "unknown: some nodes are unreachable, and the others are not members of a cluster"
-                }
+            } else {
+                "unknown: some nodes are unreachable, and the others are not members of a cluster"
             };
             return vec![("cluster", what.to_owned())];
         }

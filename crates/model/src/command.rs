@@ -6,9 +6,10 @@ use ordo_format::values::shell_word;
 /// the name. They and `options` are each empty or begin with a space.
 pub fn about(command: &str, interface: &str, arguments: &str, options: &str) -> String {
     let name = shell_word(interface);
-    match interface.starts_with('-') {
-        true => format!("ordo {command}{options} -- {name}{arguments}"),
-        false => format!("ordo {command} {name}{arguments}{options}"),
+    if interface.starts_with('-') {
+        format!("ordo {command}{options} -- {name}{arguments}")
+    } else {
+        format!("ordo {command} {name}{arguments}{options}")
     }
 }
 

@@ -265,15 +265,16 @@ impl ControlPlan {
                 Control::SwitchBack => (!interface.forwarding, why_not_back(interface)),
                 Control::SwitchOver => (interface.forwarding, None),
             };
-            match is_needed {
-                true => planned.push(PlannedControl {
+            if is_needed {
+                planned.push(PlannedControl {
                     interface: interface.name.clone(),
                     instance: instance::of(interface),
                     destinations,
                     first_sequence: None,
                     refusal: refusal.unwrap_or_default(),
-                }),
-                false => unchanged += 1,
+                });
+            } else {
+                unchanged += 1;
             }
         }
         if !interfaces.is_empty() && planned.is_empty() && unchanged == 0 {
@@ -363,14 +364,13 @@ impl ControlPlan {
                 for at in &planned.destinations {
                     // The turn says that the destination has the holds that were read.
                     let turn = Some(at.turn);
-                    match at.has_others {
-                        true => {
-                            admin
-                                .end_delivery_hold_for(name, &at.name, turn, &at.reason)
-                                .await?
-                        }
-                        false => admin.end_delivery_hold(name, &at.name, turn).await?,
-                    };
+                    if at.has_others {
+                        admin
+                            .end_delivery_hold_for(name, &at.name, turn, &at.reason)
+                            .await?;
+                    } else {
+                        admin.end_delivery_hold(name, &at.name, turn).await?;
+                    }
                 }
             }
             Control::SetFirstSequence => {

@@ -189,10 +189,7 @@ impl Row for RedriveRow {
     ];
 
     fn cells(&self) -> Vec<String> {
-        let goes = match self.in_place {
-            true => "in place",
-            false => "tail",
-        };
+        let goes = if self.in_place { "in place" } else { "tail" };
         vec![
             self.sequence.to_string(),
             self.destination.clone(),

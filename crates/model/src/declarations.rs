@@ -81,12 +81,13 @@ pub fn read(bytes: &[u8], format: Format, prefix: &str) -> Result<Declarations, 
         (Ok(text), Format::Toml) => toml_file::read(&text, &mut reader),
         (Ok(text), Format::Csv) => notes = csv_file::read(&text, &mut reader),
     }
-    match reader.errors.is_empty() {
-        true => Ok(Declarations {
+    if reader.errors.is_empty() {
+        Ok(Declarations {
             interfaces: reader.interfaces,
             notes,
-        }),
-        false => Err(reader.errors),
+        })
+    } else {
+        Err(reader.errors)
     }
 }
 
@@ -173,11 +174,12 @@ impl Reader<'_> {
             }
             MapEntry::Vacant(free) => free.insert(line),
         };
-        match self.lines.len() > INTERFACES_MAX {
-            true => Err(format!(
+        if self.lines.len() > INTERFACES_MAX {
+            Err(format!(
                 "the file has more than {INTERFACES_MAX} interfaces; split it"
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

@@ -228,9 +228,11 @@ fn reply(result: &proto::DeliveryResult) -> ReplyKind {
 fn reason(result: &proto::DeliveryResult) -> String {
     let (code, text) = (&result.code, &result.text);
     let mut words = text.split(|it: char| !it.is_alphanumeric());
-    match text.is_empty() {
-        true => code.clone(),
-        false if code.is_empty() || words.any(|word| word == code) => text.clone(),
-        false => format!("{code}: {text}"),
+    if text.is_empty() {
+        code.clone()
+    } else if code.is_empty() || words.any(|word| word == code) {
+        text.clone()
+    } else {
+        format!("{code}: {text}")
     }
 }

@@ -105,9 +105,10 @@ impl From<&proto::OperatorHold> for OperatorHold {
 impl OperatorHold {
     /// Those of a destination, oldest first. Nodes before version 0.4 report their one hold in another field.
     pub fn all(state: &proto::DestinationState) -> Vec<Self> {
-        let holds = match state.operator_holds.is_empty() {
-            true => state.operator_hold.as_slice(),
-            false => &state.operator_holds,
+        let holds = if state.operator_holds.is_empty() {
+            state.operator_hold.as_slice()
+        } else {
+            &state.operator_holds
         };
         holds.iter().map(Self::from).collect()
     }

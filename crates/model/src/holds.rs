@@ -89,19 +89,21 @@ impl HoldSelection {
             let page = admin.list_held(request.clone()).await?;
             let last = page.held.last().filter(|_| page.more).cloned();
             for held in page.held {
-                match self.selects(&holds.problem, &heads, &held) {
-                    true if holds.held.len() < limit => holds.held.push(held),
-                    true => holds.omitted += 1,
-                    false => {}
+                if !self.selects(&holds.problem, &heads, &held) {
+                } else if holds.held.len() < limit {
+                    holds.held.push(held);
+                } else {
+                    holds.omitted += 1;
                 }
             }
             let has_more = |last: &Held| heads.keys().next_back() >= Some(&last.interface);
             let Some(last) = last.filter(has_more) else {
                 return Ok(holds);
             };
-            request.after_destination = match last.key.is_empty() {
-                true => String::new(),
-                false => last.destination,
+            request.after_destination = if last.key.is_empty() {
+                String::new()
+            } else {
+                last.destination
             };
             (request.after, request.after_key) = (last.interface, last.key);
             request.after_generation = last.generation;
@@ -133,9 +135,10 @@ impl HoldSelection {
             .filter(|it| self.interface.is_empty() || it.interface == self.interface)
             .map(|it| (it.interface, (it.sequence, it.turn)))
             .collect();
-        match heads.is_empty() {
-            true => Err(gone()),
-            false => Ok((problem, heads)),
+        if heads.is_empty() {
+            Err(gone())
+        } else {
+            Ok((problem, heads))
         }
     }
 

@@ -511,11 +511,10 @@ impl Interface {
 
     /// Describes the mark `forwarding`; empty without it.
     pub const fn switched_back(&self) -> &'static str {
-        match self.forwarding {
-            true => {
-                "yes: new messages belong to another system, until `ordo interface switch-over`"
-            }
-            false => "",
+        if self.forwarding {
+            "yes: new messages belong to another system, until `ordo interface switch-over`"
+        } else {
+            ""
         }
     }
 

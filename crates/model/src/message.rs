@@ -354,9 +354,10 @@ pub(super) fn times(count: u32) -> String {
 
 /// Formats a message's origin; empty where that is the message itself.
 pub(super) fn origin(origin: u64, sequence: u64) -> String {
-    match origin == sequence {
-        true => String::new(),
-        false => unless_zero(origin),
+    if origin == sequence {
+        String::new()
+    } else {
+        unless_zero(origin)
     }
 }
 

@@ -84,9 +84,10 @@ fn summary(message: &proto::Message, continued_as: u64) -> (String, String) {
     use MessageStatus::{Cancelled, Delivered, Failed, Filtered, Parked, Pending, Ready, Skipped};
     let (own, outcomes) = (message.status(), &message.outcomes);
     let is_delivered = |it: &proto::MessageOutcome| it.status() == Delivered;
-    let is_unknown = match outcomes.is_empty() {
-        true => own != Delivered,
-        false => message.outcomes_incomplete && !outcomes.iter().all(is_delivered),
+    let is_unknown = if outcomes.is_empty() {
+        own != Delivered
+    } else {
+        message.outcomes_incomplete && !outcomes.iter().all(is_delivered)
     };
     if is_unknown && continued_as > 0 {
         let text = format!("continued as #{continued_as}; see there for the outcome");

@@ -174,9 +174,10 @@ impl Ahead {
     pub fn commands(&self, interface: &str, instance: &str, destination: &str) -> [String; 2] {
         let instance = crate::instance::option(instance);
         let destination = destination_option(destination);
-        let through = match self.unrelated {
-            true => "SEQUENCE".to_owned(),
-            false => self.through_sequence.to_string(),
+        let through = if self.unrelated {
+            "SEQUENCE".to_owned()
+        } else {
+            self.through_sequence.to_string()
         };
         [
             format!(

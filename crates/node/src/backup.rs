@@ -195,8 +195,9 @@ async fn refuse_plaintext(
 fn exchange_time(context: &Context) -> Duration {
     let metrics = context.raft.metrics();
     let is_alone = metrics.borrow_watched().membership_config.nodes().count() == 1;
-    match is_alone {
-        true => Duration::ZERO,
-        false => 2 * RESOURCES_ASKED_EVERY + RESOURCES_ANSWERED_WITHIN,
+    if is_alone {
+        Duration::ZERO
+    } else {
+        2 * RESOURCES_ASKED_EVERY + RESOURCES_ANSWERED_WITHIN
     }
 }

@@ -273,9 +273,10 @@ impl Divergence {
     /// The index at which a node diverged, as far as this one knows.
     pub(crate) fn diverged_index(&self, node_id: u64) -> Option<u64> {
         let state = self.lock();
-        match node_id == self.identity.node_id() {
-            true => state.own.diverged_index,
-            false => state.others.get(&node_id)?.replica.diverged_index,
+        if node_id == self.identity.node_id() {
+            state.own.diverged_index
+        } else {
+            state.others.get(&node_id)?.replica.diverged_index
         }
     }
 

@@ -291,9 +291,12 @@ pub(crate) fn sync_directory(directory: &Path) -> Result<(), IdentityError> {
 
 /// Removes a file, or a directory with its contents, if it exists.
 pub(crate) fn remove(path: &Path) -> Result<(), IdentityError> {
-    let removed = path.symlink_metadata().and_then(|it| match it.is_dir() {
-        true => fs::remove_dir_all(path),
-        false => fs::remove_file(path),
+    let removed = path.symlink_metadata().and_then(|it| {
+        if it.is_dir() {
+            fs::remove_dir_all(path)
+        } else {
+            fs::remove_file(path)
+        }
     });
     match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {

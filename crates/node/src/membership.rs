@@ -124,13 +124,14 @@ impl Membership {
             // Repeating the call after an answer was lost is fine.
             Some(known) if known.storage_id == found.name.storage_id => {
                 let public = node.public.is_empty() || known.public == node.public;
-                return match known.peer == node.peer && public {
-                    true => self.agreed(&metrics).await.map(|()| None),
-                    false => Err(refused(format!(
+                return if known.peer == node.peer && public {
+                    self.agreed(&metrics).await.map(|()| None)
+                } else {
+                    Err(refused(format!(
                         "node {} is already a member, at {}, with the same data directory: if it was moved, run `ordo \
                          cluster move {} --peer {} --public {}`",
                         node.node_id, known.peer, node.node_id, node.peer, node.public
-                    ))),
+                    )))
                 };
             }
             Some(known) if !replace => {
@@ -210,9 +211,10 @@ impl Membership {
                 },
             )));
         }
-        let public = match node.public.is_empty() {
-            true => found.public,
-            false => node.public,
+        let public = if node.public.is_empty() {
+            found.public
+        } else {
+            node.public
         };
         let member = Member {
             peer: node.peer,
@@ -394,9 +396,10 @@ impl Membership {
             let membership = now.membership_config.membership();
             membership.get_joint_config().len() == 1
         };
-        match self.wait(is_whole).await {
-            true => self.leading(),
-            false => Err(slow()),
+        if self.wait(is_whole).await {
+            self.leading()
+        } else {
+            Err(slow())
         }
     }
 
@@ -413,9 +416,10 @@ impl Membership {
                     .is_ok()
         };
         let confirmed = timeout(CHANGE_WITHIN, confirmed).await;
-        match self.leading()?.membership_config.log_id() == written {
-            true if confirmed == Ok(true) => Ok(()),
-            _ => Err(slow()),
+        if self.leading()?.membership_config.log_id() == written && confirmed == Ok(true) {
+            Ok(())
+        } else {
+            Err(slow())
         }
     }
 

@@ -75,9 +75,10 @@ pub(crate) fn settings(node_id: u64, timing: &RaftTiming, archives: bool) -> Arc
         election_timeout_max: timing.election_ms_max,
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(timing.snapshot_entries - sooner),
-        max_in_snapshot_log_to_keep: match archives {
-            true => u64::MAX,
-            false => timing.keep_entries,
+        max_in_snapshot_log_to_keep: if archives {
+            u64::MAX
+        } else {
+            timing.keep_entries
         },
         purge_batch_size: PURGE_ENTRIES_MIN,
         // A follower gets a snapshot when the log no longer has the entries that it lacks, not for being slow: entries

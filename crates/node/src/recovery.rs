@@ -63,9 +63,10 @@ impl Request {
 
     /// Removes the request, unless another has replaced it.
     pub(crate) async fn remove(&self, data_dir: &Path) -> io::Result<()> {
-        match Self::read(data_dir).await?.as_ref() == Some(self) {
-            true => tokio::fs::remove_file(path(data_dir)).await,
-            false => Ok(()),
+        if Self::read(data_dir).await?.as_ref() == Some(self) {
+            tokio::fs::remove_file(path(data_dir)).await
+        } else {
+            Ok(())
         }
     }
 }

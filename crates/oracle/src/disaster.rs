@@ -197,9 +197,10 @@ impl Drill {
             retry(&self.plan, "waiting for the last delivery", || async {
                 let interface = self.interface(name).await?;
                 let mut destinations = interface.destinations.iter();
-                match destinations.all(|it| it.checkpoint == interface.last_sequence) {
-                    true => Ok(()),
-                    false => Err(format!("{interface:?}")),
+                if destinations.all(|it| it.checkpoint == interface.last_sequence) {
+                    Ok(())
+                } else {
+                    Err(format!("{interface:?}"))
                 }
             })
             .await?;

@@ -57,9 +57,10 @@ pub fn check_plain(headers: &HeaderMap) -> Result<(), Indirect> {
             return Err(Indirect::Coded(name));
         }
     }
-    match headers.contains_key("content-range") {
-        true => Err(Indirect::Partial),
-        false => Ok(()),
+    if headers.contains_key("content-range") {
+        Err(Indirect::Partial)
+    } else {
+        Ok(())
     }
 }
 
@@ -91,9 +92,10 @@ pub fn message_headers(form: &[u8]) -> Result<Vec<(String, String)>, &'static st
     // `ward: 3B` or JSON would become a header of that name, with no value.
     let is_pair =
         |field: &[u8]| field.contains(&b'=') || !field.iter().any(|byte| b":{\"".contains(byte));
-    match form.split(|byte| *byte == b'&').all(is_pair) {
-        true => Ok(url::form_urlencoded::parse(form).into_owned().collect()),
-        false => Err("expected the encoding of a form, such as MSH-10=4711&ward=3B"),
+    if form.split(|byte| *byte == b'&').all(is_pair) {
+        Ok(url::form_urlencoded::parse(form).into_owned().collect())
+    } else {
+        Err("expected the encoding of a form, such as MSH-10=4711&ward=3B")
     }
 }
 

@@ -238,17 +238,19 @@ impl SnapshotStore {
         {
             return Ok((there.path.clone(), there.manifest.names()));
         }
-        let path = match from.parent() == Some(&self.directory) {
-            true => from.to_owned(),
-            false => self.copy(from, &manifest)?,
+        let path = if from.parent() == Some(&self.directory) {
+            from.to_owned()
+        } else {
+            self.copy(from, &manifest)?
         };
         let index = manifest.index();
         let kept = self.keep(path, manifest)?;
-        match kept.manifest.index() == index {
-            true => Ok((kept.path, kept.manifest.names())),
-            false => Err(StoreError::Transfer(format!(
+        if kept.manifest.index() == index {
+            Ok((kept.path, kept.manifest.names()))
+        } else {
+            Err(StoreError::Transfer(format!(
                 "it ends at {index}, before this node's own snapshot"
-            ))),
+            )))
         }
     }
 
@@ -268,12 +270,13 @@ impl SnapshotStore {
         let free = disk_free_bytes(&self.directory);
         let free = free.map_err(StoreError::io("measure", &self.directory))?;
         let min = self.disk_free_bytes_min;
-        match bytes.saturating_add(min) <= free {
-            true => Ok(()),
-            false => Err(StoreError::Transfer(format!(
+        if bytes.saturating_add(min) <= free {
+            Ok(())
+        } else {
+            Err(StoreError::Transfer(format!(
                 "it needs {bytes} bytes more, and the disk has {free} left, of which {min} must stay free \
                  (half of limits.disk_free_bytes)"
-            ))),
+            )))
         }
     }
 

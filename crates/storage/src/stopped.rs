@@ -59,9 +59,10 @@ impl StoppedStorage {
     fn read(disk: &dyn Disk, engine: &dyn Engine, name: &str, data_dir: &Path) -> io::Result<Self> {
         let log = Log::open_to_read(disk)?;
         let snapshots = data_dir.join("snapshots");
-        let snapshot = match snapshots.exists() {
-            true => Kept::newest_in(&snapshots)?,
-            false => None,
+        let snapshot = if snapshots.exists() {
+            Kept::newest_in(&snapshots)?
+        } else {
+            None
         };
         let mut applied = meta::read(engine, name)?;
         if let Some(meta) = snapshot.as_ref().map(|kept| &kept.manifest.meta)

@@ -192,8 +192,9 @@ fn roots(file: &File) -> Result<(Arc<RootCertStore>, u64), LoadError> {
             added.map_err(|error| file.error(&format!("has an unusable certificate: {error}")))?;
         }
     }
-    match roots.is_empty() {
-        true => Err(file.error("contains only expired certificates")),
-        false => Ok((Arc::new(roots), expires_at_ms)),
+    if roots.is_empty() {
+        Err(file.error("contains only expired certificates"))
+    } else {
+        Ok((Arc::new(roots), expires_at_ms))
     }
 }

@@ -146,11 +146,10 @@ impl Checked {
         } else {
             return Ok(());
         };
-        let advice = match self.has(Flaw::RefusedByNodes) {
-            true => "a restart would use it, but no other node could then work with this one",
-            false => {
-                "the certificate in use differs in this; if the change is intended, restart to use the new one"
-            }
+        let advice = if self.has(Flaw::RefusedByNodes) {
+            "a restart would use it, but no other node could then work with this one"
+        } else {
+            "the certificate in use differs in this; if the change is intended, restart to use the new one"
         };
         Err(refusal(settings, &format!("{text}; {advice}")))
     }
@@ -259,9 +258,10 @@ fn check_as_peer(
         (Some(text), ..) => text,
         (None, Cause::UnknownCa, Some((key, _))) if !certificate.is_ca => {
             let chain = parse(&key.cert);
-            match chain.is_self_signed() {
-                true => "is self-signed, so other nodes would refuse it".to_owned(),
-                false => untrusted(settings, &chain, crate::files::now_ms()),
+            if chain.is_self_signed() {
+                "is self-signed, so other nodes would refuse it".to_owned()
+            } else {
+                untrusted(settings, &chain, crate::files::now_ms())
             }
         }
         (None, Cause::UnknownCa, _) => {

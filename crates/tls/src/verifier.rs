@@ -66,9 +66,10 @@ impl Verifier {
         }
         if self.cas.is_some() {
             // webpki has an obscure error for what `openssl req -x509` makes.
-            return match certificate.is_ca {
-                true => Err(CertificateError::UnknownIssuer.into()),
-                false => Ok(certificate),
+            return if certificate.is_ca {
+                Err(CertificateError::UnknownIssuer.into())
+            } else {
+                Ok(certificate)
             };
         }
         if !self
@@ -134,9 +135,10 @@ impl Verifier {
         }
         let patterns = &self.settings.node_names;
         let is_node = |name: &String| patterns.iter().any(|it| is_node_name(it, name));
-        match patterns.is_empty() || certificate.names.iter().any(is_node) {
-            true => Ok(()),
-            false => Err(CertificateError::ApplicationVerificationFailure.into()),
+        if patterns.is_empty() || certificate.names.iter().any(is_node) {
+            Ok(())
+        } else {
+            Err(CertificateError::ApplicationVerificationFailure.into())
         }
     }
 
@@ -185,14 +187,15 @@ impl Verifier {
                 let (_, parsed) =
                     X509Certificate::from_der(der).map_err(|_| CertificateError::BadEncoding)?;
                 let key = parsed.public_key();
-                match is_tls13 {
-                    true => verify_tls13_signature_with_raw_key(
+                if is_tls13 {
+                    verify_tls13_signature_with_raw_key(
                         message,
                         &key.raw.into(),
                         signed,
                         algorithms,
-                    ),
-                    false => self.check_tls12_with_raw_key(message, key, signed),
+                    )
+                } else {
+                    self.check_tls12_with_raw_key(message, key, signed)
                 }
             }
         };

@@ -150,9 +150,10 @@ impl Config {
             let allowed = "false with a client certificate, whose roles every visitor would get";
             problems.push(Problem::new("anonymous", "true", allowed));
         }
-        match problems.is_empty() {
-            true => Ok(()),
-            false => Err(ConfigErrors(problems)),
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(ConfigErrors(problems))
         }
     }
 

@@ -31,12 +31,13 @@ pub(crate) fn routes(app: &App) -> Router<App> {
         last: Mutex::default(),
     });
     let ready = move || async move {
-        match probe.is_ready().await {
-            true => (StatusCode::OK, "ok\n"),
-            false => (
+        if probe.is_ready().await {
+            (StatusCode::OK, "ok\n")
+        } else {
+            (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "no node accepts connections\n",
-            ),
+            )
         }
     };
     Router::new()

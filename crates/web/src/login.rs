@@ -276,8 +276,9 @@ fn local_path(path: &str) -> &str {
             .bytes()
             .all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     let is_page = !path.starts_with(LOGIN) && !path.starts_with(LOGOUT);
-    match is_local && is_page && path.len() <= NEXT_BYTES_MAX {
-        true => path,
-        false => "/",
+    if is_local && is_page && path.len() <= NEXT_BYTES_MAX {
+        path
+    } else {
+        "/"
     }
 }

@@ -123,9 +123,12 @@ pub fn grant_of(grant: v1::RoleGrant) -> Result<(String, RoleGrant), Failure> {
 /// Converts a grant of an identity to the protocol.
 #[must_use]
 pub fn grant_to_proto(identity: &str, grant: &RoleGrant) -> v1::RoleGrant {
-    let part_for = |role| match grant.role == role {
-        true => grant.part.clone(),
-        false => String::new(),
+    let part_for = |role| {
+        if grant.role == role {
+            grant.part.clone()
+        } else {
+            String::new()
+        }
     };
     v1::RoleGrant {
         identity: identity.to_owned(),
@@ -155,9 +158,10 @@ pub fn token_to_proto(identity: &str, token: &Token, now: WallTime) -> v1::Token
 
 /// A secret that was given in place of a name would be repeated in errors and audit rows.
 fn check_no_secret(field: &str, text: &str) -> Result<(), Failure> {
-    match crate::token::contains_secret(text) {
-        true => Err(invalid(field, "contains a token's secret", "a name")),
-        false => Ok(()),
+    if crate::token::contains_secret(text) {
+        Err(invalid(field, "contains a token's secret", "a name"))
+    } else {
+        Ok(())
     }
 }
 

@@ -192,9 +192,10 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
 /// The default in place of 0, which is no value of these fields: entries of versions that did not have them mean the
 /// default of that time.
 fn or<T: PartialEq + Default>(given: T, default: T) -> T {
-    match given == T::default() {
-        true => default,
-        false => given,
+    if given == T::default() {
+        default
+    } else {
+        given
     }
 }
 
@@ -234,9 +235,10 @@ pub fn interface_config_from_entry(
     config: v1::InterfaceConfig,
 ) -> Result<InterfaceConfig, DecodeError> {
     let config = config_from_proto(config, Zero::Zero);
-    match config.destinations.is_empty() {
-        true => Err(DecodeError::Field("destinations")),
-        false => Ok(config),
+    if config.destinations.is_empty() {
+        Err(DecodeError::Field("destinations"))
+    } else {
+        Ok(config)
     }
 }
 

@@ -44,9 +44,10 @@ impl Instance {
     pub fn parse(field: &str, text: &str) -> Result<Self, Failure> {
         let parsed = text.split_once('@').and_then(|(id, incarnation)| {
             let is_short = id.len() == SHORT_DIGITS && id.bytes().all(|it| it.is_ascii_hexdigit());
-            let id = match is_short {
-                true => id.to_ascii_lowercase(),
-                false => Uuid::try_parse(id).ok()?.to_string(),
+            let id = if is_short {
+                id.to_ascii_lowercase()
+            } else {
+                Uuid::try_parse(id).ok()?.to_string()
             };
             let incarnation = incarnation.parse().ok()?;
             Some(Self { id, incarnation })

@@ -231,9 +231,10 @@ pub fn message_key_of(key: &[u8]) -> Result<Option<MessageKey>, Failure> {
 /// # Errors
 /// If it is empty or too long.
 pub fn item_key_of(key: String) -> Result<String, Failure> {
-    match key.is_empty() {
-        true => Err(Failure::field("items.key", "items.key is empty")),
-        false => name_of("items.key", key),
+    if key.is_empty() {
+        Err(Failure::field("items.key", "items.key is empty"))
+    } else {
+        name_of("items.key", key)
     }
 }
 
@@ -337,9 +338,10 @@ pub fn report_of(
     };
     cut_large_chain(report);
     let outcome = outcome_of(name, config, report.outcome.take(), &mut jitter)?;
-    let chain = match outcome.is_complete() {
-        true => chain_of(name, config, stage, take(&mut report.chain), jitter),
-        false => Vec::new(),
+    let chain = if outcome.is_complete() {
+        chain_of(name, config, stage, take(&mut report.chain), jitter)
+    } else {
+        Vec::new()
     };
     Ok(Report {
         interface,
@@ -534,9 +536,10 @@ pub fn answer_of(answer: Option<answer::Answer>) -> Result<AnswerKind, Failure> 
             ..
         })) => behind_at(&stored),
         Some(answer::Answer::Unavailable(unavailable)) => AnswerKind::Unavailable {
-            after_ms: match unavailable.hold {
-                true => HOLD_MS,
-                false => pause_of(unavailable.after_ms)?,
+            after_ms: if unavailable.hold {
+                HOLD_MS
+            } else {
+                pause_of(unavailable.after_ms)?
             },
             sent: unavailable.sent,
             reason: reason_of(unavailable.reason)?,

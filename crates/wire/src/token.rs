@@ -81,9 +81,10 @@ impl FromStr for Secret {
 
     fn from_str(text: &str) -> Result<Self, SecretError> {
         let text = text.trim();
-        let (min, max) = match is_jwt(text.as_bytes()) {
-            true => (*LENGTHS.start(), JWT_BYTES_MAX),
-            false => LENGTHS.into_inner(),
+        let (min, max) = if is_jwt(text.as_bytes()) {
+            (*LENGTHS.start(), JWT_BYTES_MAX)
+        } else {
+            LENGTHS.into_inner()
         };
         let problem = if !(min..=max).contains(&text.len()) {
             format!("the token has {} characters", text.len())

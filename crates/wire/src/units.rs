@@ -77,9 +77,10 @@ pub fn size(text: &str) -> Result<u64, UnitError> {
     if lower.contains('.') && !lower.contains(['k', 'm', 'g', 't', 'p']) {
         return Err(wrong("a fraction needs a unit larger than a byte"));
     }
-    let config = match lower.ends_with('b') {
-        true => parse_size::Config::new().with_decimal(),
-        false => parse_size::Config::new().with_binary(),
+    let config = if lower.ends_with('b') {
+        parse_size::Config::new().with_decimal()
+    } else {
+        parse_size::Config::new().with_binary()
     };
     config.parse_size(&lower).map_err(|error| match error {
         parse_size::Error::PosOverflow => wrong("it is too large"),

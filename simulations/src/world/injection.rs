@@ -235,9 +235,10 @@ impl<C: Clients> World<'_, C> {
 
     pub(super) fn cut_off(&mut self, at: usize, way: Way, clients: bool, ms: u64) {
         let name = self.hosts[at].name.clone();
-        let others = match clients {
-            true => self.everyone(),
-            false => self.node_names(),
+        let others = if clients {
+            self.everyone()
+        } else {
+            self.node_names()
         };
         let mut pairs = Vec::new();
         for other in others.into_iter().filter(|other| *other != name) {

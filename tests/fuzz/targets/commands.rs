@@ -93,9 +93,10 @@ fn with_chains(choices: &mut Unstructured<'_>) -> Result<()> {
 fn migration(choices: &mut Unstructured<'_>) -> Result<Op> {
     Ok(match up_to(choices, 5)? {
         0 | 1 => Op::Hold {
-            destination: match choices.arbitrary()? {
-                true => Some(destination(choices)?),
-                false => None,
+            destination: if choices.arbitrary()? {
+                Some(destination(choices)?)
+            } else {
+                None
             },
             end: choices.arbitrary()?,
         },
@@ -118,9 +119,10 @@ fn up_to(choices: &mut Unstructured<'_>, max: u8) -> Result<u8> {
 fn mostly_zero(choices: &mut Unstructured<'_>, from: i8, to: i8) -> Result<i8> {
     let span = to.abs_diff(from);
     let chosen = up_to(choices, 4 * span)?;
-    Ok(match chosen <= span {
-        true => from.saturating_add_unsigned(chosen),
-        false => 0,
+    Ok(if chosen <= span {
+        from.saturating_add_unsigned(chosen)
+    } else {
+        0
     })
 }
 
@@ -139,9 +141,10 @@ fn shape(choices: &mut Unstructured<'_>) -> Result<Shape> {
 
 /// Draws one of a few keys, or none.
 fn key(choices: &mut Unstructured<'_>, one_in: u8) -> Result<Option<u8>> {
-    Ok(match rarely(choices, one_in)? {
-        true => Some(up_to(choices, 2)?),
-        false => None,
+    Ok(if rarely(choices, one_in)? {
+        Some(up_to(choices, 2)?)
+    } else {
+        None
     })
 }
 
@@ -196,18 +199,21 @@ fn op(choices: &mut Unstructured<'_>) -> Result<Op> {
     Ok(match up_to(choices, 54)? {
         0..=7 => Op::Ingest {
             id: up_to(choices, IDS - 1)?,
-            other_payload: match rarely(choices, 10)? {
-                true => 1 + up_to(choices, 2)?,
-                false => 0,
+            other_payload: if rarely(choices, 10)? {
+                1 + up_to(choices, 2)?
+            } else {
+                0
             },
             headers: choices.arbitrary()?,
-            numbered: match rarely(choices, 3)? {
-                true => Some((choices.arbitrary()?, mostly_zero(choices, -2, 2)?)),
-                false => None,
+            numbered: if rarely(choices, 3)? {
+                Some((choices.arbitrary()?, mostly_zero(choices, -2, 2)?))
+            } else {
+                None
             },
-            session: match rarely(choices, 2)? {
-                true => Some((up_to(choices, 19)?, up_to(choices, 15)?)),
-                false => None,
+            session: if rarely(choices, 2)? {
+                Some((up_to(choices, 19)?, up_to(choices, 15)?))
+            } else {
+                None
             },
             key: key(choices, 2)?,
         },
@@ -233,9 +239,10 @@ fn op(choices: &mut Unstructured<'_>) -> Result<Op> {
         },
         26 => Op::Grant {
             destination: destination(choices)?,
-            position: match rarely(choices, 3)? {
-                true => Some(mostly_zero(choices, -1, 5)?),
-                false => None,
+            position: if rarely(choices, 3)? {
+                Some(mostly_zero(choices, -1, 5)?)
+            } else {
+                None
             },
             incarnation: 1 + u32::from(rarely(choices, 10)?),
         },
@@ -331,9 +338,10 @@ fn decision(choices: &mut Unstructured<'_>) -> Result<Op> {
         },
         8 | 9 => Op::Cancel {
             at: choices.int_in_range(-3..=5)?,
-            destination: match choices.arbitrary()? {
-                true => Some(destination(choices)?),
-                false => None,
+            destination: if choices.arbitrary()? {
+                Some(destination(choices)?)
+            } else {
+                None
             },
         },
         10 | 11 => Op::Probe {
@@ -392,9 +400,10 @@ fn what(choices: &mut Unstructured<'_>) -> Result<What> {
         _ => What::Complete {
             payload: choices.arbitrary()?,
             header: choices.arbitrary()?,
-            named: match rarely(choices, 4)? {
-                true => up_to(choices, 15)?,
-                false => 0,
+            named: if rarely(choices, 4)? {
+                up_to(choices, 15)?
+            } else {
+                0
             },
             key: key(choices, 5)?,
         },

@@ -114,9 +114,10 @@ fn naive(bytes: &[u8]) -> Option<(u8, Vec<Vec<u8>>)> {
     let separator = *rest.first()?;
     let mut fields = vec![vec![separator], Vec::new()];
     for byte in &rest[1..] {
-        match *byte == separator {
-            true => fields.push(Vec::new()),
-            false => fields.last_mut()?.push(*byte),
+        if *byte == separator {
+            fields.push(Vec::new())
+        } else {
+            fields.last_mut()?.push(*byte)
         }
     }
     // Characters that MSH-2 does not declare, or that are not ASCII, have their usual values.

@@ -251,14 +251,13 @@ fn chunks_of(file: &str, data: &[u8], chunk_bytes: usize) -> Vec<SnapshotChunk> 
         data: Bytes::copy_from_slice(data),
         crc32c: crc32c::crc32c(data),
     };
-    match data.is_empty() {
-        true => vec![chunk(0, data)],
-        false => {
-            let parts = data.chunks(chunk_bytes).enumerate();
-            parts
-                .map(|(n, part)| chunk(n * chunk_bytes, part))
-                .collect()
-        }
+    if data.is_empty() {
+        vec![chunk(0, data)]
+    } else {
+        let parts = data.chunks(chunk_bytes).enumerate();
+        parts
+            .map(|(n, part)| chunk(n * chunk_bytes, part))
+            .collect()
     }
 }
 

@@ -143,9 +143,10 @@ impl Journal {
             } else {
                 let synced = noted.map_or(0, |noted| noted.synced_bytes).max(held.before);
                 let synced = synced.min(held.length);
-                let kept = match rng.random_bool(0.5) {
-                    true => synced,
-                    false => rng.random_range(synced..=held.length),
+                let kept = if rng.random_bool(0.5) {
+                    synced
+                } else {
+                    rng.random_range(synced..=held.length)
                 };
                 file.write_all_at(&held.data, 0)?;
                 file.set_len(kept)?;

@@ -35,9 +35,10 @@ impl Orders {
             let ack = format!(
                 "MSH|^~\\&|LIS|LAB|HIS|WARD|20260105080000||ACK|A{id}|P|2.5\rMSA|AA|{id}\r"
             );
-            match is_down.load(Ordering::Relaxed) {
-                true => vec![Step::Close],
-                false => vec![Step::Write(framed(ack.as_bytes()))],
+            if is_down.load(Ordering::Relaxed) {
+                vec![Step::Close]
+            } else {
+                vec![Step::Write(framed(ack.as_bytes()))]
             }
         });
         Ok(Self {

@@ -111,9 +111,10 @@ impl Torture {
         // On a busy machine, starting takes longer than the time that a node has to reach its point.
         for place in victims {
             crate::eventually("the node to answer or to die", async || {
-                match self.nodes.nodes[*place].runs() {
-                    true => self.nodes.status(*place).await.map(drop),
-                    false => Some(()),
+                if self.nodes.nodes[*place].runs() {
+                    self.nodes.status(*place).await.map(drop)
+                } else {
+                    Some(())
                 }
             })
             .await;
@@ -127,9 +128,10 @@ impl Torture {
         for place in victims {
             let point = self.nodes.nodes[*place].environment[1].1.clone();
             let point = point.split(' ').next().unwrap_or_default().to_owned();
-            match self.nodes.nodes[*place].runs() {
-                true => self.kill(*place, "anywhere", traffic)?,
-                false => self.died(*place, &point, traffic).await,
+            if self.nodes.nodes[*place].runs() {
+                self.kill(*place, "anywhere", traffic)?
+            } else {
+                self.died(*place, &point, traffic).await
             }
         }
         for place in victims {

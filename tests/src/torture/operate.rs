@@ -234,9 +234,10 @@ async fn noticed(site: &Site, harm: Harm) -> Result<()> {
     else {
         return Ok(());
     };
-    let index = match may_be_harmless {
-        true => next_index(site).await?,
-        false => 0,
+    let index = if may_be_harmless {
+        next_index(site).await?
+    } else {
+        0
     };
     loop {
         let asked = began.elapsed();
@@ -330,9 +331,10 @@ impl Plan {
 impl<T: ValueEnum> Deck<T> {
     /// Without any `only`, it has all values.
     fn new(only: &[T]) -> Self {
-        let choices = match only.is_empty() {
-            true => T::value_variants(),
-            false => only,
+        let choices = if only.is_empty() {
+            T::value_variants()
+        } else {
+            only
         };
         Self {
             choices: choices.to_vec(),

@@ -82,9 +82,10 @@ impl Repository {
     pub fn unmount(&self, is_writable: bool) -> Result<()> {
         let mount = self.directory.join("mnt");
         fs::rename(&mount, self.directory.join("share"))?;
-        match is_writable {
-            true => fs::create_dir(mount)?,
-            false => fs::write(mount, "")?,
+        if is_writable {
+            fs::create_dir(mount)?;
+        } else {
+            fs::write(mount, "")?;
         }
         Ok(())
     }
@@ -165,9 +166,10 @@ impl Repository {
         let is_it = |path: &PathBuf| name(path).starts_with(&begin) && name(path).ends_with(end);
         let object = self.objects("files").into_iter().find(is_it);
         let object = object.with_context(|| format!("the repository lacks {file}"))?;
-        match is_truncated {
-            true => fs::write(&object, "")?,
-            false => fs::remove_file(&object)?,
+        if is_truncated {
+            fs::write(&object, "")?;
+        } else {
+            fs::remove_file(&object)?;
         }
         let how = if is_truncated { "emptied" } else { "deleted" };
         Ok(format!("{} is {how}", name(&object)))

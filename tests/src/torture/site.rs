@@ -203,9 +203,10 @@ impl Site {
     /// Makes a node's syncs wait, or ends that.
     pub fn set_disk_hung(&self, place: usize, is_hung: bool) -> Result<()> {
         let file = self.nodes.nodes[place].config.with_extension("hang");
-        match is_hung {
-            true => Ok(fs::write(file, "")?),
-            false => Ok(fs::remove_file(file)?),
+        if is_hung {
+            Ok(fs::write(file, "")?)
+        } else {
+            Ok(fs::remove_file(file)?)
         }
     }
 

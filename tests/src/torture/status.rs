@@ -93,9 +93,10 @@ impl Status {
 
     pub fn summary(&self) -> String {
         let problems: Vec<_> = self.problems().iter().map(describe).collect();
-        match problems.is_empty() {
-            true => "no problem".to_owned(),
-            false => problems.join("; "),
+        if problems.is_empty() {
+            "no problem".to_owned()
+        } else {
+            problems.join("; ")
         }
     }
 }

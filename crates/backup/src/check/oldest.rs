@@ -62,9 +62,10 @@ impl Search {
         directory: &ClusterDirectory,
         chain: &Chain,
     ) -> Result<Option<Oldest>> {
-        let added = match self.is_current && directory.store.is_metered() {
-            true => BUDGET_SLOW,
-            false => BUDGET_FAST,
+        let added = if self.is_current && directory.store.is_metered() {
+            BUDGET_SLOW
+        } else {
+            BUDGET_FAST
         };
         self.budget = BUDGET_FAST.min(self.budget + added);
         while self.budget > 0 {
@@ -131,11 +132,11 @@ impl Search {
 
 /// The index from which these segments, ordered by their ends, have every entry before `index`.
 fn reach_back(index: u64, segments: &[Segment]) -> u64 {
-    segments
-        .iter()
-        .rev()
-        .fold(index, |index, it| match it.last + 1 >= index {
-            true => index.min(it.first),
-            false => index,
-        })
+    segments.iter().rev().fold(index, |index, it| {
+        if it.last + 1 >= index {
+            index.min(it.first)
+        } else {
+            index
+        }
+    })
 }

@@ -190,9 +190,10 @@ impl Directory {
             })
         })
         .await?;
-        match names.is_empty() {
-            true => Ok(()),
-            false => self.delete(directory, names).await,
+        if names.is_empty() {
+            Ok(())
+        } else {
+            self.delete(directory, names).await
         }
     }
 }
@@ -210,9 +211,10 @@ impl Upload {
         let file = Arc::into_inner(file).expect("every write has ended");
         blocking(move || {
             file.as_file().sync_all().map_err(failed("write", &path))?;
-            let renamed = match replace {
-                true => file.persist(&path),
-                false => file.persist_noclobber(&path),
+            let renamed = if replace {
+                file.persist(&path)
+            } else {
+                file.persist_noclobber(&path)
             };
             match renamed {
                 Ok(_) => sync_directory(directory_of(&path)).map(|()| true),

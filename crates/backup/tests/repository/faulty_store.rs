@@ -101,12 +101,13 @@ impl FaultyStore {
         let mut state = self.state.lock().unwrap();
         let fails = state.failing.contains(&state.requests.len());
         state.requests.push(request);
-        match fails {
-            true => Err(Error::Generic {
+        if fails {
+            Err(Error::Generic {
                 store: "test",
                 source: "connection reset".into(),
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         }
     }
 }

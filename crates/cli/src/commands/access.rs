@@ -186,9 +186,10 @@ async fn check(admin: &Admin, output: Output, args: Check) -> Result<ExitCode> {
         &json!({ "allowed": answer.allowed, "text": answer.text, "grant": grant }),
     );
     // A closed pipe must not hide a denial.
-    match answer.allowed {
-        true => printed.map(|()| ExitCode::SUCCESS),
-        false => Ok(ExitCode::from(Exit::Denied as u8)),
+    if answer.allowed {
+        printed.map(|()| ExitCode::SUCCESS)
+    } else {
+        Ok(ExitCode::from(Exit::Denied as u8))
     }
 }
 

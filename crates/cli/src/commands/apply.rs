@@ -109,9 +109,10 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
 
 impl Args {
     fn read(&self) -> Result<Declarations> {
-        let name = match self.file == Path::new("-") {
-            true => "standard input".to_owned(),
-            false => self.file.display().to_string(),
+        let name = if self.file == Path::new("-") {
+            "standard input".to_owned()
+        } else {
+            self.file.display().to_string()
         };
         let bytes = input::payload(&self.file)?;
         let known = self.format.or_else(|| format_of(&self.file));

@@ -75,12 +75,11 @@ async fn rows(admin: &Admin, list: List) -> Result<Vec<AuditRow>> {
         let wanted = wanted.filter(|row| {
             let action = row.action.as_str();
             let is_its = concerns(&row.interface, action, &row.detail, &list.prefix);
-            match list.contents {
-                true => {
-                    is_its && [READ, LIST, SEARCH, EXPORT].contains(&action)
-                        || SESSIONS.contains(&action)
-                }
-                false => is_its,
+            if list.contents {
+                is_its && [READ, LIST, SEARCH, EXPORT].contains(&action)
+                    || SESSIONS.contains(&action)
+            } else {
+                is_its
             }
         });
         rows.extend(wanted.map(AuditRow::from));

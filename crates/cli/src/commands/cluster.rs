@@ -315,9 +315,10 @@ async fn raise(admin: &Admin, named: &[String], output: Output) -> Result<()> {
             return Err(Conflict(text).into());
         }
     }
-    let sentence = match previous == level {
-        true => format!("the feature level is already {level}"),
-        false => format!("the feature level was raised from {previous} to {level}"),
+    let sentence = if previous == level {
+        format!("the feature level is already {level}")
+    } else {
+        format!("the feature level was raised from {previous} to {level}")
     };
     let object = json!({ "previous_level": previous, "feature_level": level });
     output.done(&sentence, &object)
@@ -349,9 +350,10 @@ async fn reclaim(admin: &Admin, status: &Status, only: Option<u64>, output: Outp
         return Err(NotFound(format!("node {node_id} is not a member of this cluster")).into());
     }
     output.rows(&done, "no node has reclaimed disk space")?;
-    match failed.is_empty() {
-        true => Ok(()),
-        false => Err(anyhow!("reclaiming failed on {}", failed.join("; on "))),
+    if failed.is_empty() {
+        Ok(())
+    } else {
+        Err(anyhow!("reclaiming failed on {}", failed.join("; on ")))
     }
 }
 

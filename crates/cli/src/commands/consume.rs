@@ -97,9 +97,10 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     };
     let cluster = global.connect()?;
     let consumer = cluster.consumer().name(args.name).start()?;
-    let destination = match args.destination.is_empty() {
-        true => "default".to_owned(),
-        false => args.destination,
+    let destination = if args.destination.is_empty() {
+        "default".to_owned()
+    } else {
+        args.destination
     };
     let mut subscription =
         consumer.subscribe(SubscribeTo::interface(&args.interface).destination(&destination));

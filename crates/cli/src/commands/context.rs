@@ -48,9 +48,10 @@ pub fn run(global: &Global, command: Command) -> Result<()> {
                 Exit::Conflict => Conflict(format!("{error:#}; use --force to replace it")).into(),
                 _ => error,
             })?;
-            let next = match current {
-                true => "it is the current one".to_owned(),
-                false => format!("run `ordo context use {name}` to make it the current one"),
+            let next = if current {
+                "it is the current one".to_owned()
+            } else {
+                format!("run `ordo context use {name}` to make it the current one")
             };
             output.done(
                 &format!(

@@ -194,12 +194,13 @@ fn announce(global: &Global, addresses: &DevAddresses) -> Result<()> {
         ..
     } = addresses;
     // A context or ORDO_CLUSTER may point the other commands at a real cluster.
-    let export = match global
+    let export = if global
         .addresses()
         .is_ok_and(|known| known.contains(cluster))
     {
-        true => String::new(),
-        false => format!("  export ORDO_CLUSTER={cluster}\n"),
+        String::new()
+    } else {
+        format!("  export ORDO_CLUSTER={cluster}\n")
     };
     crate::output::line(&format!(
         "Ordo is running. Press Ctrl-C to stop it.\n\n  \

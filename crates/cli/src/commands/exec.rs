@@ -362,11 +362,12 @@ pub fn deferral(
         return Ok(Some((values::span(time.trim())?, state)));
     }
     let is_deferral = |line: &str| after_defer(line).is_some_and(|time| values::span(time).is_ok());
-    match is_deferral(last_error_line)
+    if is_deferral(last_error_line)
         || lines.any(|line| std::str::from_utf8(line).is_ok_and(is_deferral))
     {
-        true => Err("it must be the first line on standard output".to_owned()),
-        false => Ok(None),
+        Err("it must be the first line on standard output".to_owned())
+    } else {
+        Ok(None)
     }
 }
 

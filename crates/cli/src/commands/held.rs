@@ -67,9 +67,10 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     if !output.is_json() {
         dead_letters = HeldRow::fold_dead_letters(dead_letters, &prefix);
     }
-    let about_receivers = match output.is_json() {
-        true => None,
-        false => shorten_receivers_ahead(&mut held, &prefix),
+    let about_receivers = if output.is_json() {
+        None
+    } else {
+        shorten_receivers_ahead(&mut held, &prefix)
     };
     let rows = held.into_iter().map(HeldRow::from).chain(dead_letters);
     let rows = restore
@@ -105,11 +106,12 @@ pub fn plan_error(error: PlanError) -> Error {
 fn dead_letter_rows(held: &[Held], interfaces: Vec<Interface>) -> Vec<HeldRow> {
     let mut listed: HashMap<&str, u64> = HashMap::new();
     for hold in held {
-        *listed.entry(&hold.interface).or_default() += match is_of_key(hold) {
+        *listed.entry(&hold.interface).or_default() += if is_of_key(hold) {
             // The failed message and the parked ones.
-            true => 1 + hold.behind,
+            1 + hold.behind
+        } else {
             // The head of a held destination is no dead letter yet.
-            false => u64::from(hold.destination.is_empty() && hold.expired_orders == 0),
+            u64::from(hold.destination.is_empty() && hold.expired_orders == 0)
         };
     }
     let rows = interfaces.into_iter().filter_map(|interface| {

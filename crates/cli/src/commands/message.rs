@@ -274,9 +274,10 @@ impl Read {
                 "only the first {kept} of the reply's {whole} bytes were kept"
             ));
         }
-        match output.is_json() {
-            true => output.done("", &MessageContents::from(contents)),
-            false => output::payload(&contents.payload),
+        if output.is_json() {
+            output.done("", &MessageContents::from(contents))
+        } else {
+            output::payload(&contents.payload)
         }
     }
 
@@ -314,9 +315,10 @@ impl Find {
 
     fn search(mut self) -> Result<SearchMessagesRequest> {
         // Without an interface's name, the text is the first argument.
-        let text = match self.is_across() {
-            true => self.interface.take(),
-            false => self.text.take(),
+        let text = if self.is_across() {
+            self.interface.take()
+        } else {
+            self.text.take()
         };
         if text.is_some() && (self.id.is_some() || self.key.is_some() || self.header.is_some()) {
             bail!(UsageError(

@@ -413,12 +413,13 @@ impl Run {
                 "sending {label} to {} failed after {accepted} accepted messages",
                 self.interface
             );
-            return Err(match may_be_there && !self.is_numbered && !is_denied {
-                true => anyhow::Error::from(DoneInPart {
+            return Err(if may_be_there && !self.is_numbered && !is_denied {
+                anyhow::Error::from(DoneInPart {
                     text,
                     source: error,
-                }),
-                false => error.context(text),
+                })
+            } else {
+                error.context(text)
             });
         }
         if worse {

@@ -453,9 +453,10 @@ pub fn key_sentence(
             first + count - 1
         ),
     };
-    let key = match is_key_withheld(held) {
-        true => format!("of #{failed}"),
-        false => key_text(&held.key),
+    let key = if is_key_withheld(held) {
+        format!("of #{failed}")
+    } else {
+        key_text(&held.key)
     };
     let destination = for_destination(&held.destination);
     format!("{interface}: key {key} is no longer held{destination}: {about}; {entered}")

@@ -97,9 +97,10 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         Command::Revoke(Revoke { name }) => {
             let name = name.strip_prefix(TOKEN_PREFIX).unwrap_or(&name);
             let changed = global.admin()?.revoke_token(name).await?;
-            let sentence = match changed {
-                true => format!("{TOKEN_PREFIX}{name} is revoked"),
-                false => format!("{TOKEN_PREFIX}{name} was already revoked"),
+            let sentence = if changed {
+                format!("{TOKEN_PREFIX}{name} is revoked")
+            } else {
+                format!("{TOKEN_PREFIX}{name} was already revoked")
             };
             output.done(&sentence, &json!({ "name": name, "changed": changed }))
         }

@@ -44,9 +44,10 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             error = &mut refused => return Err(error.into()),
             () = signals.arrived() => break,
         };
-        match output.is_json() {
-            true => output.json_line(&event)?,
-            false => output::line(&event.line())?,
+        if output.is_json() {
+            output.json_line(&event)?;
+        } else {
+            output::line(&event.line())?;
         }
         left -= 1;
     }

@@ -68,13 +68,13 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         StartError::Config(errors) => UsageError(errors.to_string()).into(),
         error => anyhow::Error::from(error),
     })?;
-    match output.is_json() {
-        true => output
-            .json_line(&json!({ "address": server.address(), "url": server.url().as_str() }))?,
-        false => output::line(&format!(
+    if output.is_json() {
+        output.json_line(&json!({ "address": server.address(), "url": server.url().as_str() }))?;
+    } else {
+        output::line(&format!(
             "the console and the HTTP API are at {}",
             server.url()
-        ))?,
+        ))?;
     }
     supervisor::ready();
     signals.arrived().await;

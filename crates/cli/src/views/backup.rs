@@ -148,9 +148,10 @@ impl Row for BackupRow {
 
 impl BackupRow {
     fn keys_text(&self) -> String {
-        match self.keys.is_empty() {
-            true => "not encrypted".to_owned(),
-            false => self.keys.join(", "),
+        if self.keys.is_empty() {
+            "not encrypted".to_owned()
+        } else {
+            self.keys.join(", ")
         }
     }
 }
@@ -267,9 +268,10 @@ impl BackupList {
             ),
             ("restorable", ranges(&self.restorable, "nothing")),
         ]);
-        match self.backups.is_empty() {
-            true => format!("no backups\n\n{properties}"),
-            false => format!("{}\n\n{properties}", ordo_format::table(&self.backups)),
+        if self.backups.is_empty() {
+            format!("no backups\n\n{properties}")
+        } else {
+            format!("{}\n\n{properties}", ordo_format::table(&self.backups))
         }
     }
 }
@@ -288,9 +290,12 @@ fn gaps(recorded: &[Gap], archived: &[Span]) -> Vec<GapRange> {
         .collect();
     for pair in archived.windows(2) {
         let (first_index, last_index) = (pair[0].last + 1, pair[1].first - 1);
-        let explained = (recorded.iter()).fold(first_index, |next, gap| match gap.first <= next {
-            true => next.max(gap.last.saturating_add(1)),
-            false => next,
+        let explained = (recorded.iter()).fold(first_index, |next, gap| {
+            if gap.first <= next {
+                next.max(gap.last.saturating_add(1))
+            } else {
+                next
+            }
         });
         if explained <= last_index {
             gaps.push(GapRange {
@@ -368,9 +373,10 @@ impl PrunedBackups {
     }
 
     pub fn text(&self) -> String {
-        let (deleted, kept) = match self.dry_run {
-            true => ("would delete", "would keep"),
-            false => ("deleted", "kept"),
+        let (deleted, kept) = if self.dry_run {
+            ("would delete", "would keep")
+        } else {
+            ("deleted", "kept")
         };
         let each = (self.deleted_backups.iter()).map(|id| format!("{deleted} backup {id}"));
         let total = format!(
@@ -396,9 +402,10 @@ pub fn verification(found: &Verification) -> String {
         .problems
         .iter()
         .map(|it| escape::one_line(it).into_owned());
-    let problems = match found.problems.is_empty() {
-        true => "none".to_owned(),
-        false => lines(problems),
+    let problems = if found.problems.is_empty() {
+        "none".to_owned()
+    } else {
+        lines(problems)
     };
     ordo_format::properties(&[
         (

@@ -52,9 +52,10 @@ impl Row for ContextRow {
             self.addresses.join(","),
             path(&self.ca),
             path(&self.certificate),
-            match self.has_token {
-                true => "(stored)".to_owned(),
-                false => path(&self.token_file),
+            if self.has_token {
+                "(stored)".to_owned()
+            } else {
+                path(&self.token_file)
             },
         ]
     }

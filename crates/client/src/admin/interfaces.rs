@@ -158,12 +158,13 @@ impl Admin {
             needs_version(error, what, "0.2", "upgrade the cluster")
         })?;
         let results = present(Some(response.results).filter(|all| all.len() == count))?;
-        let results = results
-            .into_iter()
-            .map(|result| match result.error.is_empty() {
-                true => Ok(result.config_version),
-                false => Err(Refusal::of_item(result.reason, result.error, 0)),
-            });
+        let results = results.into_iter().map(|result| {
+            if result.error.is_empty() {
+                Ok(result.config_version)
+            } else {
+                Err(Refusal::of_item(result.reason, result.error, 0))
+            }
+        });
         Ok(results.collect())
     }
 

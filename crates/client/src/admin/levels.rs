@@ -40,19 +40,19 @@ impl Admin {
 
     /// Refuses an edit from the original below [`LEVEL_5`]. Nodes before version 0.4 would store an empty payload.
     pub(super) async fn check_edit(&self, edit: Option<&MessageEdit>) -> Result<(), CallError> {
-        match edit.is_some_and(|it| it.from_original) {
-            true => {
-                self.require_level(LEVEL_5, "starting from the original")
-                    .await
-            }
-            false => Ok(()),
+        if edit.is_some_and(|it| it.from_original) {
+            self.require_level(LEVEL_5, "starting from the original")
+                .await
+        } else {
+            Ok(())
         }
     }
 
     pub(super) async fn require_level(&self, level: u32, feature: &str) -> Result<(), CallError> {
-        match self.has_level(level).await? {
-            true => Ok(()),
-            false => Err(needs_level(level, feature)),
+        if self.has_level(level).await? {
+            Ok(())
+        } else {
+            Err(needs_level(level, feature))
         }
     }
 
@@ -111,9 +111,10 @@ pub(super) fn before_version_0_4(
             .fields
             .iter()
             .any(|it| Some(it.field.as_str()) == field);
-        match is_of_field || refusal.code == Code::Unimplemented {
-            true => needs_version_0_4(what),
-            false => error,
+        if is_of_field || refusal.code == Code::Unimplemented {
+            needs_version_0_4(what)
+        } else {
+            error
         }
     }
 }

@@ -86,9 +86,12 @@ impl Admin {
             OutcomeFilter::Unacknowledged | OutcomeFilter::Rejected
         );
         let response = self.call(Kind::Read, request).await;
-        response.map_err(|error| match is_of_reply {
-            true => before_version_0_4("this outcome", Some("outcome"))(error),
-            false => needs_version(error, "browsing messages", "0.3", REMEDY),
+        response.map_err(|error| {
+            if is_of_reply {
+                before_version_0_4("this outcome", Some("outcome"))(error)
+            } else {
+                needs_version(error, "browsing messages", "0.3", REMEDY)
+            }
         })
     }
 
@@ -103,9 +106,10 @@ impl Admin {
     ) -> Result<ReadMessageResponse, CallError> {
         let part = request.part;
         let response = self.search(request).await?;
-        match response.part == part {
-            true => Ok(response),
-            false => Err(needs_version_0_4("reading an original or a reply")),
+        if response.part == part {
+            Ok(response)
+        } else {
+            Err(needs_version_0_4("reading an original or a reply"))
         }
     }
 

@@ -295,9 +295,10 @@ impl SendQueues {
                 let conflicting = refused.conflicting_sequence;
                 refusal.sequence = (conflicting > 0).then_some(conflicting);
                 // A denial comes before deduplication, so it says nothing about an earlier try.
-                let error = match entry.in_doubt && refusal.is_about_credentials() {
-                    true => SendError::OutcomeUnknown(Box::new(refusal)),
-                    false => SendError::Refused(Box::new(refusal)),
+                let error = if entry.in_doubt && refusal.is_about_credentials() {
+                    SendError::OutcomeUnknown(Box::new(refusal))
+                } else {
+                    SendError::Refused(Box::new(refusal))
                 };
                 self.answer(entry, Err(error));
             }

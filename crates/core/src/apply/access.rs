@@ -128,9 +128,10 @@ impl CommandContext<'_> {
             return Err(Refusal::DeniedSerialsFull);
         }
         let serials = &mut Arc::make_mut(access).denied_serials;
-        match denied {
-            true => serials.insert(serial.as_str().into()),
-            false => serials.remove(serial.as_str()),
+        if denied {
+            serials.insert(serial.as_str().into());
+        } else {
+            serials.remove(serial.as_str());
         };
         let row = denied.then_some(Row::DeniedSerial);
         self.write_row(Key::DeniedSerial(serial), row);
@@ -241,9 +242,10 @@ fn check_admin_remains(access: &Access, identity: &str, now: WallTime) -> Result
     let is_usable = |admin: &str| access.token(admin).is_none_or(|token| token.is_valid(now));
     let needs_usable = is_usable(identity);
     let mut others = access.admins.iter().filter(|other| ***other != *identity);
-    match others.any(|other| !needs_usable || is_usable(other)) {
-        true => Ok(()),
-        false => Err(Refusal::LastAdmin(identity.to_owned())),
+    if others.any(|other| !needs_usable || is_usable(other)) {
+        Ok(())
+    } else {
+        Err(Refusal::LastAdmin(identity.to_owned()))
     }
 }
 
@@ -269,10 +271,13 @@ pub(super) fn action_of(access: &Access, command: &ChangeAccess) -> (&'static st
         }
         AccessChange::Grant { identity, grant } => ("grant", format!("{identity}: {grant}")),
         AccessChange::Revoke { identity, grant } => ("revoke", format!("{identity}: {grant}")),
-        AccessChange::SetDenied { serial, denied } => match denied {
-            true => ("certificate-deny", format!("serial {serial}")),
-            false => ("certificate-allow", format!("serial {serial}")),
-        },
+        AccessChange::SetDenied { serial, denied } => {
+            if *denied {
+                ("certificate-deny", format!("serial {serial}"))
+            } else {
+                ("certificate-allow", format!("serial {serial}"))
+            }
+        }
         AccessChange::FirstAdmins { admins } => {
             let identities: Vec<_> = admins.iter().map(|(admin, _)| admin.as_str()).collect();
             ("first-admin", format!("{}: {ADMIN}", identities.join(", ")))

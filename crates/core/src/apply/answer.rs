@@ -74,17 +74,19 @@ impl InterfaceContext<'_> {
 
     pub(super) fn check_released(&self, given: Sequence) -> Result<(), Refusal> {
         let watermark = self.interface.watermark;
-        match self.rules.is_released(watermark, given) {
-            true => Ok(()),
-            false => Err(Refusal::NotReleased { given, watermark }),
+        if self.rules.is_released(watermark, given) {
+            Ok(())
+        } else {
+            Err(Refusal::NotReleased { given, watermark })
         }
     }
 
     fn check_head(&mut self, number: DestinationNumber, given: Sequence) -> Result<(), Refusal> {
         let head = self.destination(number).checkpoint.next();
-        match self.rules.is_head(head, given) {
-            true => Ok(()),
-            false => Err(Refusal::NotHead { given, head }),
+        if self.rules.is_head(head, given) {
+            Ok(())
+        } else {
+            Err(Refusal::NotHead { given, head })
         }
     }
 
@@ -194,9 +196,10 @@ impl InterfaceContext<'_> {
                 reason,
             } => {
                 self.check_head(number, sequence)?;
-                let kind = match sent {
-                    true => TryKind::Sent,
-                    false => TryKind::Unavailable,
+                let kind = if sent {
+                    TryKind::Sent
+                } else {
+                    TryKind::Unavailable
                 };
                 self.postpone(number, after_ms, kind, reason);
                 if after_ms == HOLD_MS {
@@ -328,9 +331,10 @@ impl InterfaceContext<'_> {
         kind: TryKind,
         reason: String,
     ) {
-        let reason = match reason.is_empty() {
-            true => NO_REASON.to_owned(),
-            false => reason,
+        let reason = if reason.is_empty() {
+            NO_REASON.to_owned()
+        } else {
+            reason
         };
         let until = self.clock.cluster_time.after_ms(after_ms);
         let at = self.clock.wall_time;

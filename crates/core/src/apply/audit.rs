@@ -71,9 +71,10 @@ impl CommandContext<'_> {
             actor: command.actor,
             why: command.why,
             action: command.action,
-            interface: match self.level >= FeatureLevel::V3 {
-                true => command.interface,
-                false => String::new(),
+            interface: if self.level >= FeatureLevel::V3 {
+                command.interface
+            } else {
+                String::new()
             },
             detail: command.detail,
             ..AuditRow::default()
@@ -287,9 +288,10 @@ fn listed(mut changes: Vec<String>) -> String {
     if more > 0 {
         changes.push(format!("{more} more"));
     }
-    match changes.is_empty() {
-        true => String::new(),
-        false => format!("{}; ", changes.join(", ")),
+    if changes.is_empty() {
+        String::new()
+    } else {
+        format!("{}; ", changes.join(", "))
     }
 }
 

@@ -88,9 +88,10 @@ impl InterfaceContext<'_> {
         timed_out: bool,
     ) -> Result<(), Refusal> {
         self.current_mut(assigned)?.unchain();
-        let kind = match timed_out {
-            true => EventKind::TimedOut,
-            false => EventKind::Lost,
+        let kind = if timed_out {
+            EventKind::TimedOut
+        } else {
+            EventKind::Lost
         };
         let reason =
             format!("{reason}; a chain counts no loss, and the message now runs stage by stage");

@@ -207,9 +207,10 @@ impl InterfaceContext<'_> {
         {
             self.interface.bodies_forgotten_through = sequence;
         }
-        match derived {
-            true => self.release_body(slot.origin(), slot.header_rows),
-            false => self.delete_unused_body(sequence, slot.header_rows),
+        if derived {
+            self.release_body(slot.origin(), slot.header_rows);
+        } else {
+            self.delete_unused_body(sequence, slot.header_rows);
         }
         if slot.saved != Saved::Never {
             self.delete(Key::Slot(id, sequence));

@@ -35,9 +35,10 @@ impl CommandContext<'_> {
         if !in_place && command.in_place_only {
             return Err(Refusal::Released(key.sequence));
         }
-        let message_id = match in_place {
-            true => old,
-            false => context.derived_id(old)?,
+        let message_id = if in_place {
+            old
+        } else {
+            context.derived_id(old)?
         };
         let terms = match command.edit {
             Some(edit) => context.edit_dead_letter(key, edit, None)?,
@@ -143,9 +144,10 @@ impl InterfaceContext<'_> {
             self.interface.rare.redrives += 1;
             let offset = self.interface.incarnation.derived_id_offset();
             let message_id = old.derived(offset.wrapping_add(self.interface.redrives));
-            let known = match self.level == FeatureLevel::V1 {
-                true => self.interface.sequence_of(message_id),
-                false => self.interface.newest_of(message_id),
+            let known = if self.level == FeatureLevel::V1 {
+                self.interface.sequence_of(message_id)
+            } else {
+                self.interface.newest_of(message_id)
             };
             let is_free = self.rules.is_free(known);
             if is_free && !self.interface.orders.contains_key(&message_id) {
@@ -370,9 +372,10 @@ impl InterfaceContext<'_> {
             None => self.broken(COUNTED),
         }
         let origin = dead_letter.body.origin();
-        match origin == dead_letter.sequence {
-            true => self.forget_unused_origin(origin, dead_letter.header_rows()),
-            false => self.release_body(origin, dead_letter.header_rows()),
+        if origin == dead_letter.sequence {
+            self.forget_unused_origin(origin, dead_letter.header_rows())
+        } else {
+            self.release_body(origin, dead_letter.header_rows())
         }
     }
 }

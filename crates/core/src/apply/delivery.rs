@@ -64,9 +64,10 @@ impl CommandContext<'_> {
         let place = context.interface.destination_name(number).to_owned();
         let said = note_text(&command.code, &command.text);
         let is_rejection = command.is_rejection && context.level >= FeatureLevel::V5;
-        let (event, kind) = match is_rejection {
-            true => (EventKind::RejectedLate, ReplyKind::Rejected),
-            false => (EventKind::Noted, ReplyKind::Accepted),
+        let (event, kind) = if is_rejection {
+            (EventKind::RejectedLate, ReplyKind::Rejected)
+        } else {
+            (EventKind::Noted, ReplyKind::Accepted)
         };
         if context.level >= FeatureLevel::V5 {
             context.reply_came_late(number, sequence, is_rejection.then_some(&*said));
@@ -136,9 +137,10 @@ impl CommandContext<'_> {
 /// Text of a note in a message's history.
 #[must_use]
 pub fn note_text(code: &str, text: &str) -> String {
-    match text.is_empty() {
-        true => code.to_owned(),
-        false => format!("{code}: {text}"),
+    if text.is_empty() {
+        code.to_owned()
+    } else {
+        format!("{code}: {text}")
     }
 }
 
@@ -160,9 +162,10 @@ impl InterfaceContext<'_> {
     ) -> Result<(), Refusal> {
         let current = self.known_destination(number)?.turn;
         let given = given.unwrap_or(current);
-        match self.rules.decides(current, given) {
-            true => Ok(()),
-            false => Err(Refusal::StaleDecision { given, current }),
+        if self.rules.decides(current, given) {
+            Ok(())
+        } else {
+            Err(Refusal::StaleDecision { given, current })
         }
     }
 }

@@ -134,12 +134,13 @@ impl InterfaceContext<'_> {
             );
             return Err(Refusal::Position(text));
         }
-        match sequence <= self.interface.watermark {
-            true => Ok(()),
-            false => Err(Refusal::Position(format!(
+        if sequence <= self.interface.watermark {
+            Ok(())
+        } else {
+            Err(Refusal::Position(format!(
                 "{sequence}, beyond the release watermark {}",
                 self.interface.watermark
-            ))),
+            )))
         }
     }
 }

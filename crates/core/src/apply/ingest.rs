@@ -149,12 +149,13 @@ impl InterfaceContext<'_> {
                 );
             }
         }
-        match same {
-            true => Ok(Reply::Ingested {
+        if same {
+            Ok(Reply::Ingested {
                 sequence,
                 duplicate: true,
-            }),
-            false => Err(Refusal::ConflictingPayload(sequence)),
+            })
+        } else {
+            Err(Refusal::ConflictingPayload(sequence))
         }
     }
 
@@ -214,9 +215,10 @@ impl InterfaceContext<'_> {
 
     pub(super) fn check_producers(&self, producer: &str) -> Result<(), Refusal> {
         let producers = &self.interface.producers;
-        match producers.len() < PRODUCERS_MAX || producers.contains_key(producer) {
-            true => Ok(()),
-            false => Err(Refusal::ProducersFull(producers.len())),
+        if producers.len() < PRODUCERS_MAX || producers.contains_key(producer) {
+            Ok(())
+        } else {
+            Err(Refusal::ProducersFull(producers.len()))
         }
     }
 
@@ -321,9 +323,10 @@ impl InterfaceContext<'_> {
             }),
             saved: Saved::Never,
         };
-        match is_new {
-            true => self.append_new(slot),
-            false => self.append(slot),
+        if is_new {
+            self.append_new(slot);
+        } else {
+            self.append(slot);
         }
         Reply::Ingested {
             sequence,
@@ -382,9 +385,10 @@ impl InterfaceContext<'_> {
             self.keep_known(origin);
             self.index(sequence, terms);
         }
-        match pending {
-            true => self.work(sequence),
-            false => self.release(),
+        if pending {
+            self.work(sequence)
+        } else {
+            self.release()
         }
     }
 }

@@ -233,10 +233,13 @@ impl InterfaceContext<'_> {
     /// Stops the interface's clock while it is paused or its delivery is held.
     pub(super) fn set_paused(&mut self, paused: bool) {
         let now = self.clock.cluster_time.0;
-        match paused || self.interface.is_delivery_held() {
-            true if self.level == FeatureLevel::V1 => {}
-            true => self.interface.clock.stop(now),
-            false => self.interface.clock.start(now),
+        if paused || self.interface.is_delivery_held() {
+            if self.level == FeatureLevel::V1 {
+            } else {
+                self.interface.clock.stop(now)
+            }
+        } else {
+            self.interface.clock.start(now)
         }
     }
 

@@ -247,9 +247,10 @@ impl InterfaceContext<'_> {
         };
         let failed = matches!(slot.status, Status::Failed(_));
         slot.status = Status::Parked;
-        match failed {
-            true => self.park_failed(at),
-            false => self.park_ready(at),
+        if failed {
+            self.park_failed(at);
+        } else {
+            self.park_ready(at);
         }
         let place = String::new();
         self.event(sequence, EventKind::Parked, place, String::new());
@@ -262,9 +263,10 @@ impl InterfaceContext<'_> {
     /// message that is left out to the tail when the watermark reaches it.
     fn unreleased_of(&self, key: &MessageKey) -> Vec<Sequence> {
         let rules = self.rules;
-        let (looked_at, most) = match self.level >= FeatureLevel::V3 {
-            true => (STEPS_PER_ENTRY as usize, PARKED_MAX),
-            false => (usize::MAX, usize::MAX),
+        let (looked_at, most) = if self.level >= FeatureLevel::V3 {
+            (STEPS_PER_ENTRY as usize, PARKED_MAX)
+        } else {
+            (usize::MAX, usize::MAX)
         };
         let unreleased = self.interface.unreleased().take(looked_at);
         let of_key = unreleased.filter(|(_, slot)| goes_on(slot) && rules.is_of_key(slot, key));
@@ -356,9 +358,10 @@ impl InterfaceContext<'_> {
     /// Refuses to append this many messages if they would exceed the backlog limit. The window limit does not apply.
     pub(super) fn check_capacity(&self, messages: usize) -> Result<(), Refusal> {
         let (count, backlog) = (messages as u64, self.interface.config.backlog);
-        match self.interface.backlog() + count <= backlog {
-            true => Ok(()),
-            false => Err(Refusal::BlockTooLarge { count, backlog }),
+        if self.interface.backlog() + count <= backlog {
+            Ok(())
+        } else {
+            Err(Refusal::BlockTooLarge { count, backlog })
         }
     }
 

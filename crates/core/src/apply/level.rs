@@ -34,13 +34,14 @@ impl CommandContext<'_> {
 
     /// Refuses a feature below the level that it needs.
     pub(super) fn check_level(&self, needed: FeatureLevel, feature: &str) -> Result<(), Refusal> {
-        match self.level >= needed {
-            true => Ok(()),
-            false => Err(Refusal::FeatureLevel {
+        if self.level >= needed {
+            Ok(())
+        } else {
+            Err(Refusal::FeatureLevel {
                 feature: feature.to_owned(),
                 needed,
                 level: self.level,
-            }),
+            })
         }
     }
 }

@@ -94,10 +94,11 @@ impl InterfaceContext<'_> {
             let destination = self.destination(number);
             destination.checkpoint = before;
             destination.change_details(|details| details.since = Sequence::ZERO);
-            match destination.holder.is_some() {
+            if destination.holder.is_some() {
                 // The consumer learns the checkpoint with the new epoch.
-                true => self.begin_epoch(number),
-                false => self.destination_changed(number),
+                self.begin_epoch(number)
+            } else {
+                self.destination_changed(number)
             }
         }
         self.head_changed();

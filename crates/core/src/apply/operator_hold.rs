@@ -47,9 +47,10 @@ impl CommandContext<'_> {
 
     /// The reason of a hold that a command sets on its own: the operator's, or else `default`.
     pub(super) fn hold_reason(&self, default: &str) -> String {
-        match self.why.is_empty() || self.level < FeatureLevel::V5 {
-            true => default.to_owned(),
-            false => self.why[..self.why.floor_char_boundary(HOLD_REASON_BYTES_MAX)].to_owned(),
+        if self.why.is_empty() || self.level < FeatureLevel::V5 {
+            default.to_owned()
+        } else {
+            self.why[..self.why.floor_char_boundary(HOLD_REASON_BYTES_MAX)].to_owned()
         }
     }
 }

@@ -206,9 +206,10 @@ impl InterfaceContext<'_> {
         let order = self.interface.orders.get(&id);
         let order = order.ok_or(Refusal::UnknownOrder(id))?;
         let is_over = order.row.expired_at.is_some() || order.row.expires <= self.order_time();
-        match is_over && !by_hand {
-            true => Err(Refusal::OrderExpired(id)),
-            false => Ok(order),
+        if is_over && !by_hand {
+            Err(Refusal::OrderExpired(id))
+        } else {
+            Ok(order)
         }
     }
 

@@ -46,9 +46,10 @@ impl CommandContext<'_> {
     /// Repairs a quarantined interface; any other is left as it is.
     pub(super) fn repair_interface(&mut self, command: &RepairInterface) -> Result<Reply, Refusal> {
         let mut context = self.any_interface(command.interface)?;
-        match context.interface.quarantine.is_some() {
-            true => context.repair(),
-            false => Ok(Reply::Done),
+        if context.interface.quarantine.is_some() {
+            context.repair()
+        } else {
+            Ok(Reply::Done)
         }
     }
 }

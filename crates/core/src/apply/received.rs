@@ -66,13 +66,16 @@ impl InterfaceContext<'_> {
         }
         // The numbers before the first sequence stood for no messages, so they are not counted as lost.
         let before_first = self.interface.first_sequence.previous();
-        let branch = branch.map(|branch| match sequence > before_first {
-            true => Branch {
-                watermark: branch.watermark.max(before_first),
-                last_sequence: branch.last_sequence.max(before_first),
-                ..branch
-            },
-            false => branch,
+        let branch = branch.map(|branch| {
+            if sequence > before_first {
+                Branch {
+                    watermark: branch.watermark.max(before_first),
+                    last_sequence: branch.last_sequence.max(before_first),
+                    ..branch
+                }
+            } else {
+                branch
+            }
         });
         let ahead = ReceiverAhead {
             incarnation,
@@ -126,9 +129,10 @@ impl InterfaceContext<'_> {
         let through = mark.min(self.interface.sendable_through(number));
         let before = self.destination(number).checkpoint;
         if through > before {
-            let by = match self.destination(number).extension.replies.mark_is_position {
-                true => Decider::StoredPosition,
-                false => Decider::Operator,
+            let by = if self.destination(number).extension.replies.mark_is_position {
+                Decider::StoredPosition
+            } else {
+                Decider::Operator
             };
             self.acknowledge(number, through, by, None);
         }

@@ -266,9 +266,10 @@ impl InterfaceContext<'_> {
         Slot {
             message_id,
             digest: message.digest,
-            accepted_at: match self.level >= FeatureLevel::V5 {
-                true => self.clock.wall_time,
-                false => message.accepted_at,
+            accepted_at: if self.level >= FeatureLevel::V5 {
+                self.clock.wall_time
+            } else {
+                message.accepted_at
             },
             body: message.body,
             past: SlotHistory::default(),

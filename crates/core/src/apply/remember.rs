@@ -32,9 +32,10 @@ impl InterfaceContext<'_> {
         received: Sequence,
         sequence: Sequence,
     ) {
-        let received = match self.was_received_before_restore(id, received, sequence) {
-            true => Sequence::ZERO,
-            false => received,
+        let received = if self.was_received_before_restore(id, received, sequence) {
+            Sequence::ZERO
+        } else {
+            received
         };
         let sessions = &mut self.interface.sessions;
         let mut session = match sessions.iter().position(|there| there.id == id) {
@@ -130,9 +131,10 @@ impl InterfaceContext<'_> {
         };
         session.unreceived.push_back((sequence, unreceived));
         let dedup_messages = self.interface.config.dedup_messages;
-        let unreceived_max = match self.level == FeatureLevel::V1 {
-            true => (dedup_messages as usize / 2).max(1),
-            false => unanswered_max(dedup_messages),
+        let unreceived_max = if self.level == FeatureLevel::V1 {
+            (dedup_messages as usize / 2).max(1)
+        } else {
+            unanswered_max(dedup_messages)
         };
         let too_many = session.unreceived.len().saturating_sub(unreceived_max);
         let gone = session.unreceived.drain(..too_many).collect();
@@ -174,13 +176,10 @@ impl InterfaceContext<'_> {
             if self.rules.remembers(remembered.counted(), kept_max, young) {
                 break;
             }
-            match young {
-                true => self.forget_oldest(),
-                false => {
-                    if let Some((sequence, _)) = interface.pop_remembered() {
-                        self.forget_variant(sequence);
-                    }
-                }
+            if young {
+                self.forget_oldest()
+            } else if let Some((sequence, _)) = interface.pop_remembered() {
+                self.forget_variant(sequence);
             }
         }
         self.interface.release_ids();
@@ -190,9 +189,10 @@ impl InterfaceContext<'_> {
                 is_over(unreceived.hour, DEDUP_HOURS, now)
             };
             let old = session.unreceived.partition_point(old);
-            let old = match self.level == FeatureLevel::V1 {
-                true => old,
-                false => old.min(FORGOTTEN_AT_ONCE - gone.len()),
+            let old = if self.level == FeatureLevel::V1 {
+                old
+            } else {
+                old.min(FORGOTTEN_AT_ONCE - gone.len())
             };
             gone.extend(session.unreceived.drain(..old));
         }

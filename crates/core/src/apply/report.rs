@@ -238,10 +238,11 @@ impl InterfaceContext<'_> {
             self.release();
             return Ok(());
         }
-        match ready {
-            true => self.release(),
-            false if in_chain.is_some() => {}
-            false => self.work(sequence),
+        if ready {
+            self.release();
+        } else if in_chain.is_some() {
+        } else {
+            self.work(sequence);
         }
         Ok(())
     }
@@ -296,12 +297,11 @@ impl InterfaceContext<'_> {
         slot.turn = slot.turn.next();
         slot.set_back(|by| by.losses += 1);
         let losses = u32::from(slot.losses);
-        let kind = match timed_out {
-            true => {
-                slot.details_mut().timeouts += 1;
-                EventKind::TimedOut
-            }
-            false => EventKind::Lost,
+        let kind = if timed_out {
+            slot.details_mut().timeouts += 1;
+            EventKind::TimedOut
+        } else {
+            EventKind::Lost
         };
         self.event(sequence, kind, stage.name.clone(), reason.clone());
         self.again_or_fail(
@@ -336,12 +336,11 @@ impl InterfaceContext<'_> {
         cause: FailCause,
         reason: String,
     ) {
-        match exhausted {
-            true => self.fail(sequence, Failure { cause, reason }),
-            false => {
-                self.interface.touch_slot(sequence);
-                self.work(sequence);
-            }
+        if exhausted {
+            self.fail(sequence, Failure { cause, reason })
+        } else {
+            self.interface.touch_slot(sequence);
+            self.work(sequence);
         }
     }
 

@@ -90,18 +90,20 @@ impl InterfaceContext<'_> {
         };
         let (current, status) = (slot.turn, slot.status);
         let given = given.unwrap_or(current);
-        match self.rules.decides(current, given) {
-            true => Ok((current, status)),
-            false => Err(Refusal::StaleDecision { given, current }),
+        if self.rules.decides(current, given) {
+            Ok((current, status))
+        } else {
+            Err(Refusal::StaleDecision { given, current })
         }
     }
 
     pub(super) fn check_unreleased(&self, sequence: Sequence) -> Result<(), Refusal> {
         let interface = &*self.interface;
         interface.check_sequence(sequence)?;
-        match sequence > interface.watermark {
-            true => Ok(()),
-            false => Err(Refusal::Released(sequence)),
+        if sequence > interface.watermark {
+            Ok(())
+        } else {
+            Err(Refusal::Released(sequence))
         }
     }
 
@@ -113,9 +115,10 @@ impl InterfaceContext<'_> {
         let time_ms = interface.time_ms(self.clock.cluster_time);
         let is_up =
             matches!(waits, Some(Wait::Until(until_ms)) if self.rules.is_over(until_ms, time_ms));
-        match is_up && sequence == interface.watermark.next() {
-            true => Ok(()),
-            false => Err(Refusal::StillHeld(sequence)),
+        if is_up && sequence == interface.watermark.next() {
+            Ok(())
+        } else {
+            Err(Refusal::StillHeld(sequence))
         }
     }
 

@@ -250,9 +250,10 @@ impl InterfaceContext<'_> {
             let cut = reason.floor_char_boundary(TRY_REASON_BYTES_MAX);
             reason[..cut].clone_into(&mut replies.late_reason);
             if replies.late.iter().all(|(there, _)| *there != sequence) {
-                match replies.late.len() < LATE_REJECTIONS_MAX {
-                    true => replies.late.push((sequence, at)),
-                    false => replies.late_unlisted += 1,
+                if replies.late.len() < LATE_REJECTIONS_MAX {
+                    replies.late.push((sequence, at));
+                } else {
+                    replies.late_unlisted += 1;
                 }
             }
         });

@@ -34,9 +34,10 @@ impl Steps {
     }
 
     pub(super) fn begin_command(&mut self, level: FeatureLevel, rules: &dyn Rules) {
-        self.own = match level >= FeatureLevel::V3 {
-            true => rules.steps_per_command(),
-            false => u64::MAX,
+        self.own = if level >= FeatureLevel::V3 {
+            rules.steps_per_command()
+        } else {
+            u64::MAX
         };
     }
 

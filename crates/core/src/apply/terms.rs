@@ -41,9 +41,10 @@ impl InterfaceContext<'_> {
 
     /// The terms of the message that gets the contents of an edit.
     pub(super) fn terms_of_edit(&self, edit: &Edit) -> Vec<IndexKey> {
-        match self.level >= FeatureLevel::V4 {
-            true => self.terms_set(None, &edit.headers),
-            false => Vec::new(),
+        if self.level >= FeatureLevel::V4 {
+            self.terms_set(None, &edit.headers)
+        } else {
+            Vec::new()
         }
     }
 

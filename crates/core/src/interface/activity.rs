@@ -50,9 +50,10 @@ impl Interface {
             let first = self.dead_letters.iter().next();
             first.is_some_and(|it| it.sequence < order.fell_at)
         };
-        match order.fell_at > self.unkept_through() || has_dead_letter() {
-            true => order.fallen_ms,
-            false => 0,
+        if order.fell_at > self.unkept_through() || has_dead_letter() {
+            order.fallen_ms
+        } else {
+            0
         }
     }
 

@@ -170,9 +170,10 @@ impl Interface {
     #[must_use]
     pub fn all_of(&self, id: MessageId) -> Vec<Sequence> {
         let variants: Vec<_> = self.variants.of(id).map(|(sequence, _)| sequence).collect();
-        match variants.is_empty() {
-            true => self.sequence_of(id).into_iter().collect(),
-            false => variants,
+        if variants.is_empty() {
+            self.sequence_of(id).into_iter().collect()
+        } else {
+            variants
         }
     }
 
@@ -274,9 +275,10 @@ impl Interface {
         Finished {
             message_id,
             digest,
-            tag: match derived {
-                true => DERIVED,
-                false => number.unwrap_or(NOBODY),
+            tag: if derived {
+                DERIVED
+            } else {
+                number.unwrap_or(NOBODY)
             },
         }
     }
@@ -293,9 +295,10 @@ impl Interface {
     /// Returns true if deduplication remembers messages that are too old, or too many.
     pub(crate) fn knows_too_much(&self, share: u64, now: ClusterTime) -> bool {
         let old = |hour: u32| is_over(hour, DEDUP_HOURS, self.dedup_time(now));
-        let oldest = match self.remembered.is_empty() {
-            true => None,
-            false => self.hours.of(self.known_from()),
+        let oldest = if self.remembered.is_empty() {
+            None
+        } else {
+            self.hours.of(self.known_from())
         };
         let unreceived = |session: &Session| {
             let oldest = session.unreceived.front();

@@ -59,17 +59,19 @@ impl Interface {
         }
         let mut epochs = self.destinations.iter().map(|there| there.epoch);
         let had_consumer = epochs.any(|epoch| epoch > self.incarnation.first_epoch());
-        match given < first && (had_consumer || !self.branches().is_empty()) {
-            true => Err(Refusal::FirstSequenceLowered { given, first }),
-            false => Ok(()),
+        if given < first && (had_consumer || !self.branches().is_empty()) {
+            Err(Refusal::FirstSequenceLowered { given, first })
+        } else {
+            Ok(())
         }
     }
 
     /// Checks that nothing is left, or can still arrive, that the other system would overtake.
     pub(crate) fn check_switch_back(&self) -> Result<(), Refusal> {
-        match self.config.draining {
-            true => self.check_drained("switching back"),
-            false => Err(Refusal::NotDraining),
+        if self.config.draining {
+            self.check_drained("switching back")
+        } else {
+            Err(Refusal::NotDraining)
         }
     }
 }

@@ -249,9 +249,10 @@ impl Slot {
     /// The time by which it is listed, if it has `sequence`. A copy from below feature level 5 has none.
     #[must_use]
     pub fn listed_at(&self, sequence: Sequence) -> Option<WallTime> {
-        match self.origin() == sequence {
-            true => Some(self.accepted_at),
-            false => self.details.as_deref()?.made_at(),
+        if self.origin() == sequence {
+            Some(self.accepted_at)
+        } else {
+            self.details.as_deref()?.made_at()
         }
     }
 

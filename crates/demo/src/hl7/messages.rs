@@ -141,9 +141,10 @@ impl Messages {
             } else {
                 generator.next_admission()
             };
-            let payload = match is_incomplete {
-                true => replaced(&order.payload, COMPLETE, INCOMPLETE),
-                false => order.payload,
+            let payload = if is_incomplete {
+                replaced(&order.payload, COMPLETE, INCOMPLETE)
+            } else {
+                order.payload
             };
             by_interface[index].push(DemoMessage::new(order.control_id, payload));
         }

@@ -70,9 +70,10 @@ impl Operator<'_> {
             ..
         } = held;
         self.screen.note("$ ordo held");
-        let whose = match held.key.is_empty() {
-            true => String::new(),
-            false => format!(" of patient {}", key_text(&held.key)),
+        let whose = if held.key.is_empty() {
+            String::new()
+        } else {
+            format!(" of patient {}", key_text(&held.key))
         };
         self.screen.note(&format!(
             "{interface} #{sequence}: {reason}; {behind} messages{whose} are waiting behind it"
@@ -84,9 +85,10 @@ impl Operator<'_> {
             from_original: false,
         };
         self.screen.note(&format!("$ {}", resolve_command(held)));
-        let did = match held.key.is_empty() {
-            true => self.edit_message(held, edit).await?,
-            false => self.edit_key(held, edit).await?,
+        let did = if held.key.is_empty() {
+            self.edit_message(held, edit).await?
+        } else {
+            self.edit_key(held, edit).await?
         };
         self.screen.note(&did);
         Ok(())
@@ -138,13 +140,14 @@ impl Operator<'_> {
 
 /// The `ordo resolve` command that the demo shows for correcting a held message or key.
 pub fn resolve_command(held: &Held) -> String {
-    let decision = match held.key.is_empty() {
-        true => format!("{} edit --turn {}", held.sequence, held.turn),
-        false => format!(
+    let decision = if held.key.is_empty() {
+        format!("{} edit --turn {}", held.sequence, held.turn)
+    } else {
+        format!(
             "edit --key={} --generation {}",
             shell_word(&key_text(&held.key)),
             held.generation
-        ),
+        )
     };
     let interface = &held.interface;
     format!("ordo resolve {interface} {decision} --payload corrected.hl7")

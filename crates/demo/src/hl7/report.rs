@@ -360,9 +360,10 @@ fn disorder(filed: &[String], evidence: &Evidence<'_>) -> u64 {
         .collect();
     let (mut late, mut furthest) = (0, HashMap::<Vec<u8>, usize>::new());
     for place in filed.iter().filter_map(|id| places.get(id.as_str())) {
-        let patient = match evidence.by_patient {
-            true => messages[*place].patient(),
-            false => Vec::new(),
+        let patient = if evidence.by_patient {
+            messages[*place].patient()
+        } else {
+            Vec::new()
         };
         let furthest = furthest.entry(patient).or_default();
         late += u64::from(*place < *furthest);

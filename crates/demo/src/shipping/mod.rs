@@ -102,9 +102,10 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
     let mut nodes = Nodes::configure(Setup::default()).context("preparing three nodes")?;
     let played = tokio::select! {
         played = scenario::play(&args, &screen, &mut nodes) => played.map(Some),
-        () = signals.arrived() => match args.serve {
-            true => Ok(None),
-            false => Err(Interrupted.into()),
+        () = signals.arrived() => if args.serve {
+            Ok(None)
+        } else {
+            Err(Interrupted.into())
         },
     };
     let last_words = match &played {
@@ -119,9 +120,10 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     };
     report.show(output)?;
-    Ok(match report.is_clean() {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+    Ok(if report.is_clean() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     })
 }
 

@@ -102,9 +102,10 @@ fn read_send(i: usize, mut table: Table<'_>) -> SendConfig {
     let mut send = SendConfig::default();
     let destination = &mut send.destination;
     table.set("destination", destination, "the name of a destination");
-    let address = match table.has("url") {
-        true => table.value("address").and(None),
-        false => table.required("address", "\"host:port\", or url instead"),
+    let address = if table.has("url") {
+        table.value("address").and(None)
+    } else {
+        table.required("address", "\"host:port\", or url instead")
     };
     send.charset = read_charset(&mut table);
     table.set("match", &mut send.matching, MATCH_ALLOWED);

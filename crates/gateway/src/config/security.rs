@@ -244,9 +244,10 @@ pub(super) fn read_credentials(mut table: Table<'_>) -> CredentialsConfig {
         table.invalid("token_file", "a token instead of its path", TOKEN_FILE);
     }
     let tls_keys = ["ca", "certificate", "key", "server_name"];
-    let tls = match tls_keys.iter().any(|key| table.has(key)) {
-        true => read.outgoing(&table),
-        false => Settings::default(),
+    let tls = if tls_keys.iter().any(|key| table.has(key)) {
+        read.outgoing(&table)
+    } else {
+        Settings::default()
     };
     table.finish();
     CredentialsConfig {

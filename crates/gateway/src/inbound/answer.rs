@@ -59,13 +59,14 @@ impl<K: Sink> Inbound<K> {
         // Their numbers are not used up: they may come again, or one by one.
         let reply = |message: &[u8]| self.reply(message, &outcome, None);
         let splits = self.messages.batch == Batch::Split && frame.messages.len() <= MESSAGES_MAX;
-        let replies = match splits && first.is_some() {
+        let replies = if splits && first.is_some() {
             // The sender expects a reply to each message.
-            true => self.enveloped(
+            self.enveloped(
                 &frame,
                 identified.filter_map(|message| reply(message)).collect(),
-            ),
-            false => reply(addressed).into_iter().collect(),
+            )
+        } else {
+            reply(addressed).into_iter().collect()
         };
         self.keep(payload, refused, replies.first());
         replies
@@ -275,9 +276,10 @@ impl<K: Sink> Inbound<K> {
             ReadError::Frame(FrameError::StartInsideFrame { .. }) => Verdict::Error,
             _ => outcome.verdict(),
         };
-        let expected = match known {
-            true => self.expected(header, verdict).await,
-            false => None,
+        let expected = if known {
+            self.expected(header, verdict).await
+        } else {
+            None
         };
         let reply = self.reply(header, &outcome, expected);
         self.keep(&broken, refused, reply.as_ref());
@@ -295,13 +297,14 @@ impl<K: Sink> Inbound<K> {
         let known = self.identified(broken).is_some();
         let header = if known { broken } else { &[] };
         let refused = self.note(&self.interface, header, &outcome, peer);
-        let reply = match known {
-            true => self.reply(
+        let reply = if known {
+            self.reply(
                 broken,
                 &outcome,
                 self.expected(broken, outcome.verdict()).await,
-            ),
-            false => None,
+            )
+        } else {
+            None
         };
         self.keep(broken, refused, reply.as_ref());
         reply

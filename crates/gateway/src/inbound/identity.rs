@@ -40,10 +40,13 @@ pub(super) fn canonical<'a>(
         let mut left_out: Vec<_> = ignored
             .iter()
             .filter(|field| field.segment.as_bytes() == segment.name())
-            .map(|field| match field.segment == "MSH" {
-                // What is ignored of a header has its place there: the separator is field 1.
-                true => message.msh().field(usize::from(field.number)),
-                false => segment.field(usize::from(field.number)).raw(),
+            .map(|field| {
+                if field.segment == "MSH" {
+                    // What is ignored of a header has its place there: the separator is field 1.
+                    message.msh().field(usize::from(field.number))
+                } else {
+                    segment.field(usize::from(field.number)).raw()
+                }
             })
             .filter(|value| !value.is_empty())
             .map(|value| {

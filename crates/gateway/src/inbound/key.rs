@@ -21,10 +21,7 @@ fn value_of<'a>(name: &KeyField, message: &Message<'a>) -> &'a [u8] {
         Some(component) => value.component(usize::from(component)),
     };
     // A component may be blank where its field is not.
-    match is_blank(value) {
-        true => &[],
-        false => value,
-    }
+    if is_blank(value) { &[] } else { value }
 }
 
 /// Finds the headers: each has the name of its field. A value that is missing, or longer than a key may be, is left out.

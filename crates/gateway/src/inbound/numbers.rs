@@ -246,9 +246,10 @@ async fn answered<'a, T>(
 /// A field as a refusal may show it. Where a separator too many has shifted the fields it holds anything, a name even.
 fn shown(field: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_digit() || b"+-.".contains(byte);
-    match field.iter().all(is_plain) {
-        true => printable(field, 20),
-        false => format!("{} bytes that are not a number", field.len()),
+    if field.iter().all(is_plain) {
+        printable(field, 20)
+    } else {
+        format!("{} bytes that are not a number", field.len())
     }
 }
 

@@ -140,9 +140,10 @@ fn parse_secrets(text: &str) -> Result<Vec<Vec<u8>>, String> {
         let secret = STANDARD_NO_PAD
             .decode(encoded.trim_end_matches('='))
             .map_err(|_| "has a secret that is not base64")?;
-        match SECRET_BYTES.contains(&secret.len()) {
-            true => Ok(secret),
-            false => Err(format!("has a secret of {} bytes", secret.len())),
+        if SECRET_BYTES.contains(&secret.len()) {
+            Ok(secret)
+        } else {
+            Err(format!("has a secret of {} bytes", secret.len()))
         }
     };
     let secrets: Vec<_> = text

@@ -303,9 +303,10 @@ fn check_headers(map: &HeaderMap) -> Result<(), String> {
         .get_all(TRAILER)
         .iter()
         .filter_map(|it| it.to_str().ok());
-    match trailers.any(|list| list.to_ascii_lowercase().contains("ordo-")) {
-        true => Err("trailers are not read; send them as headers".to_owned()),
-        false => Ok(()),
+    if trailers.any(|list| list.to_ascii_lowercase().contains("ordo-")) {
+        Err("trailers are not read; send them as headers".to_owned())
+    } else {
+        Ok(())
     }
 }
 

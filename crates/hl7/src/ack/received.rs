@@ -221,10 +221,7 @@ fn readable(reason: &[u8], msh: &Msh<'_>) -> String {
     let encoding = msh.encoding_characters();
     let text = decoded(reason, msh.character_set(), encoding.repetition);
     let text = unescaped(&text, msh.field_separator(), encoding);
-    let shown = |character: char| match is_shown(character) {
-        true => character,
-        false => '?',
-    };
+    let shown = |character: char| if is_shown(character) { character } else { '?' };
     text.chars()
         .take(REASON_CHARACTERS_MAX)
         .map(shown)
@@ -249,9 +246,12 @@ fn decoded<'a>(text: &'a [u8], msh_18: &[u8], repetition: u8) -> Cow<'a, str> {
         None => match std::str::from_utf8(text) {
             Ok(text) => Cow::Borrowed(text),
             Err(_) => {
-                let ascii = |byte: &u8| match byte.is_ascii() {
-                    true => char::from(*byte),
-                    false => char::REPLACEMENT_CHARACTER,
+                let ascii = |byte: &u8| {
+                    if byte.is_ascii() {
+                        char::from(*byte)
+                    } else {
+                        char::REPLACEMENT_CHARACTER
+                    }
                 };
                 text.iter().map(ascii).collect()
             }

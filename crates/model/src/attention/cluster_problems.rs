@@ -404,9 +404,10 @@ fn nodes_down(status: &Status, down: &[&Member]) -> Option<Problem> {
         _ => format!("{} nodes are unreachable", down.len()),
     };
     let is_at_risk = |it: Tolerance| it.failures == 0 && it.healthy_voters < it.voters;
-    let risk = match status.tolerance.is_some_and(is_at_risk) {
-        true => "; one more failure would stop the cluster",
-        false => "",
+    let risk = if status.tolerance.is_some_and(is_at_risk) {
+        "; one more failure would stop the cluster"
+    } else {
+        ""
     };
     Some(Problem {
         details: unreachable(down),
@@ -455,9 +456,10 @@ pub(super) fn own_clock(leader_ms: u64, [asked_ms, answered_ms]: [u64; 2]) -> Op
     let nearest_ms = leader_ms.clamp(asked_ms.min(answered_ms), asked_ms.max(answered_ms));
     let difference_ms = leader_ms.abs_diff(nearest_ms);
     (leader_ms > 0 && difference_ms > OWN_CLOCK_MS_MAX).then(|| {
-        let side = match leader_ms > nearest_ms {
-            true => "ahead of",
-            false => "behind",
+        let side = if leader_ms > nearest_ms {
+            "ahead of"
+        } else {
+            "behind"
         };
         let sentence = format!(
             "the leader's clock is {} {side} that of the machine that shows this status",

@@ -133,15 +133,16 @@ pub(super) fn add_release(problems: &mut [Problem], prefix: &str) {
 
 /// Ingest comes first, so that senders resend before anything is delivered.
 fn next_release(held: &str) -> (&'static str, &'static str) {
-    match held.starts_with("ingest") {
-        true => (
+    if held.starts_with("ingest") {
+        (
             "Once the senders are ready to resend, release ingest",
             " --ingest",
-        ),
-        false => (
+        )
+    } else {
+        (
             "Once Ordo knows what each receiver has, release delivery",
             " --delivery",
-        ),
+        )
     }
 }
 
@@ -283,9 +284,10 @@ impl Commands<'_> {
     /// A command about the first interface.
     fn for_first(&self, purpose: &str, command: &str, options: &str) -> Remedy {
         let command = about(command, &self.first.interface, "", options);
-        match self.is_single {
-            true => Remedy::new(purpose, command),
-            false => Remedy::new(&format!("{purpose} (first interface)"), command),
+        if self.is_single {
+            Remedy::new(purpose, command)
+        } else {
+            Remedy::new(&format!("{purpose} (first interface)"), command)
         }
     }
 
@@ -477,21 +479,25 @@ impl Commands<'_> {
             0 => group,
             at_ms => format!("{group} --as-counted {at_ms}"),
         };
-        let dlq = |purpose, command, more: &str| match self.is_single {
-            true => self.for_first(purpose, command, &format!("{group}{more}")),
-            false => Remedy::new(
-                purpose,
-                format!("ordo {command}{}{group}{more}", scope(self.prefix)),
-            ),
+        let dlq = |purpose, command, more: &str| {
+            if self.is_single {
+                self.for_first(purpose, command, &format!("{group}{more}"))
+            } else {
+                Remedy::new(
+                    purpose,
+                    format!("ordo {command}{}{group}{more}", scope(self.prefix)),
+                )
+            }
         };
         let mut remedies = vec![dlq("List them", "dlq list", " --limit 20")];
         // Parked messages follow the decision about their key.
         if self.problem.cause() == proto::DeadLetterCause::HeldKey {
             return remedies;
         }
-        let instance = match self.is_single {
-            true => instance::option(&self.first.instance),
-            false => String::new(),
+        let instance = if self.is_single {
+            instance::option(&self.first.instance)
+        } else {
+            String::new()
         };
         if is_of_error_queue(&self.problem.reason) {
             let purpose =

@@ -94,9 +94,10 @@ impl ListedMessage {
         let copy_of = wire.redrive_of.max(wire.resend_of);
         // A resend has not arrived just because its original has.
         let is_earlier = |it: &proto::MessageOutcome| it.sequence < wire.sequence;
-        let (word, text) = match outcome.continued_as == 0 && wire.outcomes.iter().any(is_earlier) {
-            true => (status.as_str(), ""),
-            false => (outcome.status.as_str(), outcome.text.as_str()),
+        let (word, text) = if outcome.continued_as == 0 && wire.outcomes.iter().any(is_earlier) {
+            (status.as_str(), "")
+        } else {
+            (outcome.status.as_str(), outcome.text.as_str())
         };
         let results = Vec::from_iter(wire.results.iter().map(DeliveryResult::from));
         let mut wanted = results
@@ -114,9 +115,10 @@ impl ListedMessage {
         let remarks = remarks(&wire, copy_of, &edited_for);
         let detail = if text.is_empty() { &cause } else { text };
         let detail = format!("{detail}{remarks}").trim_start().to_owned();
-        let standing = match text.is_empty() {
-            true => format!("{state} {detail}").trim_end().to_owned(),
-            false => detail.clone(),
+        let standing = if text.is_empty() {
+            format!("{state} {detail}").trim_end().to_owned()
+        } else {
+            detail.clone()
         };
         Self {
             answer: ReceiverAnswer::foremost(&results, destination),

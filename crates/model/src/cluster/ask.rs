@@ -75,9 +75,10 @@ async fn ask(admin: &Admin, named: &[String], hash: bool) -> Answers {
     let mut wanted: Vec<String> = named.to_vec();
     while !wanted.is_empty() && answers.len() < NODES_MAX {
         let calls = wanted.drain(..).map(|address| async move {
-            let answer = match hash {
-                true => admin.cluster_status_with_hash(&address).await,
-                false => admin.cluster_status_of(&address).await,
+            let answer = if hash {
+                admin.cluster_status_with_hash(&address).await
+            } else {
+                admin.cluster_status_of(&address).await
             };
             (address, answer.map_err(|error| error.to_string()))
         });

@@ -67,9 +67,10 @@ async fn ask<F: Future<Output = Answer>>(
                 calls.push(ask_one(address));
             }
         }
-        let next = match are_down(&pending, &answers) {
-            true => timeout(GRACE, calls.next()).await.unwrap_or(None),
-            false => calls.next().await,
+        let next = if are_down(&pending, &answers) {
+            timeout(GRACE, calls.next()).await.unwrap_or(None)
+        } else {
+            calls.next().await
         };
         let Some((address, answer)) = next else {
             break;

@@ -38,9 +38,10 @@ const MARKS: [(Kind, &[&str]); 10] = [
 ];
 
 pub(super) fn problems(answer: &GetClusterStatusResponse) -> Vec<ClusterProblem> {
-    match answer.typed_problems.is_empty() {
-        true => answer.problems.iter().map(|text| recognize(text)).collect(),
-        false => answer.typed_problems.clone(),
+    if answer.typed_problems.is_empty() {
+        answer.problems.iter().map(|text| recognize(text)).collect()
+    } else {
+        answer.typed_problems.clone()
     }
 }
 

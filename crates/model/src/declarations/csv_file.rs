@@ -319,9 +319,10 @@ impl Header {
         let mut columns = Vec::new();
         for heading in &headings {
             let column = Column::of(heading).and_then(|column| {
-                match columns.iter().any(|it| column.repeats(it)) {
-                    true => Err("an earlier column has the same meaning".to_owned()),
-                    false => Ok(column),
+                if columns.iter().any(|it| column.repeats(it)) {
+                    Err("an earlier column has the same meaning".to_owned())
+                } else {
+                    Ok(column)
                 }
             });
             columns.push(column.unwrap_or_else(|text| {

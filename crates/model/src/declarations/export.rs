@@ -39,9 +39,12 @@ fn to_csv(interfaces: &[(&str, &InterfaceConfig, Start)]) -> String {
             .write_record(cells)
             .expect("all rows have the same length, and memory takes them");
     };
-    let cell = |heading: &str, text: &str| match needs_apostrophe(heading, text) {
-        true => format!("'{text}"),
-        false => text.to_owned(),
+    let cell = |heading: &str, text: &str| {
+        if needs_apostrophe(heading, text) {
+            format!("'{text}")
+        } else {
+            text.to_owned()
+        }
     };
     write(
         ["name"]
@@ -57,9 +60,10 @@ fn to_csv(interfaces: &[(&str, &InterfaceConfig, Start)]) -> String {
     });
     let usual = Usual::of(looks.clone());
     for (((name, ..), row), look) in interfaces.iter().zip(&rows).zip(looks) {
-        let mut cells = vec![match usual.doubts(look) {
-            true => format!("'{name}"),
-            false => cell("name", name),
+        let mut cells = vec![if usual.doubts(look) {
+            format!("'{name}")
+        } else {
+            cell("name", name)
         }];
         cells.extend(keys.iter().map(|key| {
             let found = row.iter().find(|(it, _)| it == key);
@@ -146,24 +150,27 @@ fn parts<T: Part>(parts: &[T], settings: fn(&T) -> Vec<(&'static str, String)>) 
         let pairs = settings
             .iter()
             .map(|(key, text)| format!("{key} = {}", scalar(text)));
-        match settings.is_empty() {
-            true => name,
-            false => format!(
+        if settings.is_empty() {
+            name
+        } else {
+            format!(
                 "{{ name = {name}, {} }}",
                 pairs.collect::<Vec<_>>().join(", ")
-            ),
+            )
         }
     });
     let items: Vec<String> = items.collect();
-    match items.iter().any(|item| item.starts_with('{')) {
-        true => format!("[\n    {},\n]", items.join(",\n    ")),
-        false => format!("[{}]", items.join(", ")),
+    if items.iter().any(|item| item.starts_with('{')) {
+        format!("[\n    {},\n]", items.join(",\n    "))
+    } else {
+        format!("[{}]", items.join(", "))
     }
 }
 
 fn scalar(text: &str) -> String {
-    match text.parse::<i64>().is_ok() || text.parse::<bool>().is_ok() {
-        true => text.to_owned(),
-        false => literal(text),
+    if text.parse::<i64>().is_ok() || text.parse::<bool>().is_ok() {
+        text.to_owned()
+    } else {
+        literal(text)
     }
 }

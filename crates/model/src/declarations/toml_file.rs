@@ -43,9 +43,10 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) {
             let is_unquoted = written.split_once('=').is_some_and(|(_, value)| {
                 value.contains(char::is_alphabetic) && !value.contains(['"', '\''])
             });
-            let hint = match is_unquoted && !message.starts_with("duplicate") {
-                true => "; names, durations and sizes need quotes, such as \"30d\"",
-                false => "",
+            let hint = if is_unquoted && !message.starts_with("duplicate") {
+                "; names, durations and sizes need quotes, such as \"30d\""
+            } else {
+                ""
             };
             return reader
                 .errors

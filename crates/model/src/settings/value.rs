@@ -65,9 +65,10 @@ pub(crate) fn boolean(text: &str) -> Result<bool, String> {
 /// Spreadsheets capitalize words. A single letter stays as it is, because the unit `M` is not `m`.
 pub(super) fn lowercase_words(text: &str) -> String {
     let words = text.split_whitespace().map(|word| {
-        match word.len() > 1 && word.chars().all(char::is_alphabetic) {
-            true => word.to_lowercase(),
-            false => word.to_owned(),
+        if word.len() > 1 && word.chars().all(char::is_alphabetic) {
+            word.to_lowercase()
+        } else {
+            word.to_owned()
         }
     });
     words.collect::<Vec<_>>().join(" ")
@@ -92,10 +93,11 @@ pub(super) fn names(text: &str) -> Result<Vec<String>, String> {
 /// Formats names as [`names`] reads them.
 pub(super) fn names_text(names: &[String]) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._/-".contains(c);
-    match names.iter().all(|name| name.chars().all(is_plain)) {
-        true => names.join("; "),
+    if names.iter().all(|name| name.chars().all(is_plain)) {
+        names.join("; ")
+    } else {
         // A spreadsheet that splits at semicolons could find a formula behind one.
-        false => literals(names).replace(';', "\\u003b"),
+        literals(names).replace(';', "\\u003b")
     }
 }
 

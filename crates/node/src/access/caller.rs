@@ -54,9 +54,10 @@ impl Credential {
         match value.as_bytes().split_at_checked(SCHEME.len()) {
             Some((scheme, secret)) if scheme.eq_ignore_ascii_case(SCHEME.as_bytes()) => {
                 let secret = secret.trim_ascii();
-                match is_jwt(secret) {
-                    true => Self::Jwt(TokenHash::of(secret), secret.into()),
-                    false => Self::Token(TokenHash::of(secret)),
+                if is_jwt(secret) {
+                    Self::Jwt(TokenHash::of(secret), secret.into())
+                } else {
+                    Self::Token(TokenHash::of(secret))
                 }
             }
             _ => Self::Malformed,
@@ -110,9 +111,12 @@ impl Caller {
         }
         (self.identity, self.grants) = (Some(identity), grants);
         let has = |role: &Role| self.grants.iter().any(|grant| grant.role.includes(*role));
-        let everywhere = |role| match self.has(role, "", "") {
-            true => Ok(()),
-            false => Err(self.lacks(&[role], "all interfaces")),
+        let everywhere = |role| {
+            if self.has(role, "", "") {
+                Ok(())
+            } else {
+                Err(self.lacks(&[role], "all interfaces"))
+            }
         };
         match self.rpc.permission {
             Permission::Open | Permission::Authenticated => Ok(()),
@@ -189,9 +193,10 @@ impl Caller {
     pub(crate) fn actor(&self, claims: String) -> String {
         let lowercase = claims.trim_start().to_ascii_lowercase();
         let is_reserved = RESERVED.iter().any(|prefix| lowercase.starts_with(prefix));
-        match self.identity.is_some() || is_reserved {
-            true => self.name(),
-            false => claims,
+        if self.identity.is_some() || is_reserved {
+            self.name()
+        } else {
+            claims
         }
     }
 
@@ -303,9 +308,10 @@ impl Caller {
         }
         let must_be_current =
             self.gate.mode == AccessMode::Required && !self.rpc.is_served_without_leader();
-        match must_be_current && !self.gate.is_current() {
-            true => Err(not_current()),
-            false => Ok(()),
+        if must_be_current && !self.gate.is_current() {
+            Err(not_current())
+        } else {
+            Ok(())
         }
     }
 
@@ -327,13 +333,14 @@ impl Caller {
 
     fn lacks(&self, roles: &[Role], scope: &str) -> Failure {
         let names: Vec<_> = roles.iter().map(|role| role.name()).collect();
-        let mut text = match roles.len() == Role::ALL.len() {
-            true => format!("{} has no role on {scope}", self.name()),
-            false => format!(
+        let mut text = if roles.len() == Role::ALL.len() {
+            format!("{} has no role on {scope}", self.name())
+        } else {
+            format!(
                 "{} does not have the role {} on {scope}",
                 self.name(),
                 names.join(" or ")
-            ),
+            )
         };
         if let Credential::Oidc(Ok(claims)) = &self.credential
             && let Some(warning) = claims.groups_warning

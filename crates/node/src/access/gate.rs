@@ -179,9 +179,10 @@ impl Gate {
     /// Finds the identity of a credential that is valid now.
     pub(super) fn authenticate(&self, credential: &Credential) -> Result<Identified, Failure> {
         let (access, now) = (self.access(), self.now());
-        let first_admins = match access.has_admin() {
-            true => &[],
-            false => &self.first_admins[..],
+        let first_admins = if access.has_admin() {
+            &[]
+        } else {
+            &self.first_admins[..]
         };
         let unknown = |text| Err(Failure::new(Reason::Unauthenticated, text));
         let identity: Arc<str> = match credential {
@@ -235,9 +236,10 @@ impl Gate {
                 identity.into()
             }
         };
-        let grants = match first_admins.iter().any(|(it, _)| **it == *identity) {
-            true => Arc::from([RoleGrant::everywhere(Role::Admin)]),
-            false => access.grants_of(&identity).cloned().unwrap_or_default(),
+        let grants = if first_admins.iter().any(|(it, _)| **it == *identity) {
+            Arc::from([RoleGrant::everywhere(Role::Admin)])
+        } else {
+            access.grants_of(&identity).cloned().unwrap_or_default()
         };
         Ok((identity, grants))
     }
@@ -332,9 +334,10 @@ impl Gate {
         let (name, rpc) = (caller.name(), caller.rpc.name());
         self.metrics.access.refused(failure.reason, is_enforced);
         // The rows of the log-only mode are otherwise about calls that were served.
-        let mark = match is_enforced && self.mode == AccessMode::Log {
-            true => " (refused)",
-            false => "",
+        let mark = if is_enforced && self.mode == AccessMode::Log {
+            " (refused)"
+        } else {
+            ""
         };
         if lock(&self.denials).add(&name, &format!("{rpc}{mark}: {}", failure.text)) {
             let outcome = if is_enforced { "was" } else { "would be" };

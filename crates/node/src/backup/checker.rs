@@ -70,9 +70,10 @@ impl<'a> Checker<'a> {
         let status = self.status;
         let every = Duration::from_millis(status.config.archive_interval_ms);
         let is_bucket = matches!(status.config.to, Location::S3 { .. });
-        let every = match is_bucket {
-            true => (2 * every).clamp(CHECK_EVERY_MIN, BUCKET_EVERY_MAX),
-            false => every.clamp(CHECK_EVERY_MIN, CHECK_EVERY_MAX),
+        let every = if is_bucket {
+            (2 * every).clamp(CHECK_EVERY_MIN, BUCKET_EVERY_MAX)
+        } else {
+            every.clamp(CHECK_EVERY_MIN, CHECK_EVERY_MAX)
         };
         let mut rare_at = Instant::now();
         let mut backoff = CHECK_EVERY_MIN;
@@ -83,9 +84,10 @@ impl<'a> Checker<'a> {
             self.context.tick(TICK).await;
             let (checks, backup) = (status.checks(), status.last_backup());
             let is_rare = Instant::now() >= rare_at;
-            let mut has_succeeded = match checks {
-                true => self.check(is_rare).await,
-                false => self.confirm(is_rare || !is_bucket || self.has_failed).await,
+            let mut has_succeeded = if checks {
+                self.check(is_rare).await
+            } else {
+                self.confirm(is_rare || !is_bucket || self.has_failed).await
             };
             // Without a backup this may be a mount point, where nothing should be written.
             if is_rare
@@ -124,9 +126,10 @@ impl<'a> Checker<'a> {
         let check = move |writer: Writer| async move {
             let checked = known.check(writer.directory(), &expected, now_ms).await?;
             let (directory, history) = (writer.directory(), writer.directory().history());
-            let fork = match looks_for_fork || history > 1 {
-                true => directory.last_fork().await?,
-                false => None,
+            let fork = if looks_for_fork || history > 1 {
+                directory.last_fork().await?
+            } else {
+                None
             };
             // A restore finds this history only by its record.
             if checked.newest.is_some() && fork.as_ref().map_or(1, |it| it.history) < history {
@@ -242,9 +245,10 @@ impl<'a> Checker<'a> {
             None => Ok(()),
             Some(id) => {
                 let look = |writer: Writer| async move {
-                    match writer.directory().has_backup_since(&id).await? {
-                        true => Ok(()),
-                        false => Err(BackupError::OtherRepository(writer.directory().to_string())),
+                    if writer.directory().has_backup_since(&id).await? {
+                        Ok(())
+                    } else {
+                        Err(BackupError::OtherRepository(writer.directory().to_string()))
                     }
                 };
                 self.uploader.run(CHECK_WITHIN, look).await

@@ -117,9 +117,10 @@ impl Uploader {
         let done = timeout(within, done).await;
         let (writer, value) = done.map_err(|_| BackupError::Silent(within))??;
         self.writer = Some(writer);
-        match self.status.history() == history {
-            true => Ok(value),
-            false => Err(BackupError::OtherHistory),
+        if self.status.history() == history {
+            Ok(value)
+        } else {
+            Err(BackupError::OtherHistory)
         }
     }
 }

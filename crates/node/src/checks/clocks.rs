@@ -29,9 +29,10 @@ impl Offset {
 
     /// Describes a difference that matters. Both nodes use the same words, so that a status lists it once.
     pub(super) fn sentence(self, own: u64, other: u64) -> Option<String> {
-        let (ahead, behind) = match self.is_ahead {
-            true => (other, own),
-            false => (own, other),
+        let (ahead, behind) = if self.is_ahead {
+            (other, own)
+        } else {
+            (own, other)
         };
         (self.certain_ms > CLOCK_TOLERANCE_MS).then(|| {
             let span = rounded(self.likely_ms);

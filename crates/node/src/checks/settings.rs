@@ -37,9 +37,10 @@ pub(crate) fn of(config: &Config, circumstances: &Circumstances) -> Vec<SharedSe
             "limits.streams_per_connection",
             limits.streams_per_connection,
         ),
-        match limits.has_default_dead_letters() {
-            true => setting("limits.dead_letters", "the default"),
-            false => setting("limits.dead_letters", limits.dead_letters),
+        if limits.has_default_dead_letters() {
+            setting("limits.dead_letters", "the default")
+        } else {
+            setting("limits.dead_letters", limits.dead_letters)
         },
         setting("raft.heartbeat_ms", raft.heartbeat_ms),
         setting("raft.election_ms_min", raft.election_ms_min),
@@ -95,9 +96,10 @@ pub(super) fn differences(nodes: BTreeMap<u64, &[SharedSetting]>) -> Vec<String>
     keys.retain(|_, values| values.len() > 1);
     let sentences = keys.iter().map(|(key, values)| {
         let parts = values.iter().enumerate().map(|(place, (value, nodes))| {
-            let shown = match values[..place].iter().any(|it| it.0.shown == value.shown) {
-                true => "a different one",
-                false => &value.shown,
+            let shown = if values[..place].iter().any(|it| it.0.shown == value.shown) {
+                "a different one"
+            } else {
+                &value.shown
             };
             let plural = if nodes.len() > 1 { "s" } else { "" };
             format!("{shown} on node{plural} {}", nodes.join(", "))
@@ -132,9 +134,10 @@ fn optional(value: Option<impl Display>) -> String {
 
 fn set(items: impl IntoIterator<Item = impl Display>) -> String {
     let items = BTreeSet::from_iter(items.into_iter().map(|it| it.to_string()));
-    match items.is_empty() {
-        true => NONE.to_owned(),
-        false => format!("[{}]", Vec::from_iter(items).join(", ")),
+    if items.is_empty() {
+        NONE.to_owned()
+    } else {
+        format!("[{}]", Vec::from_iter(items).join(", "))
     }
 }
 

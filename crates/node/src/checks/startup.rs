@@ -85,9 +85,12 @@ impl Running<'_> {
             // A new path may be a secret that was put in its place.
             let known = self.config.files();
             let is_known = next.files().iter().all(|path| known.contains(path));
-            reasons.extend(errors.0.iter().map(|problem| match is_known {
-                true => format!("{} is {}", problem.key, problem.value),
-                false => unquoted(problem),
+            reasons.extend(errors.0.iter().map(|problem| {
+                if is_known {
+                    format!("{} is {}", problem.key, problem.value)
+                } else {
+                    unquoted(problem)
+                }
             }));
         }
         reasons.extend(self.addresses(next));
@@ -168,9 +171,10 @@ fn unquoted(problem: &Problem) -> String {
     if key == "the configuration file" || value == "not a key of the configuration" {
         return format!("{key} is {first_line}");
     }
-    let shown = match value.len() <= QUOTED_BYTES_MAX {
-        true => first_line,
-        false => "not usable",
+    let shown = if value.len() <= QUOTED_BYTES_MAX {
+        first_line
+    } else {
+        "not usable"
     };
     format!("{key} is {shown} (allowed: {})", problem.allowed)
 }

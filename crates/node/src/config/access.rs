@@ -113,9 +113,10 @@ impl AccessConfig {
             return Ok(None);
         };
         Secret::read(path).map(Some).map_err(|error| {
-            let found = match is_token(path) {
-                true => "a token instead of its file's path".to_owned(),
-                false => format!("unusable: {error}"),
+            let found = if is_token(path) {
+                "a token instead of its file's path".to_owned()
+            } else {
+                format!("unusable: {error}")
             };
             Problem::new("access.admin_token_file", found, TOKEN_FILE)
         })

@@ -44,9 +44,10 @@ impl KeySet {
         };
         let listed = set["keys"].as_array().into_iter().flatten();
         let keys: Vec<_> = listed.filter_map(usable).take(KEYS_MAX).collect();
-        match keys.is_empty() {
-            true => Err("its list `keys` has no public key for signatures".to_owned()),
-            false => Ok(Self(keys)),
+        if keys.is_empty() {
+            Err("its list `keys` has no public key for signatures".to_owned())
+        } else {
+            Ok(Self(keys))
         }
     }
 

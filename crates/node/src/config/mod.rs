@@ -355,9 +355,10 @@ impl Config {
         if let Some(backup) = &self.backup {
             backup.check_files(&mut problems);
         }
-        match problems.is_empty() {
-            true => Ok(files),
-            false => Err(ConfigErrors(problems)),
+        if problems.is_empty() {
+            Ok(files)
+        } else {
+            Err(ConfigErrors(problems))
         }
     }
 

@@ -183,9 +183,10 @@ impl TlsConfig {
                 continue;
             }
             if let Err(error) = self.load_port(port, node_id, peers, &mut files) {
-                let problem = match self.inherited.contains(&(port, error.setting)) {
-                    true => file_problem("tls", &error),
-                    false => file_problem(&format!("tls.{}", port.name()), &error),
+                let problem = if self.inherited.contains(&(port, error.setting)) {
+                    file_problem("tls", &error)
+                } else {
+                    file_problem(&format!("tls.{}", port.name()), &error)
                 };
                 if !problems.contains(&problem) {
                     problems.push(problem);

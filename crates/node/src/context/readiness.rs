@@ -40,9 +40,10 @@ impl Context {
             return Err(misplaced.text);
         }
         if is_apart {
-            let missing = match metrics.state.is_leader() {
-                true => "this node is the leader, but no quorum responds to it",
-                false => "this node receives no heartbeats from a leader",
+            let missing = if metrics.state.is_leader() {
+                "this node is the leader, but no quorum responds to it"
+            } else {
+                "this node receives no heartbeats from a leader"
             };
             return Err(missing.to_owned());
         }

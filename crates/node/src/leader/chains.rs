@@ -39,9 +39,10 @@ pub(super) fn following<'a>(
     // A probe tries one stage, and a message that lost a worker must show which stage is the cause.
     let runs_alone =
         || slot.is_unchained() || slot.losses > 0 || interface.outage(slot.stage).is_some();
-    match count == 0 || runs_alone() {
-        true => &[],
-        false => &later[..count],
+    if count == 0 || runs_alone() {
+        &[]
+    } else {
+        &later[..count]
     }
 }
 

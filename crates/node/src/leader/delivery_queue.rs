@@ -458,9 +458,10 @@ fn delivery(
     slot: &Slot,
     last_sent: Sequence,
 ) -> Delivery {
-    let (attempts, repeats) = match sequence == destination.checkpoint.next() {
-        true => (destination.attempts, destination.repeats),
-        false => (0, 0),
+    let (attempts, repeats) = if sequence == destination.checkpoint.next() {
+        (destination.attempts, destination.repeats)
+    } else {
+        (0, 0)
     };
     let skip = |reason| {
         let dead_letter = interface

@@ -370,9 +370,10 @@ impl Dispatcher {
                 self.end_leases(state, session, now);
                 continue;
             }
-            let reason = match worker.excused {
-                true => format!("worker {} lost its access", worker.name),
-                false => format!("worker {} went away", worker.name),
+            let reason = if worker.excused {
+                format!("worker {} lost its access", worker.name)
+            } else {
+                format!("worker {} went away", worker.name)
             };
             let held = self.held_by(session).into_iter();
             let waits = held
@@ -414,9 +415,10 @@ impl Dispatcher {
                 continue;
             }
             let overdue = held.work_until.is_some_and(|most| most <= now.cluster);
-            let reason = match overdue {
-                true => format!("worker {name} took longer than work_ms_max allows"),
-                false => format!("worker {name} did not report within its lease"),
+            let reason = if overdue {
+                format!("worker {name} took longer than work_ms_max allows")
+            } else {
+                format!("worker {name} did not report within its lease")
             };
             // A lease of what was cancelled or deleted ends even if the worker extends it.
             if current_turn(state, message) == Some(held.turn) {

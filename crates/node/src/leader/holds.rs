@@ -75,10 +75,7 @@ impl Holds {
         self.proposed.remove(&place);
         let counted = |reply: &Reply| matches!(reply, Reply::Resolved { .. });
         let went_on = matches!(result, Ok(replies) if replies.iter().any(counted));
-        let earliest = match went_on {
-            true => now,
-            false => now.after_ms(AGAIN_MS),
-        };
+        let earliest = if went_on { now } else { now.after_ms(AGAIN_MS) };
         self.look_from(state, place, earliest);
     }
 

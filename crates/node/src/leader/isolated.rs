@@ -150,13 +150,12 @@ impl Dispatcher {
             let ready = &mut self.queues[queue];
             let isolated = ready.next_isolated(&check, prefix, &after, &mut self.steps)?;
             let name = Arc::clone(&isolated.interface);
-            after = match self.assign_one(state, queue, &isolated, seen, now, others_first) {
-                true => (Cursor::At(name), isolated.message.sequence),
+            after = if self.assign_one(state, queue, &isolated, seen, now, others_first) {
+                (Cursor::At(name), isolated.message.sequence)
+            } else {
                 // The interface's other messages would find the same workers.
-                false => {
-                    in_vain += 1;
-                    (Cursor::After(name), Sequence::ZERO)
-                }
+                in_vain += 1;
+                (Cursor::After(name), Sequence::ZERO)
             };
         }
         Some(after)

@@ -260,9 +260,10 @@ impl ReadyQueues {
             let before = taken.messages.len();
             let is_due = poor >= POOR_TURNS;
             self.serve(check, interface, share, max, is_due, &mut taken);
-            poor = match taken.messages.len() == before {
-                true => poor + 1,
-                false => 0,
+            poor = if taken.messages.len() == before {
+                poor + 1
+            } else {
+                0
             };
         }
         taken

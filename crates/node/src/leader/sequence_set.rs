@@ -37,9 +37,10 @@ impl SequenceSet {
             self.others.insert(self.number, self.lowest);
             (self.number, self.lowest) = (number, 0);
         }
-        let word = match number == self.number {
-            true => &mut self.lowest,
-            false => self.others.entry(number).or_default(),
+        let word = if number == self.number {
+            &mut self.lowest
+        } else {
+            self.others.entry(number).or_default()
         };
         let is_new = *word & bit == 0;
         *word |= bit;
@@ -71,9 +72,10 @@ impl SequenceSet {
 
     pub(crate) fn contains(&self, sequence: Sequence) -> bool {
         let (number, bit) = place_of(sequence);
-        let word = match number == self.number {
-            true => Some(&self.lowest),
-            false => self.others.get(&number),
+        let word = if number == self.number {
+            Some(&self.lowest)
+        } else {
+            self.others.get(&number)
         };
         word.is_some_and(|word| word & bit != 0)
     }

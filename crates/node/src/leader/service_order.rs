@@ -40,9 +40,10 @@ impl ServiceOrder {
     /// Removes the interface with this place.
     pub(super) fn remove(&mut self, place: u64) {
         let first = self.places.front().map(|(first, _)| *first);
-        let at = match first == Some(place) {
-            true => 0,
-            false => self.places.partition_point(|(there, _)| *there < place),
+        let at = if first == Some(place) {
+            0
+        } else {
+            self.places.partition_point(|(there, _)| *there < place)
         };
         if let Some((there, id)) = self.places.get_mut(at)
             && *there == place

@@ -88,9 +88,10 @@ impl Subscriptions {
 
     /// The time from which [`Self::pop_silent`] may return something.
     pub(super) fn next(&self, now: Instant) -> Option<Instant> {
-        match self.silent.is_empty() {
-            true => self.deadlines.next(),
-            false => Some(now),
+        if self.silent.is_empty() {
+            self.deadlines.next()
+        } else {
+            Some(now)
         }
     }
 }

@@ -18,9 +18,10 @@ const HASH_WITHIN: Duration = Duration::from_secs(60);
 impl Membership {
     /// Status of the cluster as this node knows it.
     pub async fn status(&self, with_state_hash: bool) -> v1::GetClusterStatusResponse {
-        let hash = match with_state_hash {
-            true => self.state_hash().await,
-            false => None,
+        let hash = if with_state_hash {
+            self.state_hash().await
+        } else {
+            None
         };
         let leader_confirmed = self.leads(&self.metrics()) && self.is_confirmed().await;
         self.describe(leader_confirmed, hash)
@@ -114,9 +115,10 @@ impl Membership {
                 diverged_index: self.peers.divergence.diverged_index(*node_id).unwrap_or(0),
                 room: self.resources.of(*node_id).map(NodeResources::to_proto),
                 silent_ms: silent_for(*node_id, member).map(|time| time.as_millis() as u64),
-                feature_level_max: match *node_id == self.own_id() {
-                    true => SUPPORTED,
-                    false => levels.supported(*node_id).unwrap_or(0),
+                feature_level_max: if *node_id == self.own_id() {
+                    SUPPORTED
+                } else {
+                    levels.supported(*node_id).unwrap_or(0)
                 },
             }
         });

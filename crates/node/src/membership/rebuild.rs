@@ -36,12 +36,11 @@ impl Membership {
         let (metrics, node_id) = (self.settled().await?, request.node_id);
         let node = self.locate(&metrics, request).await?;
         let member = metrics.membership_config.get_node(&node_id);
-        let (storage_id, record) = match node_id == self.own_id() {
-            true => (self.identity.storage_id(), self.peers.rebuilding.record()),
-            false => {
-                let found = self.identify(&node).await?;
-                (found.name.storage_id, found.rebuild)
-            }
+        let (storage_id, record) = if node_id == self.own_id() {
+            (self.identity.storage_id(), self.peers.rebuilding.record())
+        } else {
+            let found = self.identify(&node).await?;
+            (found.name.storage_id, found.rebuild)
         };
         let cluster_id = self.identity.cluster_id().unwrap_or_default();
         let record = record.filter(|record| record.cluster_id == cluster_id);

@@ -26,9 +26,10 @@ ordo_server::metrics! {
 impl AccessMetrics {
     /// Counts a refusal, or one that is only logged.
     pub(crate) fn refused(&self, reason: Reason, is_enforced: bool) {
-        let counters = match is_enforced {
-            true => &self.denied,
-            false => &self.would_deny,
+        let counters = if is_enforced {
+            &self.denied
+        } else {
+            &self.would_deny
         };
         counters.get_or_create(&label_of(reason)).inc();
     }

@@ -454,9 +454,10 @@ impl Examination<'_> {
         }
         .due_ms(interface, view)?;
         if destination.holder.is_none() && destination.suspended_until <= view.cluster_time() {
-            let kind = match interface.destination_name(number).starts_with("shadow-") {
-                true => ProblemKind::ShadowUnread,
-                false => ProblemKind::NoConsumer,
+            let kind = if interface.destination_name(number).starts_with("shadow-") {
+                ProblemKind::ShadowUnread
+            } else {
+                ProblemKind::NoConsumer
             };
             return Some(Finding::new(kind, due_ms, waiting));
         }
@@ -613,8 +614,9 @@ fn failing_since(tries: &[Try], due_ms: u64, view: &LeaderView<'_>) -> Option<(P
         TryKind::Rejected | TryKind::Lost => return None,
     };
     let first_ms = view.time_ms(tries.first()?.at);
-    match tries.len() < TRIES_MAX {
-        true => Some((kind, first_ms)),
-        false => Some((kind, first_ms.min(due_ms))),
+    if tries.len() < TRIES_MAX {
+        Some((kind, first_ms))
+    } else {
+        Some((kind, first_ms.min(due_ms)))
     }
 }

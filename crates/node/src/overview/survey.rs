@@ -74,9 +74,10 @@ impl Survey {
 
     /// Adds the next interface by name.
     pub(crate) fn add(&mut self, interface: &Interface, view: &LeaderView<'_>) {
-        let groups_max = match self.findings < FINDINGS_MANY {
-            true => DEAD_LETTER_GROUPS_LISTED,
-            false => GROUPS_MIN,
+        let groups_max = if self.findings < FINDINGS_MANY {
+            DEAD_LETTER_GROUPS_LISTED
+        } else {
+            GROUPS_MIN
         };
         let row = Row::examine(
             interface,

@@ -425,10 +425,11 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             }
             bytes += proposal.bytes;
             listeners.push((proposal.commands.len(), proposal.listener));
-            match commands.is_empty() {
+            if commands.is_empty() {
                 // The entry takes over the first proposal's vector, so that a large proposal is not copied.
-                true => commands = proposal.commands,
-                false => commands.append(&mut proposal.commands),
+                commands = proposal.commands;
+            } else {
+                commands.append(&mut proposal.commands);
             }
         }
         if !listeners.is_empty() {
@@ -562,10 +563,11 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         };
         let mut replies = replies.into_iter();
         for (count, listener) in sent.listeners {
-            let own: Vec<Reply> = match count == replies.len() {
+            let own: Vec<Reply> = if count == replies.len() {
                 // A single listener gets its replies without a copy.
-                true => std::mem::take(&mut replies).collect(),
-                false => replies.by_ref().take(count).collect(),
+                std::mem::take(&mut replies).collect()
+            } else {
+                replies.by_ref().take(count).collect()
             };
             assert_eq!(own.len(), count, "apply answers every command");
             self.notify(listener, Ok(own));
@@ -615,9 +617,10 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         // Reading the clock advances it. It counts at most one second per reading, so every tick must read it.
         let _ = clock.now();
         // Time in which the cluster may have had no leader, or another one, must not count.
-        match open && self.shared.quorum.is_valid() {
-            true => clock.resume(),
-            false => clock.stop(),
+        if open && self.shared.quorum.is_valid() {
+            clock.resume();
+        } else {
+            clock.stop();
         }
         let idle = self.last_entry.elapsed();
         // The next leader resumes from the last cluster time in the log, so an idle leader records the time in empty

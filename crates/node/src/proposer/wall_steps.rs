@@ -102,9 +102,10 @@ impl WallTimes {
                 .max()
                 .unwrap_or(self.began_ms),
         };
-        match self.follows_back {
-            true => translated_ms,
-            false => translated_ms.max(at_ms),
+        if self.follows_back {
+            translated_ms
+        } else {
+            translated_ms.max(at_ms)
         }
     }
 }

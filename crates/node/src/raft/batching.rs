@@ -122,9 +122,10 @@ impl Follower {
             return;
         }
         progress.acknowledged = index;
-        progress.unneeded = match (index..=index + LAG_MAX).contains(&progress.committed) {
-            true => progress.unneeded.saturating_add(1),
-            false => 0,
+        progress.unneeded = if (index..=index + LAG_MAX).contains(&progress.committed) {
+            progress.unneeded.saturating_add(1)
+        } else {
+            0
         };
         if progress.unneeded >= UNNEEDED_MIN
             && progress.batches_left.is_none()

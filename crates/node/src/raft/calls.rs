@@ -309,9 +309,10 @@ pub(crate) async fn identify(
     let mut client = over(channel(dialer, node_id, address, None)?);
     let call = client.identify(Request::new(proto::IdentifyRequest {}));
     let response = within(CALL_TIMEOUT, call).await?.into_inner();
-    let cluster_id = match response.cluster_id.is_empty() {
-        true => None,
-        false => Some(convert::uuid(&response.cluster_id)?),
+    let cluster_id = if response.cluster_id.is_empty() {
+        None
+    } else {
+        Some(convert::uuid(&response.cluster_id)?)
     };
     Ok(Identified {
         name: NodeName {

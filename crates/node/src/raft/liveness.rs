@@ -244,9 +244,12 @@ impl Liveness {
 
     /// Notes whether a large request has arrived at a node, be it a probe or an append.
     pub(crate) fn sent_large(&self, node_id: u64, has_arrived: bool) {
-        self.update(node_id, |link| match has_arrived {
-            true => (link.large_at, link.large_failures) = (Some(Instant::now()), 0),
-            false => link.large_failures = link.large_failures.saturating_add(1),
+        self.update(node_id, |link| {
+            if has_arrived {
+                (link.large_at, link.large_failures) = (Some(Instant::now()), 0);
+            } else {
+                link.large_failures = link.large_failures.saturating_add(1);
+            }
         });
     }
 

@@ -204,9 +204,10 @@ impl PeerLink {
         let supports = self.peers.levels.check(self.to.node_id);
         supports.map_err(unsupported)?;
         let request = self.request(message)?;
-        Ok(match self.peers.is_member() {
-            true => as_member(request),
-            false => request,
+        Ok(if self.peers.is_member() {
+            as_member(request)
+        } else {
+            request
         })
     }
 

@@ -185,14 +185,13 @@ impl PeerService {
             let installed = raft.install_full_snapshot(vote, snapshot).await;
             let voted = installed.map_err(stopped)?.vote;
             peers.divergence.want_comparison();
-            match voted == vote {
-                true => tracing::info!(log_index, "the snapshot is installed"),
-                false => {
-                    tracing::info!(
-                        log_index,
-                        "the snapshot is discarded: its sender is no longer the leader"
-                    )
-                }
+            if voted == vote {
+                tracing::info!(log_index, "the snapshot is installed");
+            } else {
+                tracing::info!(
+                    log_index,
+                    "the snapshot is discarded: its sender is no longer the leader"
+                )
             }
             Ok(convert::vote_to_proto(&voted))
         };

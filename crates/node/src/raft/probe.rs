@@ -27,19 +27,20 @@ pub(crate) async fn probe(
     member: &Member,
     is_large: bool,
 ) -> Result<Option<ProbeResponse>, Status> {
-    let (purpose, call, base, padding) = match is_large {
-        true => (
+    let (purpose, call, base, padding) = if is_large {
+        (
             Purpose::LargeProbe,
             Call::LargeProbe,
             LARGE_PROBE_EVERY,
             &PADDING[..],
-        ),
-        false => (
+        )
+    } else {
+        (
             Purpose::Heartbeat,
             Call::SmallProbe,
             SMALL_PROBE_EVERY,
             &[][..],
-        ),
+        )
     };
     let to = NodeName::of_member(node_id, member);
     let padding = Bytes::from_static(padding);

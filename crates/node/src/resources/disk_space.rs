@@ -155,9 +155,10 @@ impl Space {
 
     /// Bytes of entries that a follower may take.
     fn entry_allowance(&self, is_needed: bool) -> u64 {
-        match is_needed {
-            true => self.allowance_beside(self.limits.segment),
-            false => self.allowance_beside_compaction(1),
+        if is_needed {
+            self.allowance_beside(self.limits.segment)
+        } else {
+            self.allowance_beside_compaction(1)
         }
     }
 }

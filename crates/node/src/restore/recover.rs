@@ -242,13 +242,14 @@ fn check_trust(node: &StoppedNode, options: &Options) -> Result<Option<String>, 
         return Ok(None);
     };
     let text = format!("node {} {why}, so its state may be wrong", node.node_id);
-    match options.allow_diverged {
-        true => Ok(Some(format!(
+    if options.allow_diverged {
+        Ok(Some(format!(
             "{text}, and so may that of the new cluster; check its interfaces before you release them"
-        ))),
-        false => Err(RestoreError::Conflict(format!(
+        )))
+    } else {
+        Err(RestoreError::Conflict(format!(
             "{text}. Recover another node, or use `ordo restore`. If neither is possible, add --allow-diverged"
-        ))),
+        )))
     }
 }
 

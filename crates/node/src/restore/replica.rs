@@ -125,9 +125,10 @@ impl Replica {
         let has_panicked = self.thread.is_some_and(|thread| thread.join().is_err());
         let value = result?;
         stopped.map_err(RestoreError::storage)?;
-        match has_panicked {
-            true => Err(RestoreError::storage("the state machine panicked")),
-            false => Ok(value),
+        if has_panicked {
+            Err(RestoreError::storage("the state machine panicked"))
+        } else {
+            Ok(value)
         }
     }
 }

@@ -147,9 +147,10 @@ struct Only(Vec<String>);
 
 impl Dial for Only {
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
-        match self.0.iter().any(|own| own == address) {
-            true => TcpDial.dial(address),
-            false => Box::pin(async { Err(io::ErrorKind::ConnectionRefused.into()) }),
+        if self.0.iter().any(|own| own == address) {
+            TcpDial.dial(address)
+        } else {
+            Box::pin(async { Err(io::ErrorKind::ConnectionRefused.into()) })
         }
     }
 }

@@ -50,9 +50,10 @@ impl Watch {
 
     /// Fails if the operation has to stop.
     pub(super) fn check(&self) -> Result<(), RestoreError> {
-        match self.stop.is_cancelled() {
-            true => Err(RestoreError::Stopped),
-            false => Ok(()),
+        if self.stop.is_cancelled() {
+            Err(RestoreError::Stopped)
+        } else {
+            Ok(())
         }
     }
 

@@ -90,8 +90,9 @@ impl Readiness {
 
 /// Accepts the name of a public service, or the empty name that stands for the whole node.
 fn check_service(request: &HealthCheckRequest) -> Result<(), Status> {
-    match request.service.is_empty() || SERVICES.contains(&request.service.as_str()) {
-        true => Ok(()),
-        false => Err(Status::not_found("service not registered")),
+    if request.service.is_empty() || SERVICES.contains(&request.service.as_str()) {
+        Ok(())
+    } else {
+        Err(Status::not_found("service not registered"))
     }
 }

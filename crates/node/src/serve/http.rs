@@ -135,9 +135,10 @@ impl Pages {
         gauges.storage_damaged.set(has(Kind::StorageDamaged));
         gauges.elections_at_risk.set(has(Kind::ElectionsAtRisk));
         let status = context.cluster.describe(true, None);
-        let voters = match status.leader_confirmed {
-            true => tolerance::assess(&status, &tolerance::Answers::new(), None, None),
-            false => tolerance::Assessment::default(),
+        let voters = if status.leader_confirmed {
+            tolerance::assess(&status, &tolerance::Answers::new(), None, None)
+        } else {
+            tolerance::Assessment::default()
         };
         gauges
             .tolerated_failures

@@ -60,9 +60,10 @@ pub(super) async fn run(context: Arc<Context>, log: Log, stop: CancellationToken
         rest_until: Instant::now(),
     };
     let work = async {
-        let mut eraser = match looks {
-            true => Eraser::open(&reclaimer.context).await,
-            false => None,
+        let mut eraser = if looks {
+            Eraser::open(&reclaimer.context).await
+        } else {
+            None
         };
         loop {
             tokio::select! {
@@ -175,9 +176,10 @@ impl Reclaimer {
         }
         // Nothing is compacted for an estimate that is out of date.
         let is_current = is_due || is_current;
-        let space = match is_due || space.is_short() {
-            true => self.space().await?,
-            false => space,
+        let space = if is_due || space.is_short() {
+            self.space().await?
+        } else {
+            space
         };
         let ranges = self.estimate.as_ref().map_or(&[][..], |it| &it.ranges);
         let (ranges, gain) = worth_compacting(ranges, &space, is_quiet);
@@ -319,18 +321,20 @@ impl Reclaimer {
             return Err(Failure::new(Reason::NodeFull, text));
         }
         let space = self.space().await?;
-        match space.free >= space.flush_needs() {
-            true => Ok(()),
-            false => Err(no_space("flush", space.flush_needs(), &space)),
+        if space.free >= space.flush_needs() {
+            Ok(())
+        } else {
+            Err(no_space("flush", space.flush_needs(), &space))
         }
     }
 
     /// A follower that is short of disk space may have stopped taking the entries of a backlog. Once a leader's state
     /// has shrunk, the follower can take that instead, and it is offered only when the log no longer has the entries.
     async fn help_followers(&self) -> Result<(), Failure> {
-        match self.context.raft.is_leader() && self.context.resources.another_lacks_disk() {
-            true => self.truncate_log(Unarchived::Purge).await,
-            false => Ok(()),
+        if self.context.raft.is_leader() && self.context.resources.another_lacks_disk() {
+            self.truncate_log(Unarchived::Purge).await
+        } else {
+            Ok(())
         }
     }
 
@@ -415,9 +419,12 @@ fn worth_compacting(
     is_quiet: bool,
 ) -> (Vec<KeyRange>, u64) {
     // Compressing live rows is worth it only for lack of space: most of them are deleted soon.
-    let kept = |range: &RangeEstimate| match space.is_short() {
-        true => range.live_bytes,
-        false => range.live_bytes + range.compressible_bytes,
+    let kept = |range: &RangeEstimate| {
+        if space.is_short() {
+            range.live_bytes
+        } else {
+            range.live_bytes + range.compressible_bytes
+        }
     };
     let all_bytes: u64 = ranges.iter().map(|range| range.bytes).sum();
     // A row at the edge of a range may be counted for its neighbour. Such errors cancel out in the total.
@@ -447,9 +454,10 @@ fn worth_compacting(
     // However small a range is, whole files are rewritten for it. Each flushed file spans all keys, including the one
     // that brings the latest deletions, so the level below those is rewritten too.
     let rewritten_per_gain = if space.is_short() { 16 } else { 4 };
-    match gain >= all_bytes.min(REWRITTEN_BYTES_MAX) / rewritten_per_gain {
-        true => (joined, gain),
-        false => (Vec::new(), 0),
+    if gain >= all_bytes.min(REWRITTEN_BYTES_MAX) / rewritten_per_gain {
+        (joined, gain)
+    } else {
+        (Vec::new(), 0)
     }
 }
 

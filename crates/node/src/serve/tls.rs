@@ -109,9 +109,10 @@ async fn try_members(context: &Context) {
         for (removed, _) in failures.extract_if(.., |node_id, _| !members.contains_key(node_id)) {
             dialer.forget(removed);
         }
-        match tried_at.elapsed() >= TRY_EVERY {
-            true => tried_at = Instant::now(),
-            false => members.retain(|node_id, _| failures.contains_key(node_id)),
+        if tried_at.elapsed() >= TRY_EVERY {
+            tried_at = Instant::now();
+        } else {
+            members.retain(|node_id, _| failures.contains_key(node_id));
         }
         let trials = members
             .iter()

@@ -393,9 +393,10 @@ fn unmatched(grant: &RoleGrant, with_prefix: u64) -> Failure {
             format!("a destination {part:?}"),
         ),
     };
-    let within = match with_prefix > 0 && !prefix.is_empty() {
-        true => format!(" with the prefix {prefix:?}"),
-        false => String::new(),
+    let within = if with_prefix > 0 && !prefix.is_empty() {
+        format!(" with the prefix {prefix:?}")
+    } else {
+        String::new()
     };
     let text = format!(
         "the grant matches nothing: no interface{within} has {what}; correct it, or pass --allow-unmatched"

@@ -305,13 +305,12 @@ impl Watcher {
     /// Ends the stream if this node has joined a restored cluster since it began: its cursor has to be checked again.
     async fn check_incarnation(&self) -> Result<(), Failure> {
         let context = &self.context;
-        let incarnation = match self.began_empty {
+        let incarnation = if self.began_empty {
             // The store has the events of a snapshot before the machine has loaded its state.
-            true => {
-                let asked = context.machine.query(|view| view.state.incarnation());
-                asked.await.map_err(|_| stopped(context))?
-            }
-            false => context.gate.restores.incarnation(),
+            let asked = context.machine.query(|view| view.state.incarnation());
+            asked.await.map_err(|_| stopped(context))?
+        } else {
+            context.gate.restores.incarnation()
         };
         if incarnation == self.place.next.incarnation {
             return Ok(());
@@ -343,12 +342,11 @@ impl Watcher {
         };
         // Whoever follows the log reads what was written a moment ago, and is in memory. Others may wait for the disk.
         let follows = behind.index.saturating_sub(row.index) <= ROWS as u64;
-        let found = match follows {
-            true => look(&context.store),
-            false => {
-                let found = context.read_store(look).await;
-                found.ok_or_else(|| stopped(context))?
-            }
+        let found = if follows {
+            look(&context.store)
+        } else {
+            let found = context.read_store(look).await;
+            found.ok_or_else(|| stopped(context))?
         };
         let (rows, from) =
             found.map_err(|error| Failure::new(Reason::Unspecified, error.to_string()))?;

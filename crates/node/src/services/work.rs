@@ -303,13 +303,12 @@ impl Pump {
         }
         if !frame.reports.is_empty() {
             self.wait_for_disk(&frame.reports, responses).await?;
-            let denied = match is_checked {
-                true => {
-                    self.sent
-                        .check_reports(&self.stream, &frame.reports)
-                        .await?
-                }
-                false => Denied::new(),
+            let denied = if is_checked {
+                self.sent
+                    .check_reports(&self.stream, &frame.reports)
+                    .await?
+            } else {
+                Denied::new()
             };
             let (reports, commands) =
                 Reports::check(&self.stream, &mut frame.reports, denied).await?;

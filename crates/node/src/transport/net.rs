@@ -173,9 +173,10 @@ impl Listening {
         let mut id = 0;
         let connections = accepted.map(move |(io, session, address, permit)| {
             id += 1;
-            let counted = match session.is_tls {
-                true => &security.open_tls,
-                false => &security.open_plaintext,
+            let counted = if session.is_tls {
+                &security.open_tls
+            } else {
+                &security.open_plaintext
             };
             Ok(Connection {
                 io,
@@ -387,9 +388,10 @@ impl Connection {
     fn overdue(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         loop {
             ready!(self.look.as_mut().poll(cx));
-            let idle = match self.full.load(Ordering::Relaxed) {
-                true => IDLE_WHEN_FULL,
-                false => IDLE,
+            let idle = if self.full.load(Ordering::Relaxed) {
+                IDLE_WHEN_FULL
+            } else {
+                IDLE
             };
             let why = if self.hello > 0 {
                 "the client connected and sent nothing"

@@ -209,14 +209,15 @@ async fn handshake(
             within.as_millis()
         ),
     })??;
-    match certificate.has_name(name) {
-        true => Ok(io),
-        false => Err(HandshakeError {
+    if certificate.has_name(name) {
+        Ok(io)
+    } else {
+        Err(HandshakeError {
             cause: Cause::WrongName,
             text: format!(
                 "wrong name: the other end's certificate matches {name:?} only by a wildcard"
             ),
-        }),
+        })
     }
 }
 

@@ -83,9 +83,10 @@ pub(crate) fn public(path: &str) -> Rule {
 /// The rules of the service for other nodes. Only a leader that has named cluster and node may send long messages.
 pub(crate) fn peer(path: &str) -> Rule {
     let long = path.ends_with("/Append") || path.ends_with("/InstallSnapshot");
-    let bytes_max = match long {
-        true => PEER_MESSAGE_BYTES_MAX,
-        false => CALL_BYTES_MAX,
+    let bytes_max = if long {
+        PEER_MESSAGE_BYTES_MAX
+    } else {
+        CALL_BYTES_MAX
     };
     Rule {
         bytes_max,

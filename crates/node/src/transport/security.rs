@@ -112,9 +112,10 @@ impl Security {
             });
             let own = files.certificate.and_then(|it| {
                 let when = expiry(it.not_after_ms, wall_ms)?;
-                let kind = match it.not_after_ms < wall_ms {
-                    true => Kind::CertificateExpired,
-                    false => Kind::Certificate,
+                let kind = if it.not_after_ms < wall_ms {
+                    Kind::CertificateExpired
+                } else {
+                    Kind::Certificate
                 };
                 Some((format!("the certificate {when}; replace its file"), kind))
             });

@@ -83,9 +83,10 @@ impl AccessActor {
     async fn use_token(&self, name: &str, random: &mut StdRng) {
         let identity = &format!("token:{name}");
         let expires_soon = random.random_ratio(1, 3);
-        let valid_for = match expires_soon {
-            true => between(random, Duration::from_secs(2), Duration::from_secs(6)),
-            false => LONG_VALIDITY,
+        let valid_for = if expires_soon {
+            between(random, Duration::from_secs(2), Duration::from_secs(6))
+        } else {
+            LONG_VALIDITY
         };
         let Some(secret) = &self.create(name, identity, valid_for).await else {
             return;

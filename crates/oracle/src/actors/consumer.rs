@@ -76,9 +76,10 @@ impl ConsumerPlan {
             leaves_when_idle: false,
             rejects_late_until: None,
             keeps_position: random.random_bool(0.3),
-            credits: match random.random_bool(0.5) {
-                true => 0,
-                false => random.random_range(1..200),
+            credits: if random.random_bool(0.5) {
+                0
+            } else {
+                random.random_range(1..200)
             },
         }
     }
@@ -181,9 +182,10 @@ struct Server {
 impl Server {
     async fn run(mut self, mut subscription: Subscription, leave: CancellationToken) {
         loop {
-            let gather = match self.plan.leaves_when_idle && self.epoch > 0 {
-                true => IDLE,
-                false => GATHER,
+            let gather = if self.plan.leaves_when_idle && self.epoch > 0 {
+                IDLE
+            } else {
+                GATHER
             };
             let next = tokio::select! {
                 biased;
@@ -210,9 +212,10 @@ impl Server {
     ) {
         self.note(subscription, &delivery);
         let stalls = self.random.random_range(0..1000) < self.plan.stalls;
-        let time = match stalls {
-            true => self.plan.stall,
-            false => about(&mut self.random, self.plan.pace),
+        let time = if stalls {
+            self.plan.stall
+        } else {
+            about(&mut self.random, self.plan.pace)
         };
         if !time.is_zero() {
             paused(time, leave).await;

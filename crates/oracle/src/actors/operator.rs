@@ -160,12 +160,13 @@ async fn resolve(
     dead_letter: &DeadLetter,
     random: &mut StdRng,
 ) {
-    let action = match random.random_range(0..100) < plan.discard_percent {
-        true => OperatorAction::Discard,
-        false => OperatorAction::Redrive {
+    let action = if random.random_range(0..100) < plan.discard_percent {
+        OperatorAction::Discard
+    } else {
+        OperatorAction::Redrive {
             in_place_only: random.random_range(0..100) < plan.in_place_percent,
             from_original: random.random_bool(0.3),
-        },
+        }
     };
     let (sequence, destination) = (dead_letter.sequence, dead_letter.destination.as_str());
     let resolved = async {
@@ -302,10 +303,11 @@ async fn cancel_one(operator: &Operator<'_>, interface: &Name, random: &mut StdR
     let Ok(there) = operator.admin.get_interface(interface).await else {
         return false;
     };
-    let destination = match random.random_bool(0.5) {
-        true => None,
+    let destination = if random.random_bool(0.5) {
+        None
+    } else {
         // A watch reports the cancellation of a parked message beside its skip marker, and the checks expect one outcome.
-        false => there.destinations.first().filter(|it| it.held_keys == 0),
+        there.destinations.first().filter(|it| it.held_keys == 0)
     };
     let (name, after, through) = match destination {
         None => ("", there.watermark, there.last_sequence),

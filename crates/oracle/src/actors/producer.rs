@@ -64,13 +64,12 @@ impl ProducerPlan {
             repeats: random.random_range(0..100),
             conflicts: random.random_range(0..50),
             numbered,
-            keys: match random.random_bool(0.6) {
-                true => {
-                    // Some messages each: whenever the hold of a key ends, all of them get new sequences.
-                    let of_each = random.random_range(3..15) * interfaces.len().max(1) as u64;
-                    u32::try_from(messages / of_each).unwrap_or(u32::MAX).max(1)
-                }
-                false => 0,
+            keys: if random.random_bool(0.6) {
+                // Some messages each: whenever the hold of a key ends, all of them get new sequences.
+                let of_each = random.random_range(3..15) * interfaces.len().max(1) as u64;
+                u32::try_from(messages / of_each).unwrap_or(u32::MAX).max(1)
+            } else {
+                0
             },
             gives_up: !numbered && random.random_bool(0.3),
             unanswered_max: 1 << random.random_range(0..9),
@@ -181,9 +180,10 @@ impl Run<'_> {
         }
         if self.chance(plan.conflicts) {
             let mut other = self.any_known(index);
-            match plan.numbered {
-                true => other.message_id = self.uuid(),
-                false => other.payload = script.payload(bytes, &mut self.random),
+            if plan.numbered {
+                other.message_id = self.uuid();
+            } else {
+                other.payload = script.payload(bytes, &mut self.random);
             }
             self.send(index, &other, None).await;
         }
@@ -193,9 +193,10 @@ impl Run<'_> {
     /// it.
     fn any_known(&mut self, index: usize) -> Known {
         let recent = &self.interfaces[index].recent;
-        let index = match self.plan.numbered {
-            true => recent.len() - 1,
-            false => self.random.random_range(0..recent.len()),
+        let index = if self.plan.numbered {
+            recent.len() - 1
+        } else {
+            self.random.random_range(0..recent.len())
         };
         recent[index].clone()
     }

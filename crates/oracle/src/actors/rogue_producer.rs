@@ -153,9 +153,10 @@ impl Run<'_> {
             return End::Cut;
         }
         loop {
-            let fresh = match self.unanswered.len() < self.plan.unanswered_max {
-                true => self.fresh(),
-                false => Vec::new(),
+            let fresh = if self.unanswered.len() < self.plan.unanswered_max {
+                self.fresh()
+            } else {
+                Vec::new()
             };
             let (sent, idle) = (!fresh.is_empty(), self.unanswered.is_empty());
             if sent {

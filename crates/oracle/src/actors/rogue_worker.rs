@@ -239,9 +239,10 @@ impl Life<'_> {
             // Never reports.
             _ => return Vec::new(),
         }
-        match self.random.random_bool(0.5) {
-            true => vec![right, wrong],
-            false => vec![wrong, right],
+        if self.random.random_bool(0.5) {
+            vec![right, wrong]
+        } else {
+            vec![wrong, right]
         }
     }
 

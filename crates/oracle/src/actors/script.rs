@@ -165,9 +165,12 @@ impl ScriptOdds {
 
     /// Draws odds, some of them zero and some high.
     pub fn draw(random: &mut StdRng) -> Self {
-        let mut odds = |max: u16| match random.random_bool(0.4) {
-            true => 0,
-            false => random.random_range(0..=max),
+        let mut odds = |max: u16| {
+            if random.random_bool(0.4) {
+                0
+            } else {
+                random.random_range(0..=max)
+            }
         };
         Self {
             retry: odds(200),
@@ -203,9 +206,12 @@ impl Script {
                 }
                 _ => End::Complete,
             };
-            let mut some = |wanted| match wanted {
-                true => random.random_range(1..=3),
-                false => 0,
+            let mut some = |wanted| {
+                if wanted {
+                    random.random_range(1..=3)
+                } else {
+                    0
+                }
             };
             let (retries, deferrals) = (some(retries), some(defers));
             let key = keys.then(|| some(true));
@@ -221,9 +227,10 @@ impl Script {
             }
         }
         for destination in &shape.destinations {
-            let retries = match random.random_range(0..1000) < odds.delivery_retry {
-                true => random.random_range(1..=3),
-                false => 0,
+            let retries = if random.random_range(0..1000) < odds.delivery_retry {
+                random.random_range(1..=3)
+            } else {
+                0
             };
             let reject = random.random_range(0..1000) < odds.delivery_reject;
             let at = AtDestination { retries, reject };

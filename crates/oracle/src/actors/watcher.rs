@@ -90,9 +90,10 @@ pub async fn watch(
     let mut random = StdRng::seed_from_u64(plan.seed);
     while !stop.is_cancelled() {
         let place = bookmark.place().clone();
-        let after = match random.random_bool(0.5) {
-            true => place.event,
-            false => place.watch,
+        let after = if random.random_bool(0.5) {
+            place.event
+        } else {
+            place.watch
         };
         let life = Lives::length(Some(&plan.lives), &mut random);
         let watching = listen(&cluster, &event_log, &plan.prefix, &after, &bookmark);

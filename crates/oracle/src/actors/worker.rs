@@ -102,9 +102,10 @@ pub async fn work(
             .interface_prefix(&plan.interface_prefix)
             .concurrency(plan.concurrency)
             .drain_max(plan.drain_max)
-            .extend_max(match plan.extends {
-                true => Duration::MAX,
-                false => Duration::ZERO,
+            .extend_max(if plan.extends {
+                Duration::MAX
+            } else {
+                Duration::ZERO
             });
         for stage in &plan.stages {
             let (shared, event_log) = (Arc::clone(&shared), event_log.clone());
@@ -167,24 +168,26 @@ async fn handle(plan: Arc<WorkerPlan>, event_log: EventLog, assignment: Assignme
     let mut random = StdRng::seed_from_u64(seed);
     let outages = plan.outages.as_ref();
     let is_down = outages.is_some_and(|outages| outages.is_on(&stage, event_log.now()));
-    let time = match slow {
-        true => plan.slow,
-        false => about(&mut random, plan.pace),
+    let time = if slow {
+        plan.slow
+    } else {
+        about(&mut random, plan.pace)
     };
     if !time.is_zero() {
         tokio::time::sleep(time).await;
     }
     // What began before an outage may be done in the middle of it, and what ran into it reports that later.
-    let work = match is_down {
-        true => Work::Unavailable {
+    let work = if is_down {
+        Work::Unavailable {
             after: about(&mut random, PAUSE),
-        },
-        false => Script::work(
+        }
+    } else {
+        Script::work(
             assignment.payload(),
             &stage,
             assignment.attempts(),
             deferrals,
-        ),
+        )
     };
     let kind = work.kind();
     raw_work::give_key(&event_log, &interface, sequence, &work);

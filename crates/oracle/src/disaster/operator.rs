@@ -21,9 +21,10 @@ impl Drill {
             sender.rewind(loss)?;
             if let Some(ahead) = self.inspect(&sender.interface).await? {
                 // Resent messages get their old sequences unless others overtake them.
-                let through = match sender.is_overtaken {
-                    true => ahead.through_sequence,
-                    false => ahead.sequence,
+                let through = if sender.is_overtaken {
+                    ahead.through_sequence
+                } else {
+                    ahead.sequence
                 };
                 decisions.push((sender.interface.clone(), through));
             }
@@ -49,13 +50,14 @@ impl Drill {
     async fn inspect(&self, name: &Name) -> Result<Option<ReceiverAhead>, DrillError> {
         let interface = retry(&self.plan, "waiting for a receiver", || async {
             let interface = self.interface(name).await?;
-            match interface
+            if interface
                 .destinations
                 .iter()
                 .any(|it| !it.holder.is_empty())
             {
-                true => Ok(interface),
-                false => Err(format!("{interface:?}")),
+                Ok(interface)
+            } else {
+                Err(format!("{interface:?}"))
             }
         })
         .await?;

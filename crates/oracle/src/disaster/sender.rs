@@ -77,9 +77,10 @@ impl Sender {
     /// Sends new messages until `stop`.
     pub(super) async fn run(mut self, stop: CancellationToken) -> Self {
         loop {
-            let pause = match self.send_next().await {
-                true => about(&mut self.random, self.pace),
-                false => RETRY_PAUSE,
+            let pause = if self.send_next().await {
+                about(&mut self.random, self.pace)
+            } else {
+                RETRY_PAUSE
             };
             if !paused(pause, &stop).await {
                 return self;
@@ -142,9 +143,10 @@ impl Sender {
         let mut newest_first = self.messages[..kept].iter().rev();
         let number = newest_first.find_map(|message| message.producer_sequence);
         let reported = loss.producers.iter().find(|it| &*it.name == PRODUCER);
-        match reported.map(|producer| producer.last_number) == number {
-            true => Ok(kept),
-            false => Err(format!("{loss:?} should have the last number {number:?}")),
+        if reported.map(|producer| producer.last_number) == number {
+            Ok(kept)
+        } else {
+            Err(format!("{loss:?} should have the last number {number:?}"))
         }
     }
 

@@ -166,9 +166,10 @@ impl InterfaceHistory<'_> {
         }
         let mut left = self.calls_of(sent_as).to_vec();
         left.retain(|call| !calls.contains(call));
-        match left.is_empty() {
-            true => self.sends_of.remove(sent_as),
-            false => self.sends_of.insert(*sent_as, left),
+        if left.is_empty() {
+            self.sends_of.remove(sent_as);
+        } else {
+            self.sends_of.insert(*sent_as, left);
         };
         self.sends_of.entry(id).or_default().extend(calls);
     }

@@ -291,9 +291,10 @@ impl<'h> Index<'h> {
             }
             _ => return Err(format!("call {call} is answered as another kind of call")),
         };
-        match first {
-            true => Ok(()),
-            false => Err(format!("call {call} is answered twice")),
+        if first {
+            Ok(())
+        } else {
+            Err(format!("call {call} is answered twice"))
         }
     }
 

@@ -191,9 +191,10 @@ fn a_message_that_overtakes_one_of_its_key_is_found() {
             sequence: 3,
             key: KEY,
         };
-        let scenario = match given_late {
-            true => scenario.tell("w", keyed),
-            false => scenario,
+        let scenario = if given_late {
+            scenario.tell("w", keyed)
+        } else {
+            scenario
         };
         tells(scenario.completes(3, 1).tell("c", body), 3, 1, KEY)
     };

@@ -258,8 +258,9 @@ fn bounds(range: &RangeInclusive<u64>) -> String {
 /// A key as a TOML file spells it, quoted where necessary.
 fn quoted(key: &str) -> String {
     let bare = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
-    match !key.is_empty() && key.chars().all(bare) {
-        true => key.to_owned(),
-        false => format!("{key:?}"),
+    if !key.is_empty() && key.chars().all(bare) {
+        key.to_owned()
+    } else {
+        format!("{key:?}")
     }
 }

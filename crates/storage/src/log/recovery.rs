@@ -481,9 +481,10 @@ impl Found {
     /// For example, if the last batch ends at offset 16384 and its marker is 8192, the bytes `8192..16384` are
     /// rewritten.
     fn write_again(&self, active: &Segment) -> Result<(), LogError> {
-        let from = match self.marker.segment == active.number {
-            true => self.marker.offset,
-            false => BLOCK,
+        let from = if self.marker.segment == active.number {
+            self.marker.offset
+        } else {
+            BLOCK
         };
         let length = self.end.saturating_sub(from);
         let mut unsynced =

@@ -34,13 +34,15 @@ impl Log {
             return MetaFile::read(disk).map(|_| None);
         };
         let (name, number) = (&segment.name, segment.number);
-        let offset = match number == cursor.segment {
-            true => cursor.offset,
-            false => 0,
+        let offset = if number == cursor.segment {
+            cursor.offset
+        } else {
+            0
         };
-        let end = match number == written.segment {
-            true => written.offset,
-            false => segment.end(),
+        let end = if number == written.segment {
+            written.offset
+        } else {
+            segment.end()
         };
         let file = disk.open(name).map_err(LogError::io("open", name))?;
         let read = |bytes: u64| {

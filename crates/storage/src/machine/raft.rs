@@ -59,9 +59,10 @@ impl<E: Send + 'static> RaftStateMachine<TypeConfig> for Machine<E> {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder<E>> {
-        match !force && self.store.snapshots().next_waits() {
-            true => None,
-            false => Some(self.get_snapshot_builder().await),
+        if !force && self.store.snapshots().next_waits() {
+            None
+        } else {
+            Some(self.get_snapshot_builder().await)
         }
     }
 

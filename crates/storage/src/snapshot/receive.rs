@@ -371,9 +371,10 @@ fn durable(path: &Path, synced: Result<(), StoreError>) -> Result<(), StoreError
 
 /// Removes whatever is at `path`.
 fn remove(path: &Path) -> Result<(), StoreError> {
-    match path.is_dir() {
-        true => remove_directory(path),
-        false => remove_file(path),
+    if path.is_dir() {
+        remove_directory(path)
+    } else {
+        remove_file(path)
     }
 }
 

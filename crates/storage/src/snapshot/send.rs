@@ -129,9 +129,10 @@ impl SnapshotReader {
             let place = place.ok_or_else(|| {
                 StoreError::Transfer(format!("the receiver has {bytes} bytes of {file:?}"))
             })?;
-            match *bytes == self.rest[place].bytes {
-                true => drop(self.rest.remove(place)),
-                false => self.rest[place].held = *bytes,
+            if *bytes == self.rest[place].bytes {
+                drop(self.rest.remove(place));
+            } else {
+                self.rest[place].held = *bytes;
             }
         }
         Ok(())

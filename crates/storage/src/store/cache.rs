@@ -191,9 +191,10 @@ impl BodyCache {
             Some(place) => header_bytes(&there.headers.remove(place).1),
             None => 0,
         };
-        let after = match headers.is_empty() {
-            true => 0,
-            false => header_bytes(&headers),
+        let after = if headers.is_empty() {
+            0
+        } else {
+            header_bytes(&headers)
         };
         if !headers.is_empty() {
             let place = there.headers.partition_point(|(number, _)| *number < row);
@@ -256,10 +257,7 @@ impl BodyCache {
 }
 
 const fn bit(row: u8) -> u64 {
-    match row < 64 {
-        true => 1 << row,
-        false => 0,
-    }
+    if row < 64 { 1 << row } else { 0 }
 }
 
 fn header_bytes(headers: &[Header]) -> usize {

@@ -402,9 +402,10 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
         },
         PAYLOAD => {
             let body = BodyId::of(rest.sequence()?);
-            match rest.0.is_empty() {
-                true => Key::Payload(id, body),
-                false => Key::Payload(id, rest.edit_of(body)?),
+            if rest.0.is_empty() {
+                Key::Payload(id, body)
+            } else {
+                Key::Payload(id, rest.edit_of(body)?)
             }
         }
         HEADERS => {

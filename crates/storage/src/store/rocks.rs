@@ -392,9 +392,10 @@ impl Engine for RocksEngine {
 
     fn compaction_bytes(&self, live_bytes: u64) -> u64 {
         // Listing the files is not worth it where it changes little.
-        match live_bytes > compaction::COMPACTION_BYTES_MAX {
-            true => live_bytes.min(self.largest_compaction()),
-            false => live_bytes,
+        if live_bytes > compaction::COMPACTION_BYTES_MAX {
+            live_bytes.min(self.largest_compaction())
+        } else {
+            live_bytes
         }
     }
 
@@ -449,12 +450,13 @@ fn has_length_of(path: &Path, file: &LiveFile) -> bool {
 
 fn check_table(directory: &Path, file: &LiveFile) -> Result<(), StoreError> {
     let (name, bytes) = (file.name.trim_start_matches('/'), file.size);
-    match has_length_of(&directory.join(name), file) {
-        true => Ok(()),
-        false => Err(StoreError::Damage {
+    if has_length_of(&directory.join(name), file) {
+        Ok(())
+    } else {
+        Err(StoreError::Damage {
             directory: directory.display().to_string(),
             what: format!("{name} is missing, or does not have the expected {bytes} bytes"),
-        }),
+        })
     }
 }
 

@@ -462,11 +462,10 @@ fn decode_record(bytes: &[u8]) -> Result<Record, RowError> {
         });
     };
     let (mut row, set, unlisted, level_5): (Record, _, _, _) = read(fields, bytes.len())?;
-    match unlisted != Unlisted::NotRecorded
-        && Level5Details::restore(level_5, set, &mut row.details)
-    {
-        true => Ok(Record { unlisted, ..row }),
-        false => Err(RowError::Unreadable(bytes.len())),
+    if unlisted != Unlisted::NotRecorded && Level5Details::restore(level_5, set, &mut row.details) {
+        Ok(Record { unlisted, ..row })
+    } else {
+        Err(RowError::Unreadable(bytes.len()))
     }
 }
 
@@ -491,9 +490,10 @@ fn decode_slot(bytes: &[u8]) -> Result<Slot, RowError> {
         if is_unchained {
             row.unchain();
         }
-        return match Level5Details::restore(Some(level_5), set, &mut row.details) {
-            true => Ok(row),
-            false => Err(RowError::Unreadable(bytes.len())),
+        return if Level5Details::restore(Some(level_5), set, &mut row.details) {
+            Ok(row)
+        } else {
+            Err(RowError::Unreadable(bytes.len()))
         };
     }
     let Some(fields) = bytes.strip_prefix(&[SLOT_UNCHAINED]) else {

@@ -224,9 +224,10 @@ impl WriteBuffer {
     ) -> impl FnMut(&[u8]) -> Result<Option<Vec<u8>>, StoreError> + '_ {
         // In this order, as for a cursor.
         let tables = self.shared.tables().clone();
-        let mut cursor = match is_bulk {
-            true => self.shared.engine.scan(),
-            false => self.shared.engine.cursor(),
+        let mut cursor = if is_bulk {
+            self.shared.engine.scan()
+        } else {
+            self.shared.engine.cursor()
         };
         let mut is_placed = false;
         move |key: &[u8]| {
@@ -241,9 +242,10 @@ impl WriteBuffer {
                 if is_placed && cursor.item().is_none_or(|(there, _)| there >= key) {
                     break;
                 }
-                match is_placed && steps < STEPS_PER_SEEK {
-                    true => cursor.next(),
-                    false => cursor.seek(key),
+                if is_placed && steps < STEPS_PER_SEEK {
+                    cursor.next();
+                } else {
+                    cursor.seek(key);
                 }
                 is_placed = true;
             }

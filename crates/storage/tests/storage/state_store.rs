@@ -404,14 +404,15 @@ async fn a_missing_or_shortened_file_is_refused_with_its_name() {
     ] {
         let made = made().await;
         let file = files(made.path(), ends).remove(0);
-        match cut {
-            true => fs::File::options()
+        if cut {
+            fs::File::options()
                 .write(true)
                 .open(&file)
                 .unwrap()
                 .set_len(100)
-                .unwrap(),
-            false => fs::remove_file(&file).unwrap(),
+                .unwrap();
+        } else {
+            fs::remove_file(&file).unwrap();
         }
         let text = refusal(made.path());
         let named =

@@ -65,9 +65,10 @@ pub fn set_rules(config: &mut InterfaceConfig, rules: u8) {
     config.halt_after_failures = if rules & 16 == 0 { 0 } else { 2 };
     config.keep_payload_hours = if rules & 32 == 0 { 0 } else { 24 };
     config.index_message_ids = rules & 64 != 0;
-    config.indexed_headers = match config.index_message_ids {
-        true => vec!["from".to_owned()],
-        false => Vec::new(),
+    config.indexed_headers = if config.index_message_ids {
+        vec!["from".to_owned()]
+    } else {
+        Vec::new()
     };
 }
 

@@ -152,18 +152,19 @@ impl Driver {
                 let state = there.and_then(|i| i.destination(destination));
                 let (head, turn) = state.map_or((1, 0), |d| (d.checkpoint.0 + 1, d.turn.0));
                 let turn = Turn(turn.saturating_sub(u32::from(*old)));
-                match skip {
-                    true => Command::SkipDelivery(SkipDelivery {
+                if *skip {
+                    Command::SkipDelivery(SkipDelivery {
                         interface,
                         destination,
                         sequence: Sequence(shifted(head, *off)),
                         turn,
-                    }),
-                    false => Command::ResumeDelivery(ResumeDelivery {
+                    })
+                } else {
+                    Command::ResumeDelivery(ResumeDelivery {
                         interface,
                         destination,
                         turn: (*off == 0).then_some(turn),
-                    }),
+                    })
                 }
             }
             Op::Note {
@@ -423,18 +424,19 @@ impl Driver {
             Op::Order { id, what, by_hand } => order(interface, there, *id, *what, *by_hand),
             Op::Hold { destination, end } => {
                 let destination = destination.map(|number| destination_of(there, number));
-                match end {
-                    true => Command::EndDeliveryHold(EndDeliveryHold {
+                if *end {
+                    Command::EndDeliveryHold(EndDeliveryHold {
                         interface,
                         destination,
                         turn: None,
                         reason: Default::default(),
-                    }),
-                    false => Command::HoldDelivery(HoldDelivery {
+                    })
+                } else {
+                    Command::HoldDelivery(HoldDelivery {
                         interface,
                         destination,
                         reason: format!("reason {}", self.time % 3),
-                    }),
+                    })
                 }
             }
             Op::FirstSequence(before) => Command::SetFirstSequence(SetFirstSequence {

@@ -93,8 +93,9 @@ pub fn complete_headers(set: bool, stage: StageNumber) -> Vec<Header> {
         value: value.into(),
     };
     let from = if stage.0 == 1 { "" } else { "stage" };
-    match set {
-        true => vec![header(&format!("by{stage}"), "it"), header("from", from)],
-        false => Vec::new(),
+    if set {
+        vec![header(&format!("by{stage}"), "it"), header("from", from)]
+    } else {
+        Vec::new()
     }
 }

@@ -345,12 +345,13 @@ impl InterfaceModel {
             (None, None) => c.message_id,
         };
         let again = known.map(|sequence| {
-            match self.message(sequence).expect("it is known").digest == c.digest {
-                true => Ok(Reply::Ingested {
+            if self.message(sequence).expect("it is known").digest == c.digest {
+                Ok(Reply::Ingested {
                     sequence: Sequence(sequence),
                     duplicate: true,
-                }),
-                false => Err(Refusal::ConflictingPayload(Sequence(sequence))),
+                })
+            } else {
+                Err(Refusal::ConflictingPayload(Sequence(sequence)))
             }
         });
         let is_order = self.orders.iter().any(|order| order.id == c.message_id);
@@ -473,9 +474,10 @@ impl InterfaceModel {
     }
 
     pub fn push(&mut self, mut message: Message) {
-        message.status = match message.stages_left().is_empty() {
-            true => Status::Ready,
-            false => Status::Pending,
+        message.status = if message.stages_left().is_empty() {
+            Status::Ready
+        } else {
+            Status::Pending
         };
         self.messages.push(message);
     }

@@ -406,9 +406,10 @@ impl InterfaceModel {
         let there = self.destinations.get(usize::from(destination.0));
         let there = there.ok_or(Refusal::UnknownDestination(destination.0))?;
         let current = Turn(there.turn);
-        match given == current {
-            true => Ok(()),
-            false => Err(Refusal::StaleDecision { given, current }),
+        if given == current {
+            Ok(())
+        } else {
+            Err(Refusal::StaleDecision { given, current })
         }
     }
 

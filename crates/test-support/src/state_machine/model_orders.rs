@@ -50,9 +50,10 @@ impl InterfaceModel {
         let at = self.orders.iter().position(|order| order.id == id);
         let at = at.ok_or(Refusal::UnknownOrder(id))?;
         let over = self.orders[at].expired || self.orders[at].until <= now;
-        match over && !by_hand {
-            true => Err(Refusal::OrderExpired(id)),
-            false => Ok(at),
+        if over && !by_hand {
+            Err(Refusal::OrderExpired(id))
+        } else {
+            Ok(at)
         }
     }
 

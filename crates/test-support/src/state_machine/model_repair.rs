@@ -99,10 +99,7 @@ impl InterfaceModel {
             return Err(Refusal::Released(c.key.sequence));
         }
         let old = self.dead_letter(at).expect("it was just read").message.id;
-        let id = match in_place {
-            true => old,
-            false => self.derived_id(old),
-        };
+        let id = if in_place { old } else { self.derived_id(old) };
         if let Some(edit) = &c.edit {
             self.edit_dead_letter(at, edit);
         }
@@ -197,9 +194,10 @@ impl InterfaceModel {
 
     fn check_backlog(&self, count: usize) -> Result<(), Refusal> {
         let (count, backlog) = (count as u64, self.config.backlog);
-        match self.watermark() - self.finished() + count > backlog {
-            true => Err(Refusal::BlockTooLarge { count, backlog }),
-            false => Ok(()),
+        if self.watermark() - self.finished() + count > backlog {
+            Err(Refusal::BlockTooLarge { count, backlog })
+        } else {
+            Ok(())
         }
     }
 

@@ -64,16 +64,18 @@ impl InterfaceModel {
             return Err(Refusal::UnknownStage(number));
         }
         let pending_there = message.status == Status::Pending && message.stage == stage;
-        let in_time = match any_turn {
-            true => (message.entered..=message.turn).contains(&turn),
-            false => message.turn == turn,
+        let in_time = if any_turn {
+            (message.entered..=message.turn).contains(&turn)
+        } else {
+            message.turn == turn
         };
-        match pending_there && in_time {
-            true => Ok(()),
-            false => Err(Refusal::Stale {
+        if pending_there && in_time {
+            Ok(())
+        } else {
+            Err(Refusal::Stale {
                 given: Turn(turn),
                 stage: number,
-            }),
+            })
         }
     }
 
@@ -254,9 +256,10 @@ impl InterfaceModel {
         }
         message.losses += 1;
         message.timeouts += u32::from(c.timed_out);
-        message.events.push(match c.timed_out {
-            true => EventKind::TimedOut,
-            false => EventKind::Lost,
+        message.events.push(if c.timed_out {
+            EventKind::TimedOut
+        } else {
+            EventKind::Lost
         });
         if message.losses >= losses_max {
             self.fail(c.sequence.0, FailCause::Losses, &c.reason);

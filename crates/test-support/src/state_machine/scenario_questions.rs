@@ -100,9 +100,10 @@ impl Scenario {
             _ => {
                 let destination = self.destination(words.at(1));
                 let there = interface.destination(destination).expect("it was named");
-                let until = match there.is_held() {
-                    true => "decided".to_owned(),
-                    false => there.suspended_until.to_string(),
+                let until = if there.is_held() {
+                    "decided".to_owned()
+                } else {
+                    there.suspended_until.to_string()
                 };
                 format!(
                     "delivered {} skipped {} attempts {} until {until}",

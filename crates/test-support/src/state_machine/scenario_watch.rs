@@ -33,22 +33,25 @@ impl Scenario {
     /// What became of messages since the last time, or all that is kept of it. Each has the name under which it was
     /// ingested first.
     pub fn watch(&mut self, words: &Words<'_>) -> String {
-        let from = match words.has("all") {
-            true => 0,
-            false => self.watched_through + 1,
+        let from = if words.has("all") {
+            0
+        } else {
+            self.watched_through + 1
         };
         self.watched_through = self.bench.index;
         let events = self.bench.store.watch_events(from).into_iter();
         let events = events.map(|(_, destination, event)| {
             let name = self.names.get(&event.message_id);
             let name = name.map_or("?", String::as_str);
-            let of = match event.origin == event.sequence {
-                true => String::new(),
-                false => format!(" of {}", event.origin),
+            let of = if event.origin == event.sequence {
+                String::new()
+            } else {
+                format!(" of {}", event.origin)
             };
-            let to = match destination.is_empty() {
-                true => String::new(),
-                false => format!(" to {destination}"),
+            let to = if destination.is_empty() {
+                String::new()
+            } else {
+                format!(" to {destination}")
             };
             format!("{name} {}{of}{to} {}", event.sequence, became(&event))
         });

@@ -60,8 +60,9 @@ pub(super) fn unchanged(failed: u64, failures: impl Iterator<Item = (String, Str
 }
 
 pub(super) const fn answer<T>(has_failures: bool, outcome: T) -> (StatusCode, Json<T>) {
-    match has_failures {
-        true => (StatusCode::MULTI_STATUS, Json(outcome)),
-        false => (StatusCode::OK, Json(outcome)),
+    if has_failures {
+        (StatusCode::MULTI_STATUS, Json(outcome))
+    } else {
+        (StatusCode::OK, Json(outcome))
     }
 }

@@ -215,9 +215,10 @@ async fn change(caller: Caller, action: Action, body: ChangeDeadLetters) -> Bulk
     bulk::require_operator(&admin).await?;
     let plan = Plan::new(&admin, action, selection).await?;
     instance::check_plan(body.plan_id.as_deref(), &plan.id())?;
-    let outcome = match body.dry_run {
-        true => plan.preview(&admin, usize::MAX).await,
-        false => plan.execute(&admin, |_| {}).await,
+    let outcome = if body.dry_run {
+        plan.preview(&admin, usize::MAX).await
+    } else {
+        plan.execute(&admin, |_| {}).await
     };
     answer(outcome)
 }

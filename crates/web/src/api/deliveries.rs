@@ -60,17 +60,14 @@ async fn resume_delivery(
 ) -> Answer<DestinationTurn> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
     let (interface, destination) = (&body.interface, &body.destination);
-    let turn = match body.even_if_ahead {
-        true => {
-            admin
-                .resume_delivery(interface, destination, Some(body.turn))
-                .await?
-        }
-        false => {
-            admin
-                .resume_delivery_unless_ahead(interface, destination, body.turn)
-                .await?
-        }
+    let turn = if body.even_if_ahead {
+        admin
+            .resume_delivery(interface, destination, Some(body.turn))
+            .await?
+    } else {
+        admin
+            .resume_delivery_unless_ahead(interface, destination, body.turn)
+            .await?
     };
     Ok(Json(DestinationTurn { turn }))
 }
@@ -136,9 +133,10 @@ async fn resume_all(caller: Caller, body: ResumeDeliveries) -> BulkAnswer<Delive
     bulk::require_operator(&admin).await?;
     let plan = resume::plan(&admin, &selection).await?;
     instance::check_plan(body.plan_id.as_deref(), &plan.plan_id)?;
-    let outcome = match body.dry_run {
-        true => None,
-        false => Some(unless_all_failed(plan.run(&admin).await)?),
+    let outcome = if body.dry_run {
+        None
+    } else {
+        Some(unless_all_failed(plan.run(&admin).await)?)
     };
     let has_failures = outcome
         .as_ref()

@@ -106,9 +106,10 @@ async fn read_json(request: Request, bytes_max: usize) -> Result<Bytes, Problem>
         return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
     }
     // serde would also read a struct from an array.
-    match bytes.trim_ascii_start().starts_with(b"{") {
-        true => Ok(bytes),
-        false => Err(Problem::invalid("body", "expected a JSON object")),
+    if bytes.trim_ascii_start().starts_with(b"{") {
+        Ok(bytes)
+    } else {
+        Err(Problem::invalid("body", "expected a JSON object"))
     }
 }
 

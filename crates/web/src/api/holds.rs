@@ -164,9 +164,10 @@ async fn resolve_all(caller: Caller, body: ResolveHolds) -> BulkAnswer<HoldsReso
     bulk::require_operator(&admin).await?;
     let plan = HoldPlan::new(selection.decidable(&admin).await?, body.decision);
     instance::check_plan(body.plan_id.as_deref(), &plan.plan_id)?;
-    let outcome = match body.dry_run {
-        true => None,
-        false => Some(plan.run(&admin, &|| {}).await),
+    let outcome = if body.dry_run {
+        None
+    } else {
+        Some(plan.run(&admin, &|| {}).await)
     };
     let unchanged = outcome.as_ref().filter(|it| it.resolved + it.unknown == 0);
     if let Some(error) = unchanged.and_then(|it| it.error.clone()) {

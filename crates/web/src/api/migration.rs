@@ -287,9 +287,10 @@ async fn control_all(caller: Caller, body: ControlInterfaces) -> BulkAnswer<Inte
         let failures = refused.map(|it| (it.interface.clone(), it.refusal.clone()));
         return Err(bulk::unchanged(plan.refused(), failures));
     }
-    let outcome = match body.dry_run {
-        true => None,
-        false => Some(unless_all_failed(plan.run(&admin).await)?),
+    let outcome = if body.dry_run {
+        None
+    } else {
+        Some(unless_all_failed(plan.run(&admin).await)?)
     };
     let has_failures = outcome
         .as_ref()

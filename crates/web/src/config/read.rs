@@ -52,9 +52,10 @@ pub(super) fn read(layer: Layer) -> Result<Config, ConfigErrors> {
     tls.finish();
     config.oidc = has_oidc.then_some(oidc).map(read_oidc);
     let problems = reader.into_problems();
-    match problems.is_empty() {
-        true => Ok(config),
-        false => Err(ConfigErrors(problems)),
+    if problems.is_empty() {
+        Ok(config)
+    } else {
+        Err(ConfigErrors(problems))
     }
 }
 

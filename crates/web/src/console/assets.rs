@@ -46,9 +46,10 @@ pub(super) async fn serve(Path(name): Path<String>, uri: Uri) -> Response {
         return StatusCode::NOT_FOUND.into_response();
     };
     // Behind a load balancer, a page of another version may ask for its own assets.
-    let caching = match uri.query() == Some(VERSION.as_str()) {
-        true => "public, max-age=31536000, immutable",
-        false => "no-store",
+    let caching = if uri.query() == Some(VERSION.as_str()) {
+        "public, max-age=31536000, immutable"
+    } else {
+        "no-store"
     };
     let headers = [(CONTENT_TYPE, *media_type), (CACHE_CONTROL, caching)];
     (headers, *content).into_response()

@@ -70,9 +70,10 @@ fn ago(unix_ms: u64, now_ms: u64) -> String {
         7_200..172_800 => format!("{} h", seconds / 3_600),
         _ => format!("{} d", seconds / 86_400),
     };
-    match unix_ms < now_ms {
-        true => format!("{span} ago"),
-        false => format!("in {span}"),
+    if unix_ms < now_ms {
+        format!("{span} ago")
+    } else {
+        format!("in {span}")
     }
 }
 

@@ -97,9 +97,10 @@ async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
 }
 
 fn page(query: &Query, found: QueryInterfacesResponse) -> Page {
-    let end = match found.more {
-        true => found.next_offset,
-        false => found.total,
+    let end = if found.more {
+        found.next_offset
+    } else {
+        found.total
     };
     let paging = Paging::new(query.offset, end, found.total);
     let tabs = TABS.map(|(state, label)| {

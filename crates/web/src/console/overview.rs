@@ -42,9 +42,10 @@ async fn load(visitor: &Visitor) -> Result<Page, Failure> {
     let admin = visitor.admin();
     let attention = attention::fetch(&admin, "").await?;
     let sees_all = visitor.may(Role::Viewer, "");
-    let samples = match sees_all && attention.cluster.confirmed {
-        true => admin.activity(0).await?.samples,
-        false => Vec::new(),
+    let samples = if sees_all && attention.cluster.confirmed {
+        admin.activity(0).await?.samples
+    } else {
+        Vec::new()
     };
     let may_operate = |interface: &str| visitor.may(Role::Operator, interface);
     Ok(page(&attention, &samples, sees_all, &may_operate))

@@ -18,14 +18,15 @@ pub(super) struct Paging {
 impl Paging {
     /// For the page with the rows from `offset` up to `end`.
     pub(super) fn new(offset: u64, end: u64, total: u64) -> Self {
-        let summary = match offset < end {
-            true => format!(
+        let summary = if offset < end {
+            format!(
                 "{}–{} of {}",
                 number(offset + 1),
                 number(end),
                 number(total)
-            ),
-            false => format!("{} in all", number(total)),
+            )
+        } else {
+            format!("{} in all", number(total))
         };
         Self {
             summary,

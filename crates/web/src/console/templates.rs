@@ -54,9 +54,12 @@ static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
     // With debug information, an error would carry the page's values into the log.
     environment.set_debug(false);
-    environment.set_formatter(|out, state, value| match value.is_none() {
-        true => Ok(()),
-        false => escape_formatter(out, state, value),
+    environment.set_formatter(|out, state, value| {
+        if value.is_none() {
+            Ok(())
+        } else {
+            escape_formatter(out, state, value)
+        }
     });
     environment.add_global("version", env!("CARGO_PKG_VERSION"));
     filters::add_to(&mut environment);

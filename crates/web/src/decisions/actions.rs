@@ -200,9 +200,10 @@ impl Action {
     }
 
     const fn reason_bytes_max(&self) -> usize {
-        match self.preview.is_reason_of_hold {
-            true => HOLD_REASON_BYTES_MAX,
-            false => REASON_BYTES_MAX,
+        if self.preview.is_reason_of_hold {
+            HOLD_REASON_BYTES_MAX
+        } else {
+            REASON_BYTES_MAX
         }
     }
 
@@ -362,9 +363,12 @@ pub(super) fn require_instance(shown: &str, interface: &Interface) -> Result<(),
     if shown.is_empty() {
         return Ok(());
     }
-    instance::check(shown, interface).map_err(|error| match instance::is_another(error.refusal()) {
-        true => out_of_date(format!("{}: {}.", interface.name, error.refusal().text)),
-        false => error.into(),
+    instance::check(shown, interface).map_err(|error| {
+        if instance::is_another(error.refusal()) {
+            out_of_date(format!("{}: {}.", interface.name, error.refusal().text))
+        } else {
+            error.into()
+        }
     })
 }
 

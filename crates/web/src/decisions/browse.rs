@@ -176,9 +176,10 @@ pub(super) fn filter_of(visitor: &Visitor, query: &Query) -> Result<Filter, Fail
 }
 
 fn explained(failure: Failure) -> Failure {
-    match failure.status() == StatusCode::NOT_IMPLEMENTED {
-        true => failure.titled("This needs newer nodes"),
-        false => failure,
+    if failure.status() == StatusCode::NOT_IMPLEMENTED {
+        failure.titled("This needs newer nodes")
+    } else {
+        failure
     }
 }
 

@@ -153,9 +153,12 @@ fn hex_dump(bytes: &[u8]) -> String {
     let mut text = String::new();
     for (row, bytes) in bytes.chunks(16).enumerate() {
         let hex: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        let printable = |byte: &u8| match byte.is_ascii_graphic() {
-            true => char::from(*byte),
-            false => '.',
+        let printable = |byte: &u8| {
+            if byte.is_ascii_graphic() {
+                char::from(*byte)
+            } else {
+                '.'
+            }
         };
         let ascii: String = bytes.iter().map(printable).collect();
         let _ = writeln!(text, "{:06x}  {:47}  {ascii}", row * 16, hex.join(" "));

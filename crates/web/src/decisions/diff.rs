@@ -113,9 +113,12 @@ mod tests {
     use super::*;
 
     fn shown(old: &str, new: &str) -> Vec<String> {
-        let part = |part: &Part| match part.changed {
-            true => format!("[{}]", part.text),
-            false => part.text.clone(),
+        let part = |part: &Part| {
+            if part.changed {
+                format!("[{}]", part.text)
+            } else {
+                part.text.clone()
+            }
         };
         let line = |line: &Line| {
             let text: String = line.parts.iter().map(part).collect();

@@ -46,9 +46,12 @@ async fn read(visitor: &Visitor, uri: &Uri, version: Version) -> Result<Response
 
 /// A name that is neither a path, an option nor a hidden file, with an extension that nothing runs.
 pub(super) fn file_name(interface: &str, sequence: u64, payload: &[u8]) -> String {
-    let plain = |character: char| match character.is_ascii_alphanumeric() {
-        true => character,
-        false => '_',
+    let plain = |character: char| {
+        if character.is_ascii_alphanumeric() {
+            character
+        } else {
+            '_'
+        }
     };
     let name: String = interface.chars().take(NAME_MAX).map(plain).collect();
     let extension = match ordo_hl7::message::Message::read(payload) {

@@ -137,10 +137,12 @@ pub(super) fn with_line_feeds(text: &str) -> String {
 }
 
 fn check_size(what: &str, bytes: usize, lines: usize) -> Result<(), String> {
-    let (count, unit, limit) = match bytes > TEXT_BYTES_MAX {
-        true => (bytes, "bytes", TEXT_BYTES_MAX),
-        false if lines > LINES_MAX => (lines, "lines", LINES_MAX),
-        false => return Ok(()),
+    let (count, unit, limit) = if bytes > TEXT_BYTES_MAX {
+        (bytes, "bytes", TEXT_BYTES_MAX)
+    } else if lines > LINES_MAX {
+        (lines, "lines", LINES_MAX)
+    } else {
+        return Ok(());
     };
     Err(format!(
         "The console edits at most {limit} {unit}, and {what} has {count}. Use the command line instead."
@@ -159,9 +161,10 @@ fn escaped(bytes: &[u8], is_utf_8: bool, reserved: &[char]) -> String {
         for character in chunk.valid().chars() {
             let is_hidden = character != '\t' && is_special(character) || character == '\u{feff}';
             let is_reserved = character == OPEN || reserved.contains(&character);
-            match is_hidden || is_reserved || !(is_utf_8 || character.is_ascii()) {
-                true => escape(&mut text, character.encode_utf8(&mut [0; 4]).as_bytes()),
-                false => text.push(character),
+            if is_hidden || is_reserved || !(is_utf_8 || character.is_ascii()) {
+                escape(&mut text, character.encode_utf8(&mut [0; 4]).as_bytes())
+            } else {
+                text.push(character)
             }
         }
         escape(&mut text, chunk.invalid());

@@ -93,16 +93,15 @@ async fn load(visitor: &Visitor, uri: &Uri, is_refresh: bool) -> Result<Page, Fa
     let query: Query = parse_query(uri)?;
     let found = find(&masked(visitor), &query).await?;
     let is_asked = !is_refresh && digest(&query.reveal) == digest(&query.ticket(visitor));
-    let revealed = match is_asked && visitor.may(Role::Reader, &query.interface) {
-        true => {
-            let keeps_original = found
-                .interface
-                .config
-                .as_ref()
-                .is_some_and(|it| it.keep_original());
-            Some(Revealed::read(&visitor.admin(), &query, keeps_original).await?)
-        }
-        false => None,
+    let revealed = if is_asked && visitor.may(Role::Reader, &query.interface) {
+        let keeps_original = found
+            .interface
+            .config
+            .as_ref()
+            .is_some_and(|it| it.keep_original());
+        Some(Revealed::read(&visitor.admin(), &query, keeps_original).await?)
+    } else {
+        None
     };
     let may = |role| visitor.may(role, &query.interface);
     Ok(page(

@@ -192,11 +192,11 @@ impl Provider {
         let is_dropped = self.config.scopes.iter().any(|it| it == OFFLINE_ACCESS)
             && response.refresh_token.is_none()
             && response.scope.as_ref().is_some_and(lacks_scope);
-        match is_dropped && !login.asks_consent {
-            true => Ok(Finished::NeedsConsent),
-            false => self
-                .accept(response, Some(&login.nonce))
-                .map(Finished::Tokens),
+        if is_dropped && !login.asks_consent {
+            Ok(Finished::NeedsConsent)
+        } else {
+            self.accept(response, Some(&login.nonce))
+                .map(Finished::Tokens)
         }
     }
 

@@ -47,9 +47,10 @@ impl Sessions {
     pub(crate) fn insert(&self, session: Arc<Session>) -> String {
         let (id, now) = (random_id(), Instant::now());
         let mut table = lock(&self.table);
-        let own_max = match session.is_logged_in() {
-            true => PER_IDENTITY_MAX,
-            false => ANONYMOUS_MAX,
+        let own_max = if session.is_logged_in() {
+            PER_IDENTITY_MAX
+        } else {
+            ANONYMOUS_MAX
         };
         table.evict_if_full(own_max, |other| other.identity == session.identity);
         table.evict_if_full(SESSIONS_MAX, |_| true);

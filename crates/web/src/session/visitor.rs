@@ -58,9 +58,10 @@ impl Visitor {
 
     /// A name to show.
     pub(crate) fn name(&self) -> &str {
-        match self.is_logged_in() {
-            true => &self.caller.display_name,
-            false => "anonymous",
+        if self.is_logged_in() {
+            &self.caller.display_name
+        } else {
+            "anonymous"
         }
     }
 

@@ -34,10 +34,13 @@ pub(super) fn to_proto(command: &ChangeAccess) -> proto::ChangeAccess {
         AccessChange::RevokeToken { identity } => Change::RevokeToken(identity.clone()),
         AccessChange::Grant { identity, grant } => Change::Grant(role(identity, grant)),
         AccessChange::Revoke { identity, grant } => Change::Revoke(role(identity, grant)),
-        AccessChange::SetDenied { serial, denied } => match denied {
-            true => Change::DenySerial(serial.clone()),
-            false => Change::AllowSerial(serial.clone()),
-        },
+        AccessChange::SetDenied { serial, denied } => {
+            if *denied {
+                Change::DenySerial(serial.clone())
+            } else {
+                Change::AllowSerial(serial.clone())
+            }
+        }
         AccessChange::FirstAdmins { admins } => Change::FirstAdmins(proto::FirstAdmins {
             admins: admins.iter().map(admin).collect(),
         }),

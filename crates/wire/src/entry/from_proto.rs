@@ -567,9 +567,10 @@ fn small(number: u32, field: &'static str) -> Result<u8, DecodeError> {
 
 pub(super) fn destination(number: u32) -> Result<DestinationNumber, DecodeError> {
     let number = small(number, "destination")?;
-    match usize::from(number) < ordo_core::limits::DESTINATIONS_MAX {
-        true => Ok(DestinationNumber(number)),
-        false => Err(DecodeError::Field("destination")),
+    if usize::from(number) < ordo_core::limits::DESTINATIONS_MAX {
+        Ok(DestinationNumber(number))
+    } else {
+        Err(DecodeError::Field("destination"))
     }
 }
 

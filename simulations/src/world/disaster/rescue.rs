@@ -57,12 +57,11 @@ impl Disasters<'_> {
             at,
             report,
             kept_index,
-        } = match survivors.is_empty() {
-            true => {
-                let at = *self.unused(&old_nodes).choose(&mut self.world.rng)?;
-                self.restore(at, rescue, (directory.id(), &archive), earliest_index)?
-            }
-            false => self.recover(&survivors, learner)?,
+        } = if survivors.is_empty() {
+            let at = *self.unused(&old_nodes).choose(&mut self.world.rng)?;
+            self.restore(at, rescue, (directory.id(), &archive), earliest_index)?
+        } else {
+            self.recover(&survivors, learner)?
         };
         let loss = serde_json::to_value(&report).and_then(serde_json::from_value);
         let loss: Loss = loss.expect("the drill reads the JSON form of a report");
@@ -176,9 +175,10 @@ impl Disasters<'_> {
                 format_args!("the node had {kept_index} committed entries, and kept {index}"),
             );
         }
-        notes.count(match Some(at) == learner {
-            true => Rescue::RecoverLearner.name(),
-            false => Rescue::RecoverVoter.name(),
+        notes.count(if Some(at) == learner {
+            Rescue::RecoverLearner.name()
+        } else {
+            Rescue::RecoverVoter.name()
         });
         Some(Rescued {
             at,

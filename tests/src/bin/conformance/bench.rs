@@ -76,13 +76,12 @@ impl Candidate {
 
 pub async fn run(settings: Settings) -> Result<()> {
     let mut candidates = start_drivers(&settings)?;
-    let (nodes, files) = match settings.tls {
-        true => {
-            let nodes = Nodes::secure(3).await?;
-            let files = admin_files(nodes.directory());
-            (nodes, files)
-        }
-        false => (Nodes::three().await?, CredentialFiles::default()),
+    let (nodes, files) = if settings.tls {
+        let nodes = Nodes::secure(3).await?;
+        let files = admin_files(nodes.directory());
+        (nodes, files)
+    } else {
+        (Nodes::three().await?, CredentialFiles::default())
     };
     let admin = nodes.cluster()?.admin();
     for round in 0..=settings.rounds {

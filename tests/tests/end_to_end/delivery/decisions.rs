@@ -31,9 +31,12 @@ async fn arrived(arrivals: &Arrivals, interface: &str, count: usize) {
 fn payloads(arrivals: &Arrivals, interface: &str) -> Vec<String> {
     let all = arrivals.of(interface).unwrap().into_iter();
     let text = |payload: Bytes| String::from_utf8(payload.to_vec()).unwrap();
-    all.map(|arrival| match arrival.skipped {
-        true => "-".to_owned(),
-        false => text(arrival.payload),
+    all.map(|arrival| {
+        if arrival.skipped {
+            "-".to_owned()
+        } else {
+            text(arrival.payload)
+        }
     })
     .collect()
 }
@@ -59,9 +62,10 @@ async fn an_outage_costs_no_message_an_attempt_even_if_the_leader_dies_in_it() {
     let worker = cluster.worker().concurrency(16);
     let worker = worker.stage("book", move |work| {
         let is_down = work.interface() == "DOWN" && is_down.load(Ordering::Relaxed);
-        std::future::ready(match is_down {
-            true => Outcome::unavailable(Duration::from_millis(20), "the carrier does not answer"),
-            false => Outcome::complete(),
+        std::future::ready(if is_down {
+            Outcome::unavailable(Duration::from_millis(20), "the carrier does not answer")
+        } else {
+            Outcome::complete()
         })
     });
     let _worker = worker.start().unwrap();

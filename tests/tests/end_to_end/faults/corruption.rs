@@ -127,12 +127,11 @@ impl Broken {
     /// Stops the node with its files at rest: it is killed, but only after the log's idle marker was written.
     async fn stop(&mut self) {
         self.nodes.agree().await;
-        match self.rng.random() {
-            true => assert!(self.nodes.nodes[self.place].stop().await.unwrap().success()),
-            false => {
-                idle(&self.nodes.nodes[self.place].data.join("log")).await;
-                self.nodes.nodes[self.place].kill().unwrap();
-            }
+        if self.rng.random() {
+            assert!(self.nodes.nodes[self.place].stop().await.unwrap().success())
+        } else {
+            idle(&self.nodes.nodes[self.place].data.join("log")).await;
+            self.nodes.nodes[self.place].kill().unwrap();
         }
     }
 
@@ -141,9 +140,10 @@ impl Broken {
         let place = self.place;
         self.nodes.nodes[place].start().unwrap();
         eventually("the harmed node to serve or to end", async || {
-            match self.nodes.nodes[place].runs() {
-                false => Some(false),
-                true => self.nodes.status(place).await.map(|_| true),
+            if self.nodes.nodes[place].runs() {
+                self.nodes.status(place).await.map(|_| true)
+            } else {
+                Some(false)
             }
         })
         .await;

@@ -15,9 +15,10 @@ async fn with_copy(of_leader: bool) -> (Nodes, usize) {
     create(&cluster, "lab", &[]).await;
     send(&cluster, 1, 50).await.unwrap();
     nodes.agree().await;
-    let place = match of_leader {
-        true => nodes.leader().await,
-        false => nodes.follower().await,
+    let place = if of_leader {
+        nodes.leader().await
+    } else {
+        nodes.follower().await
     };
     nodes.nodes[place].kill().unwrap();
     copy_directory(&nodes.nodes[place].data, &nodes.directory().join("copy")).unwrap();

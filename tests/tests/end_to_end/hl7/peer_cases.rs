@@ -206,9 +206,10 @@ impl Run {
                         "MSH|^~\\&|LIS|LAB|HIS|WARD|20240101120001||ACK|A|P|2.3\rMSA|AA|{}\r",
                         received.control_id
                     );
-                    vec![Step::Write(match received.control_id == odd {
-                        true => answer.clone(),
-                        false => framed(plain.as_bytes()),
+                    vec![Step::Write(if received.control_id == odd {
+                        answer.clone()
+                    } else {
+                        framed(plain.as_bytes())
                     })]
                 };
                 Some(ScriptedLab::start(script).await.unwrap())
@@ -427,13 +428,14 @@ async fn replied(
         (arrived().len() >= expected.len()).then_some(())
     })
     .await;
-    match arrived() == expected {
-        true => Ok(()),
-        false => Err(format!(
+    if arrived() == expected {
+        Ok(())
+    } else {
+        Err(format!(
             "passed on are {} messages that are not the {} expected",
             arrived().len(),
             expected.len()
-        )),
+        ))
     }
 }
 
@@ -531,10 +533,11 @@ async fn became(run: &Run, order: &Order, fate: &Fate, admin: &Admin) -> Result<
         Fate::DeadLetter(reason) => matches!(reasons[..], [only] if only.contains(reason)),
         Fate::DeliveredOnce | Fate::Waits(..) => reasons.is_empty(),
     };
-    match right && ids == [order.control_id, "CTRL-2"] {
-        true => Ok(()),
-        false => Err(format!(
+    if right && ids == [order.control_id, "CTRL-2"] {
+        Ok(())
+    } else {
+        Err(format!(
             "the laboratory saw {ids:?}, on one connection: {on_one}; dead letters: {reasons:?}"
-        )),
+        ))
     }
 }

@@ -171,9 +171,10 @@ fn write(rows: Vec<proto::AuditRow>, incarnation: u32) -> io::Result<()> {
     }
     let mut out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     out.write_all(text.as_bytes())?;
-    match out.metadata()?.is_file() {
-        true => out.sync_data(),
-        false => Ok(()),
+    if out.metadata()?.is_file() {
+        out.sync_data()
+    } else {
+        Ok(())
     }
 }
 

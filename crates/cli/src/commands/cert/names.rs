@@ -77,11 +77,12 @@ pub fn name(text: &str) -> Result<String, String> {
 }
 
 fn not_a_node(host: &str) -> Result<(), String> {
-    match is_numbered(NODE_NAME_DEFAULT, host.trim_end_matches('.')) {
-        true => Err(format!(
+    if is_numbered(NODE_NAME_DEFAULT, host.trim_end_matches('.')) {
+        Err(format!(
             "the host {host:?} is a node's name, and would let this certificate act as that node; choose another host"
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -41,12 +41,13 @@ pub async fn run(admin: &Admin, args: Args, timeout: Duration, output: Output) -
         peer_address: args.peer.unwrap_or_default(),
     };
     let voter = complete(admin, &mut request, timeout).await.map_err(|error| {
-        match request.continue_only {
-            true => error.context(format!(
+        if request.continue_only {
+error.context(format!(
                 "the rebuild is not finished; run `ordo cluster rebuild {node_id}` again to continue it"
-            )),
-            false => error,
-        }
+            ))
+} else {
+error
+}
     })?;
     let role = if voter { "voter" } else { "learner" };
     output.done(

@@ -78,17 +78,20 @@ impl BackupSettings {
             bytes(self.archive_bytes),
             bytes(self.unarchived_bytes)
         ));
-        lines.push(match self.recipients.is_empty() {
-            true if self.unencrypted => "not encrypted, even if the repository is".to_owned(),
-            true => "not encrypted".to_owned(),
-            false => format!("encrypted for {}", self.recipients.join(", ")),
+        lines.push(if !self.recipients.is_empty() {
+            format!("encrypted for {}", self.recipients.join(", "))
+        } else if self.unencrypted {
+            "not encrypted, even if the repository is".to_owned()
+        } else {
+            "not encrypted".to_owned()
         });
         let count = self.keep.map(|keep| format!("the newest {keep}"));
         let age = (self.keep_for_ms).map(|ms| format!("those needed for the last {}", span(ms)));
         let kept: Vec<_> = count.into_iter().chain(age).collect();
-        lines.push(match kept.is_empty() {
-            true => "never pruned".to_owned(),
-            false => format!("pruned to {}", kept.join(" and ")),
+        lines.push(if kept.is_empty() {
+            "never pruned".to_owned()
+        } else {
+            format!("pruned to {}", kept.join(" and "))
         });
         let lines: Vec<_> = lines.iter().map(|line| one_line(line)).collect();
         lines.join("\n")

@@ -54,9 +54,10 @@ impl Waiter {
                     }
                     ask_at = Instant::now() + ASK_EVERY;
                 }
-                match is_idle {
-                    true => return Ok(None),
-                    false => continue,
+                if is_idle {
+                    return Ok(None);
+                } else {
+                    continue;
                 }
             };
             // Silence without the grant does not show that there are no messages.

@@ -214,11 +214,12 @@ async fn resume_one(admin: &Admin, output: Output, interface: &str, args: &Args)
             Behind::from(behind).sentence()
         ));
     }
-    let sentence = match is_held(destination) {
-        true => format!(
+    let sentence = if is_held(destination) {
+        format!(
             "{interface}: {destination} is resumed, but gets nothing until its operator hold ends"
-        ),
-        false => format!("{interface}: delivery to {destination} resumed"),
+        )
+    } else {
+        format!("{interface}: delivery to {destination} resumed")
     };
     output.done(
         &sentence,
@@ -288,12 +289,13 @@ async fn end_holds(
         .reason
         .as_deref()
         .map(|it| format!(" {}", with_reason(it)));
-    let mut lines = vec![match ended.is_empty() {
-        true => format!(
+    let mut lines = vec![if ended.is_empty() {
+        format!(
             "{name}: there is no operator hold{} to end",
             which.unwrap_or_default()
-        ),
-        false => format!("{name}: ended the operator hold of {}", ended.join(", ")),
+        )
+    } else {
+        format!("{name}: ended the operator hold of {}", ended.join(", "))
     }];
     lines.extend(
         holds

@@ -84,9 +84,10 @@ pub async fn list(
             .take(remaining)
             .map(RowWithInterface)
         {
-            match output.is_json() {
-                true => array.push(&row)?,
-                false => rows.push(row),
+            if output.is_json() {
+                array.push(&row)?
+            } else {
+                rows.push(row)
             }
         }
         cursor = page.next_cursor;
@@ -100,9 +101,10 @@ pub async fn list(
     if found > limit {
         super::note_cut_off(limit);
     }
-    match output.is_json() {
-        true => array.finish(),
-        false => output.rows(&rows, "no dead letters"),
+    if output.is_json() {
+        array.finish()
+    } else {
+        output.rows(&rows, "no dead letters")
     }
 }
 
@@ -206,9 +208,10 @@ fn report(summary: &Summary, outcome: &Outcome) -> String {
         (Action::Discard, true) => "would discard",
         (Action::Discard, false) => "discarded",
     };
-    let unexamined = match outcome.dry_run && outcome.failed == 0 {
-        true => outcome.dead_letters.saturating_sub(total.examined),
-        false => 0,
+    let unexamined = if outcome.dry_run && outcome.failed == 0 {
+        outcome.dead_letters.saturating_sub(total.examined)
+    } else {
+        0
     };
     let bound = match (outcome.unknown, unexamined) {
         (0, 0) => "",

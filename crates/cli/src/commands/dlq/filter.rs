@@ -225,12 +225,13 @@ impl Selection {
             )));
         }
         let none = self.sequence.is_none() && !self.is_scoped() && self.filter == Filter::default();
-        match none && !self.all {
-            true => Err(UsageError(
+        if none && !self.all {
+            Err(UsageError(
                 "specify a sequence, a filter, or --all for all dead letters of the interface"
                     .to_owned(),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

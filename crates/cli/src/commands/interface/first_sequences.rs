@@ -39,9 +39,10 @@ impl SetFirstSequences {
     pub async fn run(self, admin: &Admin, output: Output) -> Result<()> {
         let file = FirstSequences::read(&input::payload(&self.file)?)
             .map_err(|errors| UsageError(format!("{}: {errors}", self.file.display())))?;
-        let interfaces = match self.prefix.is_some() || self.names.is_given() {
-            true => self.names.or_prefix(admin, self.prefix.as_deref()).await?,
-            false => file.names().interfaces(admin).await?,
+        let interfaces = if self.prefix.is_some() || self.names.is_given() {
+            self.names.or_prefix(admin, self.prefix.as_deref()).await?
+        } else {
+            file.names().interfaces(admin).await?
         };
         let plan = file.plan(admin, &interfaces).await.map_err(plan_error)?;
         // A dry run with refusals lists them, and fails.

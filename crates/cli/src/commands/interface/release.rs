@@ -73,9 +73,10 @@ impl Release {
             Some(name) => self.expected.pin(admin, name, self.dry_run).await?,
             None => self.expected.forbid().map(|()| admin.clone())?,
         };
-        let done = match self.names.is_given() {
-            true => release_each(&admin, &request, interfaces).await?,
-            false => admin.release_interfaces(request).await?,
+        let done = if self.names.is_given() {
+            release_each(&admin, &request, interfaces).await?
+        } else {
+            admin.release_interfaces(request).await?
         };
         if let Some(prefix) = self.prefix.as_ref().filter(|_| done.interfaces == 0) {
             bail!(NotFound(no_such_prefix(prefix)));
@@ -123,9 +124,10 @@ impl Release {
             release_command(selection, done.ingest_held > 0, done.delivery_held > 0)
         {
             let held = parts(done.ingest_held, done.delivery_held);
-            lines.push(match self.names.is_given() {
-                true => format!("still held: {held}"),
-                false => format!("still held: {held}; to release:\n  {command}"),
+            lines.push(if self.names.is_given() {
+                format!("still held: {held}")
+            } else {
+                format!("still held: {held}; to release:\n  {command}")
             });
         }
         if done.receivers_ahead > 0 {

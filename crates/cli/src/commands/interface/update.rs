@@ -148,12 +148,13 @@ impl Update {
             .iter()
             .filter(|state| removed.contains(&state.name.as_str()))
         {
-            let lost = match self.discard {
-                true => format!(
+            let lost = if self.discard {
+                format!(
                     " with its dead letters; it receives nothing after #{} of {}",
                     state.checkpoint, updated.last_sequence
-                ),
-                false => String::new(),
+                )
+            } else {
+                String::new()
             };
             output.remark(&format!("removed destination {}{lost}", state.name))?;
         }

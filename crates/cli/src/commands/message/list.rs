@@ -62,9 +62,10 @@ impl List {
         };
         let paging = Paging {
             cursor: self.cursor.clone().unwrap_or_default(),
-            limit: self.limit.unwrap_or(match self.format().is_some() {
-                true => EXPORT_ROWS_MAX,
-                false => ROWS_DEFAULT,
+            limit: self.limit.unwrap_or(if self.format().is_some() {
+                EXPORT_ROWS_MAX
+            } else {
+                ROWS_DEFAULT
             }),
             count: true,
             is_export: self.format().is_some(),
@@ -107,9 +108,10 @@ impl List {
         } else if output.is_json() {
             output.done("", page)?;
         } else if page.messages.is_empty() {
-            output::line(match page.matches_exact && page.matches == 0 {
-                true => "no matching messages",
-                false => "no matching messages in this part of the list",
+            output::line(if page.matches_exact && page.matches == 0 {
+                "no matching messages"
+            } else {
+                "no matching messages in this part of the list"
             })?;
         } else {
             output::line(&page.table(self.scope.interface.is_none()))?;

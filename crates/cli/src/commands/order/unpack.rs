@@ -68,9 +68,10 @@ fn write(output: Output, directory: &Path, items: &[OrderItem]) -> Result<()> {
         written.with_context(|| format!("writing {}", path.display()))?;
     }
     for (index, item) in items.iter().enumerate() {
-        match output.is_json() {
-            true => output.json_line(&json!({ "file": name(index), "key": item.key }))?,
-            false => output::line(&format!("{} {}", name(index), escape::one_line(&item.key)))?,
+        if output.is_json() {
+            output.json_line(&json!({ "file": name(index), "key": item.key }))?
+        } else {
+            output::line(&format!("{} {}", name(index), escape::one_line(&item.key)))?
         }
     }
     Ok(())

@@ -93,9 +93,10 @@ pub fn split(text: &[u8]) -> Result<Vec<Vec<u8>>, String> {
         };
         let last = segments.last_mut().expect("a message has its header");
         let is_same_segment = keeps_line_feeds && !text[last.end..content.start].contains(&b'\r');
-        match is_same_segment {
-            true => last.end = end,
-            false => segments.push(content),
+        if is_same_segment {
+            last.end = end;
+        } else {
+            segments.push(content);
         }
     }
     Ok(messages

@@ -127,14 +127,15 @@ fn whole(path: &Path, raw: bool) -> Result<Item> {
 
 fn hl7(path: &Path, raw: bool) -> Result<Vec<Item>> {
     let (bytes, label) = (input::file(path, HL7_FILE_BYTES_MAX)?, label_of(path));
-    let messages = match raw {
-        false => decoded(&bytes).and_then(|text| hl7_file::split(&text)),
-        true => match hl7_file::count(&bytes) {
+    let messages = if raw {
+        match hl7_file::count(&bytes) {
             0 | 1 => Ok(vec![bytes.to_vec()]),
             count => Err(format!(
                 "it contains {count} HL7 messages; omit --raw to split it"
             )),
-        },
+        }
+    } else {
+        decoded(&bytes).and_then(|text| hl7_file::split(&text))
     };
     let messages = match messages {
         Ok(messages) => messages,

@@ -38,9 +38,10 @@ impl Liveness {
     /// A node's recent account of itself.
     pub(crate) fn report_of(&self, node_id: u64) -> Option<ProbeResponse> {
         let state = self.lock();
-        match node_id == state.node_id {
-            true => Some(state.report()),
-            false => state.links.get(&node_id)?.report().cloned(),
+        if node_id == state.node_id {
+            Some(state.report())
+        } else {
+            state.links.get(&node_id)?.report().cloned()
         }
     }
 
@@ -222,9 +223,12 @@ impl State {
 
     /// Returns true if the voters for which `own` or `other` is true are a quorum.
     pub(super) fn is_quorum(&self, own: bool, other: impl Fn(&Link) -> bool) -> bool {
-        let counts = |node_id: &&u64| match **node_id == self.node_id {
-            true => own,
-            false => self.links.get(node_id).is_some_and(&other),
+        let counts = |node_id: &&u64| {
+            if **node_id == self.node_id {
+                own
+            } else {
+                self.links.get(node_id).is_some_and(&other)
+            }
         };
         let is_majority = |set: &BTreeSet<u64>| set.iter().filter(counts).count() > set.len() / 2;
         !self.own.voters.is_empty() && self.own.voters.iter().all(is_majority)

@@ -203,9 +203,12 @@ impl Eraser {
         }
         let left = table_files(reclaimer).await?;
         erasure.tables.retain(|it| left.binary_search(it).is_ok());
-        let tables_wait_for = erasure.tables.first().map(|it| match it.is_for_backup {
-            true => "a backup still reads old table files",
-            false => "old table files are still in use",
+        let tables_wait_for = erasure.tables.first().map(|it| {
+            if it.is_for_backup {
+                "a backup still reads old table files"
+            } else {
+                "old table files are still in use"
+            }
         });
         Ok(log_waits_for.or(tables_wait_for).map(str::to_owned))
     }

@@ -69,13 +69,14 @@ pub(super) fn check_level(
     needed: FeatureLevel,
     feature: &str,
 ) -> Result<(), Failure> {
-    match level >= needed {
-        true => Ok(()),
-        false => Err(Failure::from(&Refusal::FeatureLevel {
+    if level >= needed {
+        Ok(())
+    } else {
+        Err(Failure::from(&Refusal::FeatureLevel {
             feature: feature.to_owned(),
             needed,
             level,
-        })),
+        }))
     }
 }
 

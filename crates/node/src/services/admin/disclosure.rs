@@ -146,9 +146,10 @@ impl Disclosure {
 
     /// A filter's parameters, unless it is empty, or neither the request nor the response has contents.
     pub(super) fn audited_parameters(&self, filter: &v1::DeadLetterFilter) -> Option<String> {
-        let is_search = match self.withholds {
-            true => !filter.key.is_empty(),
-            false => *filter != v1::DeadLetterFilter::default(),
+        let is_search = if self.withholds {
+            !filter.key.is_empty()
+        } else {
+            *filter != v1::DeadLetterFilter::default()
         };
         is_search.then(|| dead_letter_parameters(filter))
     }
@@ -160,9 +161,10 @@ impl Disclosure {
 
     /// The interfaces of which [`Self::shows_contents_of`] is true.
     pub(super) fn shown(&self) -> Scope {
-        match self.withholds {
-            true => Scope::empty(),
-            false => Scope::readable_by(&self.caller),
+        if self.withholds {
+            Scope::empty()
+        } else {
+            Scope::readable_by(&self.caller)
         }
     }
 

@@ -142,8 +142,9 @@ fn text(name: &str, value: &[u8]) -> Option<String> {
 
 fn listed(what: &str, parameters: impl IntoIterator<Item = Option<String>>) -> String {
     let given: Vec<_> = parameters.into_iter().flatten().collect();
-    match given.is_empty() {
-        true => format!("all {what}"),
-        false => format!("{what} with {}", given.join(", ")),
+    if given.is_empty() {
+        format!("all {what}")
+    } else {
+        format!("{what} with {}", given.join(", "))
     }
 }

@@ -102,9 +102,10 @@ impl Call {
 
     /// Leaves the call's one audit row.
     async fn record(&self, action: &str, detail: String) -> Result<(), Failure> {
-        let detail = match self.interface.is_empty() {
-            true => with_scope(&self.prefix, &detail),
-            false => detail,
+        let detail = if self.interface.is_empty() {
+            with_scope(&self.prefix, &detail)
+        } else {
+            detail
         };
         self.disclosure
             .record(action, &self.interface, detail)

@@ -70,9 +70,10 @@ impl Answers {
                 plan.push((number, Plan::Proposed(at, name)));
                 continue;
             }
-            match is_ack {
-                true => acks.insert(number, commands.len()),
-                false => acks.remove(&number),
+            if is_ack {
+                acks.insert(number, commands.len());
+            } else {
+                acks.remove(&number);
             };
             plan.push((number, Plan::Proposed(commands.len(), name)));
             commands.push(Command::Answer(command));

@@ -214,14 +214,15 @@ impl Acceptor {
         } = accepted;
         // Refused messages count as well: their results wait until the frames before them are answered.
         bytes += plan.len() * MESSAGE_BYTES;
-        let proposed = match commands.is_empty() {
-            true => None,
-            false => Some(
+        let proposed = if commands.is_empty() {
+            None
+        } else {
+            Some(
                 self.context
                     .proposer
                     .propose_ingest(commands, permits, self.run)
                     .map_err(|error| failed(&self.context, error))?,
-            ),
+            )
         };
         Ok((Frame { plan }, proposed, bytes))
     }
@@ -330,9 +331,10 @@ impl Acceptor {
         let (permit, mut free, mut transient) =
             self.context.admission.acquire(view, config, &sizes);
         accepted.permits.push(permit);
-        let known = match transient.is_none() && sizes.len() == candidates.len() {
-            true => Vec::new(),
-            false => self.known(view.id, candidates).await?,
+        let known = if transient.is_none() && sizes.len() == candidates.len() {
+            Vec::new()
+        } else {
+            self.known(view.id, candidates).await?
         };
         for (n, candidate) in remaining.take(batch.candidates).enumerate() {
             let Candidate {

@@ -340,9 +340,10 @@ impl Lab {
             ..request.clone()
         };
         let counted = self.page(&counted, "").await;
-        match counted.matches_exact {
-            true => assert_eq!(counted.matches, expected.len() as u64, "{request:?}"),
-            false => assert!(counted.matches <= expected.len() as u64, "{request:?}"),
+        if counted.matches_exact {
+            assert_eq!(counted.matches, expected.len() as u64, "{request:?}");
+        } else {
+            assert!(counted.matches <= expected.len() as u64, "{request:?}");
         }
         if let Some(filter) = &request.payload {
             let sum = |kind| {

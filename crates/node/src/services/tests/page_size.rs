@@ -291,9 +291,10 @@ async fn a_large_item_behind_many_empty_ones_comes_in_a_page_of_its_own() {
     orders.begin_order(begin).await.unwrap();
     let item = |number| v1::OrderItem {
         key: longest(number),
-        payload: match number < EMPTY {
-            true => Bytes::new(),
-            false => vec![0; 4_000_000].into(),
+        payload: if number < EMPTY {
+            Bytes::new()
+        } else {
+            vec![0; 4_000_000].into()
         },
     };
     let add = v1::AddItemsRequest {

@@ -104,9 +104,10 @@ impl Method {
             let response = client
                 .streaming(request, self.path.parse().unwrap(), BytesCodec)
                 .await?;
-            match self.has_response_stream {
-                true => Ok(Bytes::new()),
-                false => Ok(response.into_inner().message().await?.unwrap()),
+            if self.has_response_stream {
+                Ok(Bytes::new())
+            } else {
+                Ok(response.into_inner().message().await?.unwrap())
             }
         };
         let result = call.await;

@@ -361,11 +361,12 @@ impl Sequential {
                 if lost {
                     return;
                 }
-                let verdict = match self.apply_report(sequence, stage, turn, kind) {
-                    true => Verdict::Recorded,
-                    false => Verdict::Refused {
+                let verdict = if self.apply_report(sequence, stage, turn, kind) {
+                    Verdict::Recorded
+                } else {
+                    Verdict::Refused {
                         reason: "REASON_STALE".into(),
-                    },
+                    }
                 };
                 if &*actor == "w1" {
                     self.record(&actor, EventBody::Reported { call, verdict });
@@ -384,11 +385,12 @@ impl Sequential {
                 }
                 let recorded = self.apply_answer(&destination, epoch, sequence, kind);
                 let checkpoint = recorded.then(|| self.destinations[&destination].checkpoint);
-                let verdict = match recorded {
-                    true => Verdict::Recorded,
-                    false => Verdict::Refused {
+                let verdict = if recorded {
+                    Verdict::Recorded
+                } else {
+                    Verdict::Refused {
                         reason: "REASON_EPOCH".into(),
-                    },
+                    }
                 };
                 if &*actor == "c1" {
                     let body = EventBody::Answered {
@@ -428,9 +430,10 @@ impl Sequential {
                 result: Some(result),
                 ..
             } => {
-                let result = match lost {
-                    true => OperateResult::Unknown { why: "cut".into() },
-                    false => result,
+                let result = if lost {
+                    OperateResult::Unknown { why: "cut".into() }
+                } else {
+                    result
                 };
                 self.record("operator", EventBody::Operated { call, result });
             }
@@ -478,9 +481,10 @@ impl Sequential {
                 interface: interface.clone(),
                 sequence,
                 message_id: slot.id,
-                status: match delivered {
-                    true => MessageStatus::Delivered,
-                    false => MessageStatus::Skipped,
+                status: if delivered {
+                    MessageStatus::Delivered
+                } else {
+                    MessageStatus::Skipped
                 },
                 redrive_of: slot.redrive_of,
                 events: slot.events,

@@ -14,12 +14,13 @@ impl Sequential {
         }
         let (sequence, destination) = idle[self.random.random_range(0..idle.len())].clone();
         let in_place_only = self.chance(0.3);
-        let action = match self.chance(0.3) {
-            true => OperatorAction::Discard,
-            false => OperatorAction::Redrive {
+        let action = if self.chance(0.3) {
+            OperatorAction::Discard
+        } else {
+            OperatorAction::Redrive {
                 in_place_only,
                 from_original: false,
-            },
+            }
         };
         let message_id = self.slots[sequence as usize - 1].id;
         let body = EventBody::Operate {

@@ -98,11 +98,12 @@ impl Sequential {
                 result: None,
             });
         } else if let Some(sending) = self.repeats.pop() {
-            let result = match self.known.contains_key(&sending.id) {
-                true => self.ingest(sending.id, sending.digest),
-                false => SendResult::Refused {
+            let result = if self.known.contains_key(&sending.id) {
+                self.ingest(sending.id, sending.digest)
+            } else {
+                SendResult::Refused {
                     reason: "REASON_PAUSED".into(),
-                },
+                }
             };
             let call = sending.call;
             self.record("p2", EventBody::Sent { call, result });

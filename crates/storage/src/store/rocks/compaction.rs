@@ -25,9 +25,10 @@ pub(super) fn largest_compaction(files: &[LiveFile]) -> u64 {
     let base = levels.filter(|level| *level > 0).min().unwrap_or(0);
     let (mut upper, mut lower) = (0, 0);
     for file in files {
-        match file.level <= base {
-            true => upper += file.size as u64,
-            false => lower += file.size as u64,
+        if file.level <= base {
+            upper += file.size as u64;
+        } else {
+            lower += file.size as u64;
         }
     }
     upper + lower.min(2 * COMPACTION_BYTES_MAX)

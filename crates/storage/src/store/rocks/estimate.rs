@@ -47,9 +47,10 @@ impl RocksEngine {
         let mut ranges = Vec::new();
         let (mut first, mut offset) = (vec![0], 0);
         for number in 1..=count {
-            let end = match number == count {
-                true => END.to_vec(),
-                false => self.key_at(total * number / count),
+            let end = if number == count {
+                END.to_vec()
+            } else {
+                self.key_at(total * number / count)
             };
             let bytes = self.bytes_before(&end).saturating_sub(offset);
             if end <= first || bytes == 0 {

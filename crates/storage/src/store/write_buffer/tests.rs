@@ -92,10 +92,11 @@ proptest! {
                 Step::Put(key, value) => {
                     written.push(key.clone());
                     let is_new = !plain.contains_key(&key);
-                    change(&mut |batch| match is_new {
-                        true => batch.insert(&key, &value),
-                        false => batch.put(&key, &value),
-                    });
+                    change(&mut |batch| if is_new {
+batch.insert(&key, &value)
+} else {
+batch.put(&key, &value)
+});
                     plain.insert(key, value);
                 }
                 Step::Delete(key) => {

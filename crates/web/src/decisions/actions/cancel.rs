@@ -69,9 +69,12 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
     };
     Ok(Action::new(preview, move |admin| async move {
         let result = admin.cancel_message(request).await;
-        Outcome::of(result.map(|answer| match answer.may_have_been_sent {
-            true => format!("{name} is canceled, but may already have reached the receiver."),
-            false => format!("{name} is canceled."),
+        Outcome::of(result.map(|answer| {
+            if answer.may_have_been_sent {
+                format!("{name} is canceled, but may already have reached the receiver.")
+            } else {
+                format!("{name} is canceled.")
+            }
         }))
     }))
 }

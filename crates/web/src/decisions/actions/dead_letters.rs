@@ -507,9 +507,10 @@ fn result(
     )];
     lines.extend(effect.lines(messages));
     let outcome = Outcome::of_many(lines.join(" "), effect.changed > 0, failures);
-    match is_unknown {
-        true => outcome.partly_unknown(),
-        false => outcome.with_left_out(effect.key_held + effect.unavailable),
+    if is_unknown {
+        outcome.partly_unknown()
+    } else {
+        outcome.with_left_out(effect.key_held + effect.unavailable)
     }
 }
 

@@ -194,12 +194,13 @@ impl Draft {
             ("Key", diff::lines("", texts.key.trim())),
         ];
         diffs.retain(|(_, lines)| !lines.is_empty());
-        match diffs.is_empty() {
-            true => Err(
+        if diffs.is_empty() {
+            Err(
                 "Nothing is changed. To run the message as it is, retry, redrive or resend it."
                     .to_owned(),
-            ),
-            false => Ok((edit, diffs)),
+            )
+        } else {
+            Ok((edit, diffs))
         }
     }
 }

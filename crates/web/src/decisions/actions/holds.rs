@@ -120,9 +120,10 @@ fn preview_of(plan: &HoldPlan) -> Preview {
         facts,
         effects: plan.effects.clone(),
         warnings,
-        columns: match is_of_keys {
-            true => &[">Generation", ">Behind it"],
-            false => &[">Turn", ">Behind it"],
+        columns: if is_of_keys {
+            &[">Generation", ">Behind it"]
+        } else {
+            &[">Turn", ">Behind it"]
         },
         rows: rows.collect(),
         omitted: plan.holds.len().saturating_sub(ROWS_MAX),

@@ -31,18 +31,19 @@ pub(super) async fn prepare(
         (false, true) => "draining",
         (false, false) => "running",
     };
-    let (verb, new_state, effect) = match pause {
-        true => (
+    let (verb, new_state, effect) = if pause {
+        (
             "Pause",
             "paused",
             "New messages are refused, so producers wait and retry. No work is assigned. Released messages are still \
              delivered.",
-        ),
-        false => (
+        )
+    } else {
+        (
             "Resume",
             "running",
             "New messages are accepted, and work is assigned.",
-        ),
+        )
     };
     if state == new_state {
         return Err(nothing_to_do(format!("{name} is {state} already.")));

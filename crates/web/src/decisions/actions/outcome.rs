@@ -95,13 +95,14 @@ impl Outcome {
 
     /// For a bulk action that has left out items without failing on them.
     pub(super) fn with_left_out(self, count: u64) -> Self {
-        match self.tone == "ok" && count > 0 {
-            true => Self {
+        if self.tone == "ok" && count > 0 {
+            Self {
                 tone: "warning",
                 title: "Partly done",
                 ..self
-            },
-            false => self,
+            }
+        } else {
+            self
         }
     }
 

@@ -95,9 +95,10 @@ async fn archive(
     }
     add(&mut zip, "index.csv", &index.into_bytes()).expect(IN_MEMORY);
     let name = if is_original { "originals" } else { "messages" };
-    let name = match files == selected {
-        true => name.to_owned(),
-        false => format!("{name}-only-{files}-of-{selected}"),
+    let name = if files == selected {
+        name.to_owned()
+    } else {
+        format!("{name}-only-{files}-of-{selected}")
     };
     let disposition = format!("attachment; filename=\"{name}.zip\"");
     let headers = [

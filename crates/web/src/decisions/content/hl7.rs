@@ -133,9 +133,10 @@ impl Message {
             let name = field_names.split('|').nth(number - 1).unwrap_or_default();
             // MSH-2 consists of the separators.
             let is_plain = id == "MSH" && number == 2;
-            let repetitions: Vec<_> = match is_plain {
-                true => vec![field],
-                false => field.repetitions().take(PARTS_MAX).collect(),
+            let repetitions: Vec<_> = if is_plain {
+                vec![field]
+            } else {
+                field.repetitions().take(PARTS_MAX).collect()
             };
             for (repetition, field) in (1..).zip(&repetitions) {
                 if !self.take_part() {
@@ -153,9 +154,10 @@ impl Message {
                         _ => format!("{prefix}-{number}[{repetition}]"),
                     },
                     name,
-                    components: match is_plain {
-                        true => Vec::new(),
-                        false => self.components(&text, bytes_max),
+                    components: if is_plain {
+                        Vec::new()
+                    } else {
+                        self.components(&text, bytes_max)
                     },
                     value: beginning(&text, bytes_max),
                     folded,

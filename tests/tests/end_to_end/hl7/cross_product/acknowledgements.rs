@@ -59,9 +59,10 @@ impl Settings {
             Await::Commit => "await = \"commit\"\n",
             Await::Application => "await = \"application\"\n",
         };
-        let connection = match self.per_message {
-            false => "",
-            true => "connection = \"per_message\"\n",
+        let connection = if self.per_message {
+            "connection = \"per_message\"\n"
+        } else {
+            ""
         };
         [matching, awaits, connection].concat()
     }
@@ -338,12 +339,13 @@ impl MannerCase {
         } else {
             0
         };
-        match interface.dead_letters == dead_letters {
-            true => Ok(()),
-            false => Err(format!(
+        if interface.dead_letters == dead_letters {
+            Ok(())
+        } else {
+            Err(format!(
                 "{} dead letters, where {dead_letters} are right",
                 interface.dead_letters
-            )),
+            ))
         }
     }
 }

@@ -220,9 +220,10 @@ impl Stream {
             Reply::Refused(says) => code == "AR" && text.contains(says),
         };
         Ok(
-            match said.len() == right.len() && said.iter().zip(&right).all(agree) {
-                true => Ok(()),
-                false => Err(format!("{said:?}, where {right:?} is right")),
+            if said.len() == right.len() && said.iter().zip(&right).all(agree) {
+                Ok(())
+            } else {
+                Err(format!("{said:?}, where {right:?} is right"))
             },
         )
     }

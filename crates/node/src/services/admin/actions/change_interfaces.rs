@@ -54,10 +54,11 @@ impl Operator {
                 self.prepare(change, current, level)
             })
             .collect();
-        let results = match request.dry_run {
-            true => self.predict(prepared).await?,
+        let results = if request.dry_run {
+            self.predict(prepared).await?
+        } else {
             // The proposer gathers them into entries of a size that is applied quickly.
-            false => join_all(prepared.into_iter().map(|it| self.execute(it))).await,
+            join_all(prepared.into_iter().map(|it| self.execute(it))).await
         };
         Ok(v1::ChangeInterfacesResponse {
             results: results.into_iter().map(result_to_proto).collect(),

@@ -151,12 +151,13 @@ fn node_of(node_id: u64, peer: String, public: String) -> Result<PeerConfig, Fai
 }
 
 fn check_peer_address(address: String) -> Result<String, Failure> {
-    match address.is_empty() {
-        true => Err(Failure::field(
+    if address.is_empty() {
+        Err(Failure::field(
             "peer_address",
             "peer_address is empty; host:port is expected",
-        )),
-        false => Ok(address),
+        ))
+    } else {
+        Ok(address)
     }
 }
 

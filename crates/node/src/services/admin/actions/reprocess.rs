@@ -163,9 +163,10 @@ impl Operator {
                         .destination
                         .is_none_or(|it| destinations.contains(it))
                 });
-                match has_any || sequence <= slowest {
-                    true => Ok(has_any),
-                    false => Err(Refusal::NotFinished(sequence)),
+                if has_any || sequence <= slowest {
+                    Ok(has_any)
+                } else {
+                    Err(Refusal::NotFinished(sequence))
                 }
             };
             families

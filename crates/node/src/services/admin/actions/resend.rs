@@ -84,9 +84,10 @@ impl Operator {
             .filter_map(|it| Some((it.key.as_ref()?, it.body.origin())));
         let earliest = earliest_origins(keyed);
         // Earlier records may name it by another number.
-        let destinations = match from > state.since {
-            true => [destination].into_iter().collect(),
-            false => DestinationSet::ALL,
+        let destinations = if from > state.since {
+            [destination].into_iter().collect()
+        } else {
+            DestinationSet::ALL
         };
         let again = earliest.into_iter().map(|(key, origin)| Again {
             key,

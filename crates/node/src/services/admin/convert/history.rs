@@ -24,9 +24,10 @@ impl<'a> Past<'a> {
     }
 
     pub(crate) fn of_record(sequence: Sequence, record: &'a Record, was_delivered: bool) -> Self {
-        let kind = match was_delivered {
-            true => MessageEventKind::Delivered,
-            false => MessageEventKind::Skipped,
+        let kind = if was_delivered {
+            MessageEventKind::Delivered
+        } else {
+            MessageEventKind::Skipped
         };
         let finished = Some((record.finished_at.0, kind));
         Self {
@@ -54,9 +55,10 @@ impl<'a> Past<'a> {
 /// Names the sequence that was accepted, where the system has made this message from it: the time is that one's, unless
 /// this is a resend.
 fn accepted_as(sequence: Sequence, body: BodyId, details: Option<&Details>) -> String {
-    match body.origin() == sequence || details.is_some_and(|it| it.resend_of.is_some()) {
-        true => String::new(),
-        false => format!("as sequence {}", body.origin()),
+    if body.origin() == sequence || details.is_some_and(|it| it.resend_of.is_some()) {
+        String::new()
+    } else {
+        format!("as sequence {}", body.origin())
     }
 }
 

@@ -126,12 +126,13 @@ pub(crate) fn destination_to_proto(
             .as_ref()
             .map(|holder| holder.name.clone())
             .unwrap_or_default(),
-        suspended_ms: match destination.is_held() {
-            true => 0,
-            false => destination
+        suspended_ms: if destination.is_held() {
+            0
+        } else {
+            destination
                 .suspended_until
                 .0
-                .saturating_sub(view.cluster_time().0),
+                .saturating_sub(view.cluster_time().0)
         },
         held: destination.is_held(),
         attempts: destination.attempts,

@@ -47,9 +47,10 @@ pub(crate) fn unfinished(
         payload_bytes: slot.payload_bytes.into(),
         released: sequence <= interface.watermark,
         redrive_of: slot.redrive_of().map_or(0, |key| key.sequence.0),
-        retry_in_ms: match is_pending {
-            true => slot.not_before.0.saturating_sub(now.0),
-            false => 0,
+        retry_in_ms: if is_pending {
+            slot.not_before.0.saturating_sub(now.0)
+        } else {
+            0
         },
         worker,
         worked_on_ms,
@@ -73,9 +74,10 @@ fn status_for_all(interface: &Interface, slot: &Slot) -> Status {
     let mut numbers = numbers.take(interface.destinations.len());
     let is_left =
         |number| slot.destinations.contains(number) && slot.status_for(number) != Status::Cancelled;
-    match numbers.any(is_left) {
-        true => slot.status,
-        false => Status::Cancelled,
+    if numbers.any(is_left) {
+        slot.status
+    } else {
+        Status::Cancelled
     }
 }
 

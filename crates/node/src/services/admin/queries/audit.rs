@@ -44,9 +44,12 @@ impl Reader {
         let (chain, incarnation) = self.read(list.stale_ok, look).await??;
         let filtered = !caller.may(Role::Reader, "");
         // A hash would confirm guesses of what is left out.
-        let hash = |hash: &[u8]| match filtered {
-            true => Bytes::new(),
-            false => Bytes::copy_from_slice(hash),
+        let hash = |hash: &[u8]| {
+            if filtered {
+                Bytes::new()
+            } else {
+                Bytes::copy_from_slice(hash)
+            }
         };
         let (anchor_number, anchor_hash) = chain.anchor();
         let mut unread = Unread::of(&request, anchor_number, chain.last);
@@ -65,9 +68,10 @@ impl Reader {
         let seen = Scope::seen_by(caller, "");
         let (mut rows, mut examined) = (Vec::new(), 0);
         while !unread.is_empty() && rows.len() < limit && examined < LIST_MAX as usize {
-            let count = match takes_all {
-                true => limit - rows.len(),
-                false => EXAMINED_AT_ONCE,
+            let count = if takes_all {
+                limit - rows.len()
+            } else {
+                EXAMINED_AT_ONCE
             };
             let read = move |store: &StateStore| unread.read(store, count);
             let next = self.read_store(read).await?;
@@ -128,9 +132,10 @@ impl Unread {
     fn of(request: &v1::SearchAuditRowsRequest, anchor: u64, last: u64) -> Self {
         let after = request.list.unwrap_or_default().after_number;
         Self {
-            after: match request.newest_first {
-                true => after.max(anchor),
-                false => after,
+            after: if request.newest_first {
+                after.max(anchor)
+            } else {
+                after
             },
             through: request
                 .before_number
@@ -146,9 +151,10 @@ impl Unread {
 
     /// The next rows, at most `count`.
     fn read(self, store: &StateStore, count: usize) -> Result<Vec<(u64, AuditRow)>, StoreError> {
-        let after = match self.newest_first {
-            true => self.after.max(self.through.saturating_sub(count as u64)),
-            false => self.after,
+        let after = if self.newest_first {
+            self.after.max(self.through.saturating_sub(count as u64))
+        } else {
+            self.after
         };
         let mut rows = store.audit_rows(after, count)?;
         // Some may have come since.
@@ -161,24 +167,27 @@ impl Unread {
 
     /// Makes a row the last one that was examined.
     const fn pass(&mut self, number: u64) {
-        match self.newest_first {
-            true => self.through = number - 1,
-            false => self.after = number,
+        if self.newest_first {
+            self.through = number - 1;
+        } else {
+            self.after = number;
         }
     }
 
     const fn pass_all(&mut self) {
-        match self.newest_first {
-            true => self.through = self.after,
-            false => self.after = self.through,
+        if self.newest_first {
+            self.through = self.after;
+        } else {
+            self.after = self.through;
         }
     }
 
     /// The last row that was examined.
     const fn passed(self) -> u64 {
-        match self.newest_first {
-            true => self.through + 1,
-            false => self.after,
+        if self.newest_first {
+            self.through + 1
+        } else {
+            self.after
         }
     }
 }

@@ -237,12 +237,13 @@ fn closed(interface: &Interface) -> Option<String> {
     ];
     let left = left.into_iter().filter(|(count, _)| *count > 0);
     let left: Vec<String> = left.map(|(count, noun)| counted(count, noun)).collect();
-    Some(match left.is_empty() {
-        true => "the interface is drained: ingest is refused, and nothing is left".to_owned(),
-        false => format!(
+    Some(if left.is_empty() {
+        "the interface is drained: ingest is refused, and nothing is left".to_owned()
+    } else {
+        format!(
             "the interface is draining: ingest is refused; remaining: {}",
             left.join(", ")
-        ),
+        )
     })
 }
 
@@ -313,9 +314,10 @@ fn head_sentence(
         0 => "nothing is behind it".to_owned(),
         behind => format!("{behind} behind it, {} of them done", response.behind_ready),
     };
-    let since = match message.origin == message.sequence {
-        true => format!(" for {}", span(response.head_waiting_ms)),
-        false => String::new(),
+    let since = if message.origin == message.sequence {
+        format!(" for {}", span(response.head_waiting_ms))
+    } else {
+        String::new()
     };
     let sequence = message.sequence;
     format!("head is sequence {sequence}, {place}{since}: {waits}; {behind}")
@@ -331,10 +333,11 @@ fn what_head_waits_for(
     let cluster = view.cluster_time();
     match interface.wait_of(slot) {
         Some(Wait::Stage) => {
-            let mut waits = match message.worker.is_empty() {
-                true => waits_for_worker(interface, slot, message, response, cluster, view),
-                false => is_worked_on(message),
-            };
+            let mut waits = if message.worker.is_empty() {
+waits_for_worker(interface, slot, message, response, cluster, view)
+} else {
+is_worked_on(message)
+};
             waits.push_str(&tries(interface, slot, message));
             waits.push_str(chain_text(interface, slot, message));
             waits

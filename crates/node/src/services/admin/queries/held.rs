@@ -103,9 +103,10 @@ impl List {
     /// An empty list, and the position at which it begins.
     fn begin(request: v1::ListHeldRequest, scope: Scope, readable: Scope) -> (Self, Position) {
         let goes_on = !request.after.is_empty() && request.after >= request.prefix;
-        let interface = match goes_on {
-            true => &request.after,
-            false => &request.prefix,
+        let interface = if goes_on {
+            &request.after
+        } else {
+            &request.prefix
         };
         let from = Position {
             interface: interface.as_str().into(),

@@ -290,11 +290,13 @@ impl Stored {
         if purpose == Purpose::Rows {
             kept_headers.retain(|it| known.config.kept_headers.contains(&it.name));
         }
-        let reply_of =
-            |it: &Recipient| match purpose == Purpose::One || it.may_have_replied(&events) {
-                true => store.reply(interface, sequence, it.number),
-                false => Ok(None),
-            };
+        let reply_of = |it: &Recipient| {
+            if purpose == Purpose::One || it.may_have_replied(&events) {
+                store.reply(interface, sequence, it.number)
+            } else {
+                Ok(None)
+            }
+        };
         Ok(Self {
             replies: known
                 .recipients

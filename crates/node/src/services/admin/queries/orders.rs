@@ -65,9 +65,10 @@ impl Reader {
             bytes += size;
             listed.push((key, item));
         }
-        let payloads = match request.with_payloads {
-            true => self.order_parts(interface, order, &listed).await?,
-            false => vec![Bytes::new(); listed.len()],
+        let payloads = if request.with_payloads {
+            self.order_parts(interface, order, &listed).await?
+        } else {
+            vec![Bytes::new(); listed.len()]
         };
         let items = listed.into_iter().zip(payloads);
         let items = items.map(|((key, item), payload)| v1::StoredItem {
@@ -85,9 +86,10 @@ impl Reader {
         request: v1::ListOrdersRequest,
     ) -> Result<v1::ListOrdersResponse, Failure> {
         let limit = limit_of(request.limit);
-        let after = match request.after.is_empty() {
-            true => MessageId(Uuid::nil()),
-            false => MessageId(uuid_of("after", &request.after)?),
+        let after = if request.after.is_empty() {
+            MessageId(Uuid::nil())
+        } else {
+            MessageId(uuid_of("after", &request.after)?)
         };
         let expired = request.expired;
         let list = move |interface: &Interface, view: &LeaderView<'_>| {

@@ -61,12 +61,11 @@ impl Reader {
         let related: Vec<_> = related
             .map(|it| (Sequence(it.origin), Sequence(it.sequence)))
             .collect();
-        let families = match related.is_empty() {
-            true => BTreeMap::new(),
-            false => {
-                let read = move |store: &StateStore| families(store, interface, &related);
-                self.read_store(read).await?
-            }
+        let families = if related.is_empty() {
+            BTreeMap::new()
+        } else {
+            let read = move |store: &StateStore| families(store, interface, &related);
+            self.read_store(read).await?
         };
         let relatives = families.values().flat_map(|it| it.members.keys().copied());
         let own = messages.iter().map(|it| Sequence(it.sequence));

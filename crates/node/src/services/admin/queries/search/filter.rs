@@ -112,10 +112,11 @@ impl Filter {
     pub(super) fn has_group_in(&self, interface: &Interface) -> bool {
         self.group().is_none_or(|id| {
             let groups = interface.dead_letter_groups();
-            match self.as_counted && groups.len() > DEAD_LETTER_GROUPS_LISTED {
+            if self.as_counted && groups.len() > DEAD_LETTER_GROUPS_LISTED {
                 // A survey counts the smaller groups together, in another problem.
-                true => groups.take(DEAD_LETTER_GROUPS_LISTED).any(|it| it.id == id),
-                false => interface.dead_letter_group(id).is_some(),
+                groups.take(DEAD_LETTER_GROUPS_LISTED).any(|it| it.id == id)
+            } else {
+                interface.dead_letter_group(id).is_some()
             }
         })
     }

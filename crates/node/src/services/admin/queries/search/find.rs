@@ -90,9 +90,12 @@ impl Reader {
         let (last, is_by_time) = (there.last, query.is_by_time());
         let disorder_ms = there.disorder_ms;
         let from_ms = from_ms.saturating_sub(disorder_ms);
-        let find = move |store: &StateStore| match is_by_time {
-            true => there.by_time(store, from_ms, after, limit + 1),
-            false => there.by_term(store, &query, after, limit + 1),
+        let find = move |store: &StateStore| {
+            if is_by_time {
+                there.by_time(store, from_ms, after, limit + 1)
+            } else {
+                there.by_term(store, &query, after, limit + 1)
+            }
         };
         let mut found = self.read_store(find).await?;
         let more = found.len() > limit;

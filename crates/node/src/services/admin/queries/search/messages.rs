@@ -59,12 +59,11 @@ pub(crate) async fn search(
     }
     let mut response = v1::SearchMessagesResponse::default();
     let from = walk.next.clone().filter(|_| !walk.is_second_pass);
-    let mut hits = match query.is_by_time() {
-        true => by_time(walk, request, limit).await?,
-        false => {
-            let found = by_terms(walk, &query, readable, limit, &mut response).await?;
-            describe(walk, found, &query).await?
-        }
+    let mut hits = if query.is_by_time() {
+        by_time(walk, request, limit).await?
+    } else {
+        let found = by_terms(walk, &query, readable, limit, &mut response).await?;
+        describe(walk, found, &query).await?
     };
     let fits = ResponseSize::page().count(hits.iter().map(|(_, hit)| hit));
     if fits < hits.len() {
@@ -192,11 +191,11 @@ impl Slice {
     fn read(&mut self, store: &StateStore, wanted: usize) -> Result<usize, StoreError> {
         let (mut lookups, mut matches, mut hashed) = (Vec::new(), Vec::new(), BTreeMap::new());
         for probe in &self.probes {
-            let terms = match probe.hours.is_empty() {
-                true => Vec::new(),
-                false => self
-                    .query
-                    .terms(&probe.config, probe.is_readable, &mut hashed),
+            let terms = if probe.hours.is_empty() {
+                Vec::new()
+            } else {
+                self.query
+                    .terms(&probe.config, probe.is_readable, &mut hashed)
             };
             let (terms, of_terms): (Vec<_>, Vec<_>) = terms.into_iter().unzip();
             matches.push(of_terms);

@@ -202,9 +202,10 @@ impl Sums {
                 DeadLetterPlace::Destination(_) => (String::new(), place),
             };
             let group = v1::DeadLetterGroup {
-                id: match exact.is_empty() {
-                    true => id.to_string(),
-                    false => format!("{id}{}{exact}", reason_id::SEPARATOR),
+                id: if exact.is_empty() {
+                    id.to_string()
+                } else {
+                    format!("{id}{}{exact}", reason_id::SEPARATOR)
                 },
                 stage,
                 destination,
@@ -242,9 +243,10 @@ impl Sums {
                 first_failed_at: dead_letter.failed_at,
                 last_failed_at: dead_letter.failed_at,
             };
-            let exact = match self.by_reason {
-                true => reason_id::of(&dead_letter.reason),
-                false => String::new(),
+            let exact = if self.by_reason {
+                reason_id::of(&dead_letter.reason)
+            } else {
+                String::new()
             };
             let group = self.add_group(candidates.interface, name, config, &part, exact);
             if group.example_sequence == 0 {

@@ -41,9 +41,10 @@ pub(super) fn bisect<E>(
             continue;
         };
         let time_ms = time_ms.clamp(earliest_ms, latest_ms);
-        match is_later(at, time_ms) {
-            true => (high, latest_ms, copies_end) = (middle, time_ms, at),
-            false => (low, earliest_ms) = (at + 1, time_ms),
+        if is_later(at, time_ms) {
+            (high, latest_ms, copies_end) = (middle, time_ms, at);
+        } else {
+            (low, earliest_ms) = (at + 1, time_ms);
         }
     }
     Ok(Border {

@@ -83,9 +83,10 @@ impl Blocks {
         let last = alike.take_while(|it| has_term(*it) == has_term(at)).last();
         let run = direction.through(&ahead, last.unwrap_or(at));
         let run = overlap(&part, &(start_of(run.start)..start_of(run.end)));
-        Ok(match has_term(at) {
-            true => Run::Skipped(run),
-            false => Run::Possible(run),
+        Ok(if has_term(at) {
+            Run::Skipped(run)
+        } else {
+            Run::Possible(run)
         })
     }
 }

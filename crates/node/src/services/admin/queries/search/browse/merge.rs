@@ -397,9 +397,10 @@ impl Stream {
             self.is_placed = false;
         }
         let mut rank_of = |sequence: u64| -> Result<Rank, Stop> {
-            let time_ms = match plan.is_single {
-                true => 0,
-                false => self.source.time_of(store, sequence)?,
+            let time_ms = if plan.is_single {
+                0
+            } else {
+                self.source.time_of(store, sequence)?
             };
             Ok(plan.rank(&self.source, time_ms, sequence))
         };

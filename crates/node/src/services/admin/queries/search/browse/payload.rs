@@ -53,9 +53,10 @@ impl Pattern {
         Ok(Self {
             ascii: (filter.value.bytes().all(is_literal)).then(|| Finder::new(&lower).into_owned()),
             field,
-            value: match filter.exact {
-                true => filter.value.clone(),
-                false => lower,
+            value: if filter.exact {
+                filter.value.clone()
+            } else {
+                lower
             },
             is_exact: filter.exact,
             in_original: filter.in_original,
@@ -75,9 +76,10 @@ impl Pattern {
                 let charset = message().map_or(Charset::ASCII, |it| it.msh().charset());
                 // A few bytes that are not UTF-8 must not hide a text that is.
                 let found = self.examine(payload, charset, |text| self.fits(text));
-                match found != Ok(true) && self.fits(&String::from_utf8_lossy(payload)) {
-                    true => Ok(true),
-                    false => found,
+                if found != Ok(true) && self.fits(&String::from_utf8_lossy(payload)) {
+                    Ok(true)
+                } else {
+                    found
                 }
             }
         }
@@ -97,9 +99,11 @@ impl Pattern {
                 && charset.decode(bytes).is_none()
                 && self.value.chars().any(|it| it > '\u{ff}')
         };
-        match fits(&text) {
-            false if is_guess() => Err(SearchGapKind::UnknownCharset),
-            fits => Ok(fits),
+        let is_match = fits(&text);
+        if !is_match && is_guess() {
+            Err(SearchGapKind::UnknownCharset)
+        } else {
+            Ok(is_match)
         }
     }
 
@@ -145,9 +149,10 @@ impl Pattern {
     }
 
     fn fits(&self, text: &str) -> bool {
-        match self.is_exact {
-            true => text == self.value,
-            false => folded(text).contains(&self.value),
+        if self.is_exact {
+            text == self.value
+        } else {
+            folded(text).contains(&self.value)
         }
     }
 }

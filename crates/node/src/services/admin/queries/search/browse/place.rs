@@ -155,9 +155,10 @@ pub(super) fn around(
     borders: impl IntoIterator<Item = u64>,
 ) -> Range<u64> {
     for border in borders {
-        match border <= sequence {
-            true => range.start = range.start.max(border),
-            false => range.end = range.end.min(border),
+        if border <= sequence {
+            range.start = range.start.max(border);
+        } else {
+            range.end = range.end.min(border);
         }
     }
     range

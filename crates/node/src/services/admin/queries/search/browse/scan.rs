@@ -154,9 +154,10 @@ impl Scan {
         part: Range<u64>,
     ) -> Result<Window<Candidate>, StoreError> {
         let (blocks, work) = (&mut self.blocks, &mut self.work);
-        let run = match term.is_none() || self.is_term_common {
-            true => blocks.first_run(source, reading, self.direction, part.clone(), work)?,
-            false => Run::Possible(part.clone()),
+        let run = if term.is_none() || self.is_term_common {
+            blocks.first_run(source, reading, self.direction, part.clone(), work)?
+        } else {
+            Run::Possible(part.clone())
         };
         match (run, term) {
             (Run::Skipped(run), _) => Ok((run, Vec::new())),
@@ -357,9 +358,10 @@ impl Scan {
         let bodies = Vec::from_iter(candidates.iter().map(body_of));
         let mut results = vec![Err(SearchGapKind::PayloadsNotKept); bodies.len()];
         store.each_payload(source.id, &bodies, |at, payload| {
-            results[at] = match pattern.in_original {
-                true => Err(SearchGapKind::OriginalsNotKept),
-                false => pattern.matches(payload),
+            results[at] = if pattern.in_original {
+                Err(SearchGapKind::OriginalsNotKept)
+            } else {
+                pattern.matches(payload)
             };
             self.work += 1 + payload.len() / BYTES_PER_WORK;
         })?;

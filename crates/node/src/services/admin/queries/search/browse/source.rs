@@ -93,11 +93,12 @@ impl Source {
             return None;
         }
         let scans_payloads = criteria.payload.is_some() && criteria.term().is_none();
-        let gone = match scans_payloads {
-            true => interface
+        let gone = if scans_payloads {
+            interface
                 .forgotten_through
-                .max(interface.bodies_forgotten_through),
-            false => interface.forgotten_through,
+                .max(interface.bodies_forgotten_through)
+        } else {
+            interface.forgotten_through
         };
         let heads = interface
             .destinations
@@ -108,14 +109,16 @@ impl Source {
             id: interface.id,
             name: Arc::clone(&interface.name),
             config: Arc::clone(&interface.config),
-            destinations: match criteria.needs_destinations() {
-                true => interface.destinations.clone(),
-                false => Vec::new(),
+            destinations: if criteria.needs_destinations() {
+                interface.destinations.clone()
+            } else {
+                Vec::new()
             },
             latest_ms,
-            disorder_ms: match criteria.accepted == (0..u64::MAX) {
-                true => 0,
-                false => interface.time_disorder_ms(),
+            disorder_ms: if criteria.accepted == (0..u64::MAX) {
+                0
+            } else {
+                interface.time_disorder_ms()
             },
             recorded_from: interface.forgotten_through.0 + 1,
             examined_from: gone.0 + 1,
@@ -286,9 +289,10 @@ impl Source {
 
     /// The first sequence that is not before a border.
     pub(super) fn first_from(&mut self, store: &StateStore, border: &Place) -> Result<u64, Stop> {
-        match self.name == border.name {
-            true => Ok(border.sequence),
-            false => self.first_at(store, border.time_ms + u64::from(self.name < border.name)),
+        if self.name == border.name {
+            Ok(border.sequence)
+        } else {
+            self.first_at(store, border.time_ms + u64::from(self.name < border.name))
         }
     }
 
