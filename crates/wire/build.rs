@@ -74,7 +74,8 @@ fn tags(descriptors: &FileDescriptorSet, package: &str) -> String {
         code += &format!("pub mod r#{} {{\n", snake_case(message.name()));
         let mut highest = 0;
         for field in &message.field {
-            let (name, tag) = (field.name().to_uppercase(), field.number());
+            let name = field.name().to_uppercase();
+            let tag = field.number();
             code += &format!("    pub const {name}: u32 = {tag};\n");
             highest = highest.max(tag);
         }
@@ -87,13 +88,15 @@ fn tags(descriptors: &FileDescriptorSet, package: &str) -> String {
 fn unary_calls(descriptors: &FileDescriptorSet) -> String {
     let files = descriptors.file.iter();
     let public = files.filter(|file| file.package() == "ordo.v1");
-    let (mut calls, mut services) = (String::new(), String::new());
+    let mut calls = String::new();
+    let mut services = String::new();
     for service in public.flat_map(|file| &file.service) {
         let mut all = service.method.iter();
         if all.any(|method| method.client_streaming() || method.server_streaming()) {
             continue;
         }
-        let (name, mut methods) = (service.name(), String::new());
+        let name = service.name();
+        let mut methods = String::new();
         for method in &service.method {
             let path = format!("/ordo.v1.{name}/{}", method.name());
             let [request, response] = [method.input_type(), method.output_type()]

@@ -39,7 +39,8 @@ impl Secure {
         if seed % 8 != 4 {
             return None;
         }
-        let (token, token_file) = (Secret::from_random([7; 32]), root.join("admin.token"));
+        let token = Secret::from_random([7; 32]);
+        let token_file = root.join("admin.token");
         let written = std::fs::write(&token_file, token.expose());
         written.expect("the run's temporary directory can be written");
         notes.line("roles are required");

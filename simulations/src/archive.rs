@@ -34,7 +34,8 @@ impl Archive {
     /// # Errors
     /// A segment or an entry that cannot be decoded.
     pub fn read(directory: &ClusterDirectory) -> anyhow::Result<Self> {
-        let (inventory, mut entries) = (inventory(directory), Vec::new());
+        let inventory = inventory(directory);
+        let mut entries = Vec::new();
         for segment in &inventory.segments {
             entries.extend(block_on(read_segment(directory, *segment))?);
         }
@@ -95,7 +96,8 @@ impl Archive {
     pub fn times(&self) -> Vec<Target> {
         let entries = self.entries.iter();
         let times: BTreeMap<u64, u64> = entries.map(|it| (it.log_id.index, wall_ms(it))).collect();
-        let (mut latest_ms, mut targets) = (0, Vec::new());
+        let mut latest_ms = 0;
+        let mut targets = Vec::new();
         for (index, ms) in &times {
             latest_ms = latest_ms.max(*ms);
             if let Some(next_ms) = times.get(&(index + 1)).filter(|next| **next > latest_ms) {

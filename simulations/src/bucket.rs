@@ -187,7 +187,8 @@ impl ObjectStore for Bucket {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (bucket, prefix) = (self.clone(), prefix.cloned());
+        let bucket = self.clone();
+        let prefix = prefix.cloned();
         let listed = async move {
             let list = async { Ok(bucket.objects.list(prefix.as_ref())) };
             bucket.read(list).await

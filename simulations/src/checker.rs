@@ -186,7 +186,9 @@ impl Watch {
     /// them applied it.
     #[must_use]
     pub fn is_committed(&self, entry: &Entry) -> bool {
-        let (inner, index, stamp) = (self.lock(), entry.log_id.index, stamp(entry));
+        let inner = self.lock();
+        let index = entry.log_id.index;
+        let stamp = stamp(entry);
         let has = |node: &&Node| node.acknowledged >= index && node.log.get(&index) == Some(&stamp);
         match inner.committed.get(&index) {
             Some(applied) => *applied == stamp,
@@ -224,7 +226,8 @@ impl Watch {
         let mut inner = self.lock();
         let node = inner.nodes.entry(host.id).or_default();
         if node.vote.is_some() && vote < node.vote {
-            let (before, now) = (node.vote, vote);
+            let before = node.vote;
+            let now = vote;
             self.broken(
                 "vote_is_synced",
                 format_args!("{} gave {before:?} and came back with {now:?}", host.name),
@@ -294,7 +297,8 @@ impl Watch {
     pub fn appended(&self, host: &SimHost, entries: &[Entry]) {
         let mut inner = self.lock();
         for entry in entries {
-            let (index, stamp) = (entry.log_id.index, stamp(entry));
+            let index = entry.log_id.index;
+            let stamp = stamp(entry);
             let known = *inner.written.entry((index, stamp.0)).or_insert(stamp.1);
             if known != stamp.1 {
                 self.broken(
@@ -306,7 +310,8 @@ impl Watch {
             node.log.insert(index, stamp);
         }
         if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
-            let (first, last) = (first.log_id, last.log_id);
+            let first = first.log_id;
+            let last = last.log_id;
             self.notes.line(format_args!(
                 "{} appends {}..={} of {}-{}",
                 host.name, first.index, last.index, last.leader_id.term, last.leader_id.node_id
@@ -416,7 +421,8 @@ impl Watch {
     fn check_caps(&self, host: &SimHost, state: &State) {
         for interface in state.interfaces() {
             let config = &interface.config;
-            let (window, backlog) = (u64::from(config.window), config.backlog);
+            let window = u64::from(config.window);
+            let backlog = config.backlog;
             let beyond = interface.window() > window || interface.backlog() > backlog + window;
             // What was made from other messages needs no capacity.
             let redriven = if beyond {
@@ -460,7 +466,8 @@ impl Watch {
         state: &State,
         entries: RangeInclusive<u64>,
     ) {
-        let (first, led) = (*entries.start(), node.leads_from);
+        let first = *entries.start();
+        let led = node.leads_from;
         let is_own = |(leader, _): &Stamp| *leader.node_id() == host.id;
         let mut entries = entries.map(|index| node.log.get(&index));
         let all_own = entries.all(|entry| entry.is_some_and(is_own));
@@ -468,7 +475,8 @@ impl Watch {
         let mut pauses = BTreeMap::new();
         for interface in state.interfaces() {
             for (stage, state) in &interface.stages {
-                let (key, now) = ((interface.id, *stage), state.generation);
+                let key = (interface.id, *stage);
+                let now = state.generation;
                 let before = node.pauses.get(&key).filter(|_| leads);
                 if let Some((before, tried)) = before
                     && *before != now
@@ -560,7 +568,8 @@ impl Watch {
                 checkpoints: names
                     .zip(&interface.destinations)
                     .map(|(config, destination)| {
-                        let (checkpoint, epoch) = (destination.checkpoint.0, destination.epoch.0);
+                        let checkpoint = destination.checkpoint.0;
+                        let epoch = destination.epoch.0;
                         (config.name.clone(), (checkpoint, epoch))
                     })
                     .collect(),

@@ -136,10 +136,8 @@ impl RaftLogStorage<TypeConfig> for WatchedLog {
         if std::mem::replace(&mut self.seen, true) {
             return Ok(state);
         }
-        let (first, last) = (
-            state.last_purged_log_id.map_or(0, |purged| purged.index),
-            state.last_log_id.map_or(0, |last| last.index),
-        );
+        let first = state.last_purged_log_id.map_or(0, |purged| purged.index);
+        let last = state.last_log_id.map_or(0, |last| last.index);
         let mut reader = self.log.get_log_reader().await;
         let entries = reader.try_get_log_entries(first + 1..last + 1).await?;
         let vote = reader.read_vote().await?;
@@ -213,7 +211,8 @@ impl RaftLogStorage<TypeConfig> for WatchedLog {
             self.watch.acknowledged(&self.host, last);
             callback.io_completed(Ok(()));
         } else {
-            let (host, watch) = (Arc::clone(&self.host), self.watch.clone());
+            let host = Arc::clone(&self.host);
+            let watch = self.watch.clone();
             let boot = self.boot;
             tokio::spawn(async move {
                 let result = flushed.await.unwrap_or_else(|_| Err(dead()));
@@ -271,7 +270,8 @@ impl Observer for WatchedLoops {
             return;
         }
         rules::set_clock(self.host.wall_ms());
-        let (voters, last) = (Voters::seen_by(&self.host), batch.last_log_id.index);
+        let voters = Voters::seen_by(&self.host);
+        let last = batch.last_log_id.index;
         self.watch.applied(&self.host, &voters, view.state, last);
         let lost;
         let batch = if bugs::has(Bug::EffectsLost) && batch.last_log_id.index.is_multiple_of(11) {

@@ -44,7 +44,8 @@ impl Machine {
             command: None,
             result: None,
         })));
-        let (machine, on) = (this.clone(), Arc::clone(host));
+        let machine = this.clone();
+        let on = Arc::clone(host);
         sim.host(host.name.as_str(), move || {
             machine.clone().run(Arc::clone(&on))
         });
@@ -98,7 +99,8 @@ async fn execute(
     setup: NodeSetup,
 ) -> anyhow::Result<LossReport> {
     let boot = setup.boot(&host);
-    let (config, seams) = (&boot.config, setup.seams(&host, &boot));
+    let config = &boot.config;
+    let seams = setup.seams(&host, &boot);
     let options = Options {
         actor: "operator".to_owned(),
         rules: &FaultyRules,

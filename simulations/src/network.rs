@@ -116,7 +116,9 @@ pub struct SimDial {
 
 impl Dial for SimDial {
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
-        let (address, host, boot) = (address.to_owned(), Arc::clone(&self.host), self.boot);
+        let address = address.to_owned();
+        let host = Arc::clone(&self.host);
+        let boot = self.boot;
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             Ok(NodeStream::open(stream, host, boot))

@@ -52,7 +52,8 @@ impl NodeSetup {
 
     /// The machine as one start sees it, without ports to listen on.
     pub fn seams(&self, host: &Arc<SimHost>, boot: &Boot) -> Seams {
-        let (clock, machine) = (Arc::clone(host), Arc::clone(host));
+        let clock = Arc::clone(host);
+        let machine = Arc::clone(host);
         Seams {
             dial: Arc::new(SimDial {
                 host: Arc::clone(host),

@@ -192,7 +192,9 @@ fn interface(rng: &mut StdRng, lease: Duration, rush: bool, is_latest: bool) -> 
 
 fn destination(rng: &mut StdRng, at: u32, is_latest: bool) -> DestinationConfig {
     let mut sometimes = |one_in| is_latest && rng.random_ratio(1, one_in);
-    let (holds_keys, counts_losses, halts) = (sometimes(3), sometimes(4), sometimes(5));
+    let holds_keys = sometimes(3);
+    let counts_losses = sometimes(4);
+    let halts = sometimes(5);
     DestinationConfig {
         name: format!("out{at}"),
         max_attempts: rng.random_range(1..=4),

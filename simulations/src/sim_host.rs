@@ -350,7 +350,8 @@ impl SimHost {
         state.disk = match down {
             Down::Killed => before.process_ends(),
             Down::PowerLost => {
-                let (mut kept, mut lost) = (0u64, 0u64);
+                let mut kept = 0u64;
+                let mut lost = 0u64;
                 let keep = state.rng.random_range(0..=100);
                 let rng = &mut state.rng;
                 let disk = before.crash(|| {

@@ -149,7 +149,9 @@ pub fn report(outcome: &RunOutcome, variant: Variant) {
 /// # Errors
 /// When a seed breaks a guarantee, or when the faults covered were insufficient for the result to mean anything.
 pub fn many(from: u64, count: u64, variant: Variant, jobs: usize) -> Result<SweepTotal> {
-    let (mut total, mut broken, started) = (SweepTotal::default(), None, Instant::now());
+    let mut total = SweepTotal::default();
+    let mut broken = None;
+    let started = Instant::now();
     run_many(from..from + count, variant, jobs, |outcome| {
         total.add(&outcome);
         if !outcome.violations.is_empty() {
@@ -260,7 +262,8 @@ fn check_fault_coverage(total: &SweepTotal, scenario: Scenario) -> Result<()> {
 /// # Errors
 /// When they differ.
 pub fn replay(seed: u64, variant: Variant) -> Result<()> {
-    let (first, second) = (run_apart(seed, variant)?, run_apart(seed, variant)?);
+    let first = run_apart(seed, variant)?;
+    let second = run_apart(seed, variant)?;
     ensure!(
         first.trace == second.trace,
         "seed {seed} does not repeat: {} and {}",

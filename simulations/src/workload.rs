@@ -168,9 +168,13 @@ impl Workload {
 
     /// Starts the client that creates the interfaces, and runs the final phase.
     fn clerk(&self, sim: &mut Sim<'_>, common: &Common, made: watch::Sender<Vec<InterfaceShape>>) {
-        let (common, ended, made) = (common.clone(), Rc::clone(&self.ended), Rc::new(made));
+        let common = common.clone();
+        let ended = Rc::clone(&self.ended);
+        let made = Rc::new(made);
         sim.host("clerk", move || {
-            let (common, ended, made) = (common.clone(), Rc::clone(&ended), Rc::clone(&made));
+            let common = common.clone();
+            let ended = Rc::clone(&ended);
+            let made = Rc::clone(&made);
             async move {
                 let cluster = network::cluster(
                     &common.nodes,
@@ -189,7 +193,8 @@ impl Workload {
                 let names = shapes.iter().map(|shape| shape.name.clone()).collect();
                 let event_log = common.recorder.event_log("person");
                 let settled = CancellationToken::new();
-                let (operator, done) = (cluster.clone(), settled.clone());
+                let operator = cluster.clone();
+                let done = settled.clone();
                 tokio::spawn(actors::settle(operator, event_log, names, done));
                 while common.making.get() > 0 {
                     tokio::time::sleep(AGAIN).await;
@@ -280,10 +285,13 @@ impl Workload {
         name: &str,
         actor: fn(Life) -> F,
     ) {
-        let (common, host, lives) = (common.clone(), name.to_owned(), AtomicU64::new(0));
+        let common = common.clone();
+        let host = name.to_owned();
+        let lives = AtomicU64::new(0);
         sim.host(name, move || {
             let life = lives.fetch_add(1, Ordering::Relaxed);
-            let (mut common, host) = (common.clone(), host.clone());
+            let mut common = common.clone();
+            let host = host.clone();
             async move {
                 // After a crash an actor comes back with another name and another seed.
                 let name = format!("{host}.{life}");
@@ -483,7 +491,8 @@ async fn produce(mut life: Life) {
     if life.common.shape.rush {
         plan.pace = Duration::ZERO;
     }
-    let (event_log, ending) = (life.event_log(), life.common.ending.clone());
+    let event_log = life.event_log();
+    let ending = life.common.ending.clone();
     carried_out(actors::produce(life.cluster, event_log, plan, ending)).await;
 }
 
@@ -500,14 +509,16 @@ async fn read(mut life: Life) {
     let _making = Making::begin(&life.common.making);
     let names = life.names();
     let plan = actors::ReaderPlan::draw(&mut life.random, &names);
-    let (event_log, ending) = (life.event_log(), life.common.ending.clone());
+    let event_log = life.event_log();
+    let ending = life.common.ending.clone();
     actors::read(life.cluster, event_log, plan, ending).await;
 }
 
 async fn watch_all(mut life: Life) {
     let names = life.names();
     let plan = actors::WatcherPlan::draw(&mut life.random, &names);
-    let (event_log, bookmark) = (life.event_log(), life.common.bookmark.clone());
+    let event_log = life.event_log();
+    let bookmark = life.common.bookmark.clone();
     let never = CancellationToken::new();
     let watching = actors::watch(life.cluster, event_log, plan, bookmark, never).await;
     watching.expect("everything is kept for longer than a run lasts");
@@ -517,14 +528,16 @@ async fn operate(mut life: Life) {
     let _making = Making::begin(&life.common.making);
     let names = life.names();
     let plan = actors::OperatorPlan::draw(&mut life.random, &names);
-    let (event_log, ending) = (life.event_log(), life.common.ending.clone());
+    let event_log = life.event_log();
+    let ending = life.common.ending.clone();
     actors::operate(life.cluster, event_log, plan, ending).await;
 }
 
 async fn hold_deliveries(life: Life) {
     let mut names = life.names();
     names.truncate(HELD_MAX);
-    let (event_log, ending) = (life.event_log(), life.common.ending.clone());
+    let event_log = life.event_log();
+    let ending = life.common.ending.clone();
     actors::hold_deliveries(life.cluster, event_log, &names, life.random, ending).await;
 }
 
@@ -532,7 +545,8 @@ async fn hold_deliveries(life: Life) {
 /// do not tell of it.
 async fn create_and_delete(mut life: Life) {
     let _making = Making::begin(&life.common.making);
-    let (admin, ending) = (life.cluster.admin(), life.common.ending.clone());
+    let admin = life.cluster.admin();
+    let ending = life.common.ending.clone();
     let living = async {
         let producer = life.cluster.producer().start()?;
         loop {
@@ -566,7 +580,8 @@ async fn create_and_delete(mut life: Life) {
 
 async fn change_access(mut life: Life) {
     let _making = Making::begin(&life.common.making);
-    let (secure, raw) = (life.common.secure.clone(), life.raw());
+    let secure = life.common.secure.clone();
+    let raw = life.raw();
     let secure = secure.expect("it runs only where roles are required");
     let changing = async {
         let actor = secure.actor(&life.cluster, raw).await;
@@ -580,7 +595,8 @@ async fn build_orders(mut life: Life) {
     // Its orders are the same over its lives: after a crash it goes on with them.
     let seed = sub_seed(life.common.seed, "orders");
     let plan = actors::OrderPlan::draw(&mut StdRng::seed_from_u64(seed), &life.names());
-    let (number, event_log) = (life.random.random(), life.event_log());
+    let number = life.random.random();
+    let event_log = life.event_log();
     let ending = life.common.ending.clone();
     actors::build_orders(life.cluster, event_log, plan, number, ending).await;
 }
@@ -589,21 +605,25 @@ async fn rogue_produce(mut life: Life) {
     let _making = Making::begin(&life.common.making);
     let messages = life.common.shape.messages / 4;
     let plan = actors::RogueProducerPlan::draw(&mut life.random, &life.interfaces, messages);
-    let (raw, event_log) = (life.raw(), life.event_log());
+    let raw = life.raw();
+    let event_log = life.event_log();
     actors::rogue_produce(raw, event_log, plan, life.common.ending.clone()).await;
 }
 
 async fn rogue_work(mut life: Life) {
     let _making = Making::begin(&life.common.making);
-    let (stages, lease) = (life.stages(), life.common.shape.lease);
+    let stages = life.stages();
+    let lease = life.common.shape.lease;
     let plan = actors::RogueWorkerPlan::draw(&mut life.random, &stages, lease);
-    let (raw, event_log) = (life.raw(), life.event_log());
+    let raw = life.raw();
+    let event_log = life.event_log();
     actors::rogue_work(raw, event_log, plan, life.common.ending.clone()).await;
 }
 
 async fn read_late(mut life: Life) {
     let _making = Making::begin(&life.common.making);
-    let (stages, lease) = (life.stages(), life.common.shape.lease);
+    let stages = life.stages();
+    let lease = life.common.shape.lease;
     if stages.is_empty() {
         return;
     }
@@ -620,7 +640,8 @@ async fn rogue_consume(mut life: Life) {
     let all = life.subscriptions();
     let (interface, destination) = all[life.random.random_range(0..all.len())].clone();
     let plan = actors::RogueConsumerPlan::draw(&mut life.random, interface, destination);
-    let (raw, event_log) = (life.raw(), life.event_log());
+    let raw = life.raw();
+    let event_log = life.event_log();
     actors::rogue_consume(raw, event_log, plan, life.common.ending.clone()).await;
 }
 
@@ -638,7 +659,8 @@ async fn work_narrowly(life: Life) {
 }
 
 async fn work_for(mut life: Life, interface_prefix: String, restless: bool) {
-    let (stages, lease) = (life.stages(), life.common.shape.lease);
+    let stages = life.stages();
+    let lease = life.common.shape.lease;
     if stages.is_empty() {
         return;
     }
@@ -661,7 +683,8 @@ async fn stall(mut life: Life) {
         return;
     }
     let plan = actors::StalledWorkerPlan::draw(&mut life.random, &stages);
-    let (raw, event_log) = (life.raw(), life.event_log());
+    let raw = life.raw();
+    let event_log = life.event_log();
     actors::stall(raw, event_log, plan, CancellationToken::new()).await;
 }
 

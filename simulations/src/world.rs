@@ -207,7 +207,8 @@ pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
         tempfile::tempdir()
     };
     let root = root.expect("a temporary directory can be made");
-    let (root, interfaces) = (root.path(), variant.interfaces);
+    let root = root.path();
+    let interfaces = variant.interfaces;
     let (healed_ms, simulated_ms) = match variant.scenario {
         Scenario::Faults | Scenario::Partial | Scenario::Progress => {
             let mut world = World::new(seed, variant, root, notes.clone());
@@ -335,7 +336,8 @@ impl World<'_, Workload> {
         let members = if rng.random_range(0..4) == 0 { 5 } else { 3 };
         let latency_max = Duration::from_millis(rng.random_range(1..20));
         let mut sim = network(seed, latency_max);
-        let (watch, mut timing) = (Watch::new(notes.clone()), timing(&mut rng));
+        let watch = Watch::new(notes.clone());
+        let mut timing = timing(&mut rng);
         let checks_liveness = variant.scenario != Scenario::Faults;
         if checks_liveness {
             // The time in which commits resume is stated for the default timeouts.
@@ -361,7 +363,8 @@ impl World<'_, Workload> {
         ordo_core::short_hours::set_for_thread(shape.retention_hour_ms);
         let secure = Secure::of(seed, root, &notes);
         for (at, host) in hosts.iter().enumerate() {
-            let (on, watched) = (Arc::clone(host), watch.clone());
+            let on = Arc::clone(host);
+            let watched = watch.clone();
             let access = secure.as_ref().map(Secure::config).unwrap_or_default();
             // Only the first start of the first node founds the cluster.
             let founds_earlier = Cell::new(at == 0 && shape.level_raised_after.is_some());

@@ -29,9 +29,11 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let (notes, directory) = (Notes::new(false), tempfile::tempdir().unwrap());
+        let notes = Notes::new(false);
+        let directory = tempfile::tempdir().unwrap();
         let host = |id| {
-            let (root, timing) = (directory.path(), RaftTiming::default());
+            let root = directory.path();
+            let timing = RaftTiming::default();
             SimHost::new(id, root, timing, Vec::new(), id, notes.clone())
         };
         Self {
@@ -54,7 +56,8 @@ impl World {
             sets: vec![BTreeSet::from([1, 2, 3])],
             since: 0,
         };
-        let (node, state) = (&self.nodes[node], State::default());
+        let node = &self.nodes[node];
+        let state = State::default();
         self.watch.applied(node, &voters, &state, last);
     }
 
@@ -141,7 +144,8 @@ fn what_is_applied_must_be_the_same_everywhere() {
 
 #[test]
 fn an_archived_entry_must_be_the_applied_one_or_safe_on_a_quorum() {
-    let (world, sixth) = (agreed(), [entry(1, 6, b"x")]);
+    let world = agreed();
+    let sixth = [entry(1, 6, b"x")];
     let watch = &world.watch;
     assert!(watch.is_committed(&entry(1, 5, b"x")));
     assert!(!watch.is_committed(&entry(1, 5, b"y")));
@@ -196,7 +200,8 @@ fn a_vote_must_not_go_back() {
 #[test]
 fn a_vote_must_outlive_a_start() {
     let world = World::new();
-    let (node, vote) = (&world.nodes[0], Vote::new(3, 2));
+    let node = &world.nodes[0];
+    let vote = Vote::new(3, 2);
     world.watch.vote_saved(node, &vote);
     world.watch.log_opened(node, None, &[], Some(vote));
     world.is_fine();
@@ -361,7 +366,8 @@ fn with_messages(count: u64) -> State {
 #[test]
 fn a_window_must_hold_and_no_interface_may_go_back() {
     let world = World::new();
-    let (node, voters) = (&world.nodes[0], Voters::default());
+    let node = &world.nodes[0];
+    let voters = Voters::default();
     for (index, count) in [(1, 1), (2, 2)] {
         let state = with_messages(count);
         world.watch.applied(node, &voters, &state, index);
@@ -371,7 +377,8 @@ fn a_window_must_hold_and_no_interface_may_go_back() {
     world.found("caps_hold");
 
     let world = World::new();
-    let (node, state) = (&world.nodes[0], with_messages(2));
+    let node = &world.nodes[0];
+    let state = with_messages(2);
     world.watch.applied(node, &voters, &state, 1);
     world.is_fine();
     world.watch.applied(node, &voters, &with_messages(1), 2);

@@ -122,7 +122,8 @@ pub fn consume(cluster: &Cluster, interfaces: &[&str]) -> Result<(Arc<Consumer>,
     let consumer = Arc::new(cluster.consumer().name("test consumer").start()?);
     let arrivals = Arrivals::default();
     for name in interfaces {
-        let (mut subscription, seen) = (consumer.subscribe(*name), arrivals.clone());
+        let mut subscription = consumer.subscribe(*name);
+        let seen = arrivals.clone();
         tokio::spawn(async move {
             while let Some(Ok(delivery)) = subscription.next().await {
                 seen.record(&delivery);

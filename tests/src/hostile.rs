@@ -218,7 +218,8 @@ impl Watch {
         let processes: Vec<u32> = nodes.nodes.iter().filter_map(|it| it.pid()).collect();
         let peak = Arc::new(Mutex::new(Usage::default()));
         let stop = CancellationToken::new();
-        let (seen, until) = (Arc::clone(&peak), stop.clone());
+        let seen = Arc::clone(&peak);
+        let until = stop.clone();
         tokio::spawn(async move {
             let mut ticks = tokio::time::interval(Duration::from_millis(50));
             while !until.is_cancelled() {
@@ -339,7 +340,8 @@ impl Floods {
         lasts: Duration,
         flood: impl AsyncFnOnce(CancellationToken) -> String + Send,
     ) -> Usage {
-        let (mark, stop) = (self.honest.mark(), CancellationToken::new());
+        let mark = self.honest.mark();
+        let stop = CancellationToken::new();
         let after = stop.clone();
         let timer = tokio::spawn(async move {
             tokio::time::sleep(lasts).await;

@@ -88,11 +88,10 @@ impl Node {
 /// When a disk refuses.
 pub async fn measure(size: Size) -> Result<Took> {
     let directory = tempfile::tempdir()?;
-    let (here, there) = (
-        directory.path().join("here"),
-        directory.path().join("there"),
-    );
-    let (mut node, mut took) = (Node::open(&here)?, Took::default());
+    let here = directory.path().join("here");
+    let there = directory.path().join("there");
+    let mut node = Node::open(&here)?;
+    let mut took = Took::default();
     let timed = |began: Instant| began.elapsed();
 
     let began = Instant::now();

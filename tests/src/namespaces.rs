@@ -32,7 +32,8 @@ impl Namespaces {
         ip(&format!("addr add {}/24 dev {bridge}", address(254)))?;
         ip(&format!("link set {bridge} up"))?;
         for place in 0..made.count {
-            let (name, link) = (made.name(place), made.link(place));
+            let name = made.name(place);
+            let link = made.link(place);
             ip(&format!("netns add {name}"))?;
             ip(&format!(
                 "link add {link} type veth peer name eth0 netns {name}"

@@ -212,7 +212,8 @@ impl Power {
         let leader = self.nodes.leader().await;
         let cluster = self.nodes.cluster()?;
         let answered = Arc::new(AtomicU64::new(self.sent));
-        let (sending, from) = (Arc::clone(&answered), self.sent);
+        let sending = Arc::clone(&answered);
+        let from = self.sent;
         let sender = tokio::spawn(async move {
             let producer = cluster.producer().start()?;
             for first in (from + 1..).step_by(16) {
@@ -271,12 +272,11 @@ async fn open(data: &Path, through: u64) -> Result<Found> {
     let mut raft_log = RaftLog::open(log.clone())?;
     let state = raft_log.get_log_state().await?;
     store.check_purged(state.last_purged_log_id)?;
-    let (last, applied) = (
-        state.last_log_id.map_or(0, |last| last.index),
-        store.applied().index(),
-    );
+    let last = state.last_log_id.map_or(0, |last| last.index);
+    let applied = store.applied().index();
     let (mut machine, machine_loop) = Machine::new(store, (), MachineOptions::default())?;
-    let (handle, machine_thread) = (machine.handle(), machine_loop.spawn()?);
+    let handle = machine.handle();
+    let machine_thread = machine_loop.spawn()?;
     let mut hash = None;
     if applied <= through && through <= last {
         let mut reader = raft_log.get_log_reader().await;

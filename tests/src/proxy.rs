@@ -101,7 +101,8 @@ impl Net {
             let peers = text
                 .find("[[peers]]")
                 .context("a configuration names its peers")?;
-            let (own, mut peers) = (&text[..peers], text[peers..].to_owned());
+            let own = &text[..peers];
+            let mut peers = text[peers..].to_owned();
             for (address, proxy) in &instead {
                 peers = peers.replace(address, proxy);
             }
@@ -167,7 +168,9 @@ impl Proxy {
         while let Ok((stream, from)) = listener.accept().await {
             let configs = Arc::clone(&self.configs);
             let found = tokio::task::spawn_blocking(move || caller(from, own, &configs));
-            let (to, behind, ways) = (self.to, self.behind, self.ways.clone());
+            let to = self.to;
+            let behind = self.behind;
+            let ways = self.ways.clone();
             let carried = Arc::clone(&self.carried);
             connections.spawn(async move {
                 // A process that has ended has nothing to send.
@@ -186,10 +189,8 @@ async fn connection(
     (from, to): (End, End),
     (ways, carried): (watch::Receiver<Ways>, Carried),
 ) -> std::io::Result<()> {
-    let (mut there, mut back) = (
-        Direction::new(from, to, &ways, &carried),
-        Direction::new(to, from, &ways, &carried),
-    );
+    let mut there = Direction::new(from, to, &ways, &carried);
+    let mut back = Direction::new(to, from, &ways, &carried);
     // Ends it with a reset, as a machine does that knows nothing of the connection.
     near.set_zero_linger()?;
     if !there.passes().await {
@@ -199,7 +200,8 @@ async fn connection(
     far.set_zero_linger()?;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
-    let ((near_read, near_write), (far_read, far_write)) = (near.into_split(), far.into_split());
+    let (near_read, near_write) = near.into_split();
+    let (far_read, far_write) = far.into_split();
     // The end of either direction ends both: the halves are dropped, which resets the connection.
     tokio::select! {
         _ = there.pump(near_read, far_write) => {}

@@ -9,7 +9,8 @@ use std::process::Command;
 /// # Errors
 /// When there is no C compiler; every script that builds Ordo installs one.
 pub fn compile(directory: &Path) -> Result<PathBuf> {
-    let (source, library) = (directory.join("shim.c"), directory.join("shim.so"));
+    let source = directory.join("shim.c");
+    let library = directory.join("shim.so");
     std::fs::write(&source, include_str!("shim.c"))?;
     let output = Command::new("cc")
         .args(["-shared", "-fPIC", "-O2", "-Wall", "-Werror", "-o"])

@@ -76,12 +76,15 @@ pub async fn transfer(conditions: TransferConditions, progress: impl Fn(&str)) -
     let library = compile(nodes.directory())?;
     let sync_ms = conditions.sync.as_millis().to_string();
     nodes.nodes[place].environment = preload(&library, "ORDO_SHIM_SLOW", Path::new(&sync_ms));
-    let (from, to) = (End::Node(leader), End::Node(place));
+    let from = End::Node(leader);
+    let to = End::Node(place);
     let narrow = Way::Narrow(conditions.bytes_a_second);
     net.set(from, to, narrow);
     let carried_before = net.carried(from, to);
     nodes.nodes[place].start()?;
-    let (began, mut broke, mut breaks) = (Instant::now(), Instant::now(), 0);
+    let began = Instant::now();
+    let mut broke = Instant::now();
+    let mut breaks = 0;
     // Four times what the link needs, and time for the nodes to process the data at 8 MiB a second.
     let within = 4 * conditions.bytes / conditions.bytes_a_second + (conditions.bytes >> 23);
     let within = Duration::from_secs(120 + within);

@@ -124,7 +124,8 @@ impl Traffic {
             let consumer = cluster.consumer().name(actor).start()?;
             for name in interfaces {
                 let subscription = consumer.subscribe(*name);
-                let (recorder, arrived) = (recorder.clone(), Arc::clone(&traffic.arrived));
+                let recorder = recorder.clone();
+                let arrived = Arc::clone(&traffic.arrived);
                 let consuming = consume(subscription, recorder, actor.into(), arrived);
                 traffic.consuming.spawn(consuming);
             }
@@ -179,8 +180,10 @@ impl Traffic {
     /// Latencies of the acknowledgements and first deliveries since a mark.
     #[must_use]
     pub fn since(&self, mark: Duration) -> Figures {
-        let (mut calls, mut on_their_way) = (BTreeMap::new(), BTreeMap::new());
-        let (mut accepted, mut arrived) = (Vec::new(), Vec::new());
+        let mut calls = BTreeMap::new();
+        let mut on_their_way = BTreeMap::new();
+        let mut accepted = Vec::new();
+        let mut arrived = Vec::new();
         for event in self.recorder.snapshot().events {
             let now = Duration::from_micros(event.at_us);
             let (times, sent) = match event.body {
@@ -232,7 +235,8 @@ impl Traffic {
 
     /// Waits until `more` further messages were accepted, and as many further deliveries made.
     pub async fn goes_on(&self, more: u64) {
-        let (accepted, arrived) = (self.accepted() + more, self.arrived() + more);
+        let accepted = self.accepted() + more;
+        let arrived = self.arrived() + more;
         until("the cluster to take and deliver messages", || {
             self.accepted() >= accepted && self.arrived() >= arrived
         })
@@ -272,7 +276,8 @@ impl Traffic {
             })
             .await;
             messages += done.last_sequence;
-            let (interface, status) = (name.as_str().into(), InterfaceStatus::of(&done));
+            let interface = name.as_str().into();
+            let status = InterfaceStatus::of(&done);
             self.recorder
                 .record(&operator, EventBody::Final { interface, status });
         }
@@ -337,7 +342,8 @@ impl Sender {
             _ => "complete",
         };
         let payload = Bytes::from(format!("{plan} {} {order}", self.name));
-        let (call, message_id) = (self.event_log.next_call(), id(&self.name, order));
+        let call = self.event_log.next_call();
+        let message_id = id(&self.name, order);
         self.event_log.record(EventBody::Send {
             call,
             interface: self.interface.as_str().into(),
@@ -381,7 +387,8 @@ fn worker(
     for stage in stages {
         let event_log = recorder.event_log("worker");
         worker = worker.stage(*stage, move |work| {
-            let (interface, stage): (Name, Name) = (work.interface().into(), work.stage().into());
+            let interface: Name = work.interface().into();
+            let stage: Name = work.stage().into();
             event_log.record(EventBody::Assigned {
                 interface: interface.clone(),
                 sequence: work.sequence(),
@@ -429,9 +436,10 @@ async fn consume(
     let event_log = recorder.event_log(actor);
     while let Some(Ok(delivery)) = subscription.next().await {
         arrived.fetch_add(1, Ordering::Relaxed);
-        let (interface, destination): (Name, Name) =
-            (delivery.interface().into(), delivery.destination().into());
-        let (epoch, sequence) = (delivery.epoch(), delivery.sequence());
+        let interface: Name = delivery.interface().into();
+        let destination: Name = delivery.destination().into();
+        let epoch = delivery.epoch();
+        let sequence = delivery.sequence();
         event_log.record(EventBody::Delivered {
             interface: interface.clone(),
             destination: destination.clone(),

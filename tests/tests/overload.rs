@@ -80,7 +80,8 @@ async fn flood(
             }
         }
     });
-    let (mut accepted, mut refused) = (0, BTreeMap::new());
+    let mut accepted = 0;
+    let mut refused = BTreeMap::new();
     while let Some(response) = answers.message().await.unwrap() {
         for result in response.results {
             match result.result.unwrap() {
@@ -111,7 +112,8 @@ async fn producers(
             ));
         }
     }
-    let (mut accepted, mut refused) = (BTreeMap::new(), BTreeMap::new());
+    let mut accepted = BTreeMap::new();
+    let mut refused = BTreeMap::new();
     for (interface, flood) in floods {
         let (taken, reasons) = flood.await.unwrap();
         *accepted.entry(interface).or_default() += taken;
@@ -182,7 +184,8 @@ async fn line(nodes: &mut Nodes, stop: &CancellationToken) -> String {
     .unwrap();
     let frames = UnboundedReceiverStream::new(frames);
     let mut answers = client.deliver(frames).await.unwrap().into_inner();
-    let (mut grants, mut refused) = (0, 0);
+    let mut grants = 0;
+    let mut refused = 0;
     while grants < 20 || !stop.is_cancelled() {
         let next = tokio::time::timeout(PATIENCE, answers.message());
         let response = tokio::select! {
@@ -213,7 +216,8 @@ async fn line(nodes: &mut Nodes, stop: &CancellationToken) -> String {
 /// Sends administrative calls without a pause.
 async fn admin(cluster: &Cluster, stop: &CancellationToken) -> String {
     let ask = async |n: usize| {
-        let (admin, mut calls) = (cluster.admin(), 0);
+        let admin = cluster.admin();
+        let mut calls = 0;
         while !stop.is_cancelled() {
             match n % 4 {
                 0 => drop(admin.get_interface(HONEST).await.unwrap()),

@@ -288,7 +288,8 @@ impl Chain {
         if is_thorough && !self.has_its_oldest_objects(directory).await? {
             return Ok(false);
         }
-        let (manifest, (file, segment)) = (&self.manifest, &mut self.places);
+        let manifest = &self.manifest;
+        let (file, segment) = &mut self.places;
         let tried = manifest.files.get(turn % manifest.files.len());
         // The newest segments are in every check, since they are what a rollback or an unmounted share loses.
         let (older, newest) =
@@ -302,7 +303,8 @@ impl Chain {
     /// Returns true if the backups are the same, and the manifest and the objects that a lifecycle rule would move
     /// first can be read.
     async fn has_its_oldest_objects(&self, directory: &ClusterDirectory) -> Result<bool> {
-        let (manifest, listed) = (&self.manifest, directory.list(BACKUPS).await?);
+        let manifest = &self.manifest;
+        let listed = directory.list(BACKUPS).await?;
         if !listed.iter().map(|it| &it.name).eq(&self.names) {
             return Ok(false);
         }
@@ -374,7 +376,8 @@ async fn damaged_file<'a>(
                 Err(Error::Missing { .. }) => "is missing".to_owned(),
                 Err(error) => return error.into_damage().map(Some),
             };
-            let (object, id) = (directory.store.describe(&name(file)), &manifest.id);
+            let object = directory.store.describe(&name(file));
+            let id = &manifest.id;
             return Ok(Some(format!("{object}, a file of the backup {id}, {what}")));
         }
     }

@@ -164,7 +164,9 @@ impl ClusterDirectory {
     /// 0.4.
     pub async fn last_entry(&self, segment: &Segment) -> Result<Option<LastEntry>> {
         let name = self.object(LOG, &segment.name());
-        let (object, id, segment) = (self.store.describe(&name), self.id, *segment);
+        let object = self.store.describe(&name);
+        let id = self.id;
+        let segment = *segment;
         let read = self.store.get(&name).await;
         let decode = move || segment::last_entry(&object, id, &segment, read?);
         (self.store.run(decode).await).or_else(|error| error.into_damage().map(|_| None))
@@ -210,11 +212,9 @@ impl ClusterDirectory {
 
     /// The segments that end from `first` through `last`, ordered by their ends.
     pub(crate) async fn segments_between(&self, first: u64, last: u64) -> Result<Vec<Segment>> {
-        let (log, after, before) = (
-            self.subdirectory(LOG),
-            format!("{first:020}"),
-            format!("{:020}", last + 1),
-        );
+        let log = self.subdirectory(LOG);
+        let after = format!("{first:020}");
+        let before = format!("{:020}", last + 1);
         let listed = self.store.list_between(&log, &after, Some(&before)).await?;
         let segments = listed.iter().map(|it| Segment::parse(&it.name, it.bytes));
         Ok(segments.flatten().collect())
@@ -298,7 +298,8 @@ impl fmt::Display for ClusterDirectory {
 impl Gap {
     /// Its name in `gaps/`, which says everything.
     pub(crate) fn name(&self) -> String {
-        let (first, last) = (self.first, self.last);
+        let first = self.first;
+        let last = self.last;
         format!("{last:020}-{first:020}-{}.json", self.recorded_ms)
     }
 

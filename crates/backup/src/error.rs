@@ -107,7 +107,8 @@ const REPLACE: &str =
 impl Error {
     /// Classifies an error of the file system.
     pub(crate) fn io(action: &'static str, object: impl Display, error: &io::Error) -> Self {
-        let (object, cause) = (object.to_string(), error.to_string());
+        let object = object.to_string();
+        let cause = error.to_string();
         match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Self::Full { object, cause },
             ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => Self::Denied {

@@ -70,7 +70,8 @@ impl Inventory {
     pub fn restorable(&self) -> Vec<Span> {
         let archived = self.archived();
         let spans = self.backups.readable.iter().map(|backup| {
-            let (index, time_ms) = (backup.snapshot.index, backup.time_ms());
+            let index = backup.snapshot.index;
+            let time_ms = backup.time_ms();
             let log = (archived.iter()).find(|it| it.last > index && it.first <= index + 1);
             Span {
                 first: index,
@@ -92,7 +93,8 @@ impl Inventory {
             Some(id) => self.named(id, until)?,
             None => self.newest(until)?,
         };
-        let (mut index, mut time_ms) = (manifest.snapshot.index, manifest.snapshot.wall_time_ms);
+        let mut index = manifest.snapshot.index;
+        let mut time_ms = manifest.snapshot.wall_time_ms;
         let mut later: Vec<&Segment> = self.segments.iter().collect();
         later.sort_by_key(|segment| (segment.first, std::cmp::Reverse(segment.last)));
         let mut segments = Vec::new();
@@ -172,7 +174,8 @@ impl Inventory {
 
     fn out_of_range(&self, until: Until, what: &str) -> Error {
         let ranges = self.restorable().into_iter().map(|span| {
-            let (from, to) = (time_text(span.earliest_ms), time_text(span.latest_ms));
+            let from = time_text(span.earliest_ms);
+            let to = time_text(span.latest_ms);
             format!("\n  index {} to {}, {from} to {to}", span.first, span.last)
         });
         Error::NotFound(format!(

@@ -107,7 +107,8 @@ pub(crate) async fn fetch(
     segment: Segment,
 ) -> Result<Vec<Entry>> {
     let name = directory.object(LOG, &segment.name());
-    let (object, id) = (directory.store.describe(&name), directory.id());
+    let object = directory.store.describe(&name);
+    let id = directory.id();
     let bytes = directory.store.get(&name).await?;
     let decode = move || segment::decode(&object, id, &segment, bytes, &identities);
     directory.store.run(decode).await

@@ -162,7 +162,8 @@ impl ClusterDirectory {
             return Ok(Default::default());
         };
         let index = finished.min(needed.pending_index.unwrap_or(u64::MAX));
-        let (mut segments, mut gaps) = (self.segments_from(0).await?, self.gaps().await?);
+        let mut segments = self.segments_from(0).await?;
+        let mut gaps = self.gaps().await?;
         let end = segments.last().map_or(0, |segment| segment.last);
         segments.retain(|segment| segment.last <= index && segment.last < end);
         gaps.retain(|gap| gap.last <= index && gap.last < end);
@@ -196,7 +197,9 @@ impl Retention {
 /// How old the backups are at least, in their order. `now_ms` and any of their times may come from a wrong clock, so
 /// an age is the sum of the credible times between later backups.
 fn ages_ms(backups: &[Manifest], interval_ms: Option<u64>, now_ms: u64) -> Vec<u64> {
-    let (mut ages_ms, mut later_ms, mut sum_ms) = (Vec::new(), now_ms, 0_u64);
+    let mut ages_ms = Vec::new();
+    let mut later_ms = now_ms;
+    let mut sum_ms = 0_u64;
     for (place, backup) in backups.iter().rev().enumerate() {
         let mut times = [backup.snapshot.wall_time_ms, backup.created_ms].into_iter();
         let time_ms = times.find(|ms| *ms <= now_ms.saturating_add(CLOCK_SKEW_MS_MAX));

@@ -102,8 +102,10 @@ impl Reader {
             progress,
             has_failed: AtomicBool::new(false),
         };
-        let (mut waiting, mut running) = (manifest.files.iter(), FuturesUnordered::new());
-        let (mut finished, mut failure) = (Vec::new(), None);
+        let mut waiting = manifest.files.iter();
+        let mut running = FuturesUnordered::new();
+        let mut finished = Vec::new();
+        let mut failure = None;
         loop {
             while running.len() < DOWNLOADS_MAX
                 && failure.is_none()
@@ -136,19 +138,22 @@ impl Reader {
         transfer: &Transfer<'_>,
         file: &StoredFile,
     ) -> Result<Option<Unfinished>> {
-        let (store, manifest) = (&self.directory.store, transfer.manifest);
+        let store = &self.directory.store;
+        let manifest = transfer.manifest;
         let name = self.directory.object(FILES, &manifest.object_name(file));
         let object = store.describe(&name);
         let mut download = store.download(&name).await?;
         check_length(&object, download.bytes, file.stored_bytes)?;
         let decrypter =
             (manifest.is_encrypted()).then(|| Decrypter::new(&object, &self.identities));
-        let (expected, path) = (file.clone(), transfer.directory.join(&file.name));
+        let expected = file.clone();
+        let path = transfer.directory.join(&file.name);
         let create = move || Target::create(object, expected, decrypter, path);
         let mut target = store.run(create).await?;
         while !transfer.has_failed.load(Ordering::Relaxed) {
             let chunk = download.next().await?;
-            let (before, is_last) = (target.bytes, chunk.is_empty());
+            let before = target.bytes;
+            let is_last = chunk.is_empty();
             target = store.run(move || target.write(chunk, is_last)).await?;
             transfer.progress.advance(target.bytes - before);
             if is_last {

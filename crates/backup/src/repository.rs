@@ -128,7 +128,8 @@ impl Repository {
 
     /// One line for each cluster.
     async fn describe(&self, ids: &[Uuid]) -> Result<String> {
-        let (mut text, restores) = (String::new(), self.restores().await?);
+        let mut text = String::new();
+        let restores = self.restores().await?;
         for id in ids.iter().take(CLUSTERS_SHOWN_MAX) {
             let backups = self
                 .cluster(*id)
@@ -142,7 +143,8 @@ impl Repository {
                 None => format!("\n  {id}  no backup"),
             };
             if let Some(origin) = restores.iter().find(|it| it.new_cluster_id == *id) {
-                let (old, time) = (origin.old_cluster_id, time_text(origin.claimed_ms));
+                let old = origin.old_cluster_id;
+                let time = time_text(origin.claimed_ms);
                 text += &format!(", restored from {old} at {time}");
             }
         }
@@ -161,7 +163,8 @@ impl Repository {
 
     /// The latest restores and recoveries that have claimed an incarnation, oldest first. Damaged claims are left out.
     pub async fn restores(&self) -> Result<Vec<Claim>> {
-        let (numbers, mut restores) = (self.claims().await?, Vec::new());
+        let numbers = self.claims().await?;
+        let mut restores = Vec::new();
         let latest = &numbers[numbers.len().saturating_sub(RESTORES_READ_MAX)..];
         for numbers in latest.chunks(READS_MAX) {
             let reads: Vec<_> = numbers.iter().map(|it| self.read_claim(*it)).collect();

@@ -149,10 +149,8 @@ pub(crate) fn encode(
     let body = [encrypter.push(body), encrypter.finish()];
     let mut fingerprints = recipients.fingerprints();
     if !fingerprints.is_empty() {
-        let (term, hash) = (
-            last_term & (u64::MAX >> 4),
-            entries[entries.len() - 1].hash(),
-        );
+        let term = last_term & (u64::MAX >> 4);
+        let hash = entries[entries.len() - 1].hash();
         fingerprints.extend([
             format!("{TERM_MARK}{term:015x}"),
             format!("{HASH_MARK}{hash:015x}"),

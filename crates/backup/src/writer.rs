@@ -95,11 +95,9 @@ impl Writer {
     /// Archives consecutive entries as one segment. It may repeat entries of other segments. `last_term` is the term of
     /// the last one.
     pub async fn append(&self, entries: Vec<Entry>, last_term: u64) -> Result<Segment> {
-        let (store, id, recipients) = (
-            &self.directory.store,
-            self.directory.id(),
-            self.recipients.clone(),
-        );
+        let store = &self.directory.store;
+        let id = self.directory.id();
+        let recipients = self.recipients.clone();
         let encode = move || segment::encode(id, &entries, last_term, &recipients);
         let (segment, bytes) = store.run(encode).await?;
         let name = self.directory.object(LOG, &segment.name());
@@ -169,7 +167,8 @@ impl Writer {
             index,
             files: files.iter().map(|file| self.content_name(file)).collect(),
         });
-        let (directory, store) = (&self.directory, &self.directory.store);
+        let directory = &self.directory;
+        let store = &self.directory.store;
         for attempt in 0..ID_ATTEMPTS_MAX {
             let id = id_at(now_ms.saturating_add(attempt * 1_000));
             let name = json_name(&id);
@@ -290,9 +289,12 @@ impl Writer {
         upload: &mut Upload,
         pace: &mut Pace<'_>,
     ) -> Result<u64> {
-        let (store, recipients) = (&self.directory.store, self.recipients.clone());
+        let store = &self.directory.store;
+        let recipients = self.recipients.clone();
         let mut encrypter = store.run(move || Encrypter::new(&recipients)).await;
-        let (mut bytes, mut crc32c, mut stored_bytes) = (0, 0, 0);
+        let mut bytes = 0;
+        let mut crc32c = 0;
+        let mut stored_bytes = 0;
         let mut chunks = source.read(file);
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.map_err(|cause| Error::of_source(&file.name, cause))?;
@@ -329,7 +331,8 @@ impl Writer {
 
     /// Writes the manifest.
     async fn commit(&self, manifest: &Manifest) -> Result<()> {
-        let (directory, name) = (&self.directory, json_name(&manifest.id));
+        let directory = &self.directory;
+        let name = json_name(&manifest.id);
         let object = directory.object(BACKUPS, &name);
         if let Err(error) = directory
             .store

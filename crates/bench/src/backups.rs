@@ -29,7 +29,8 @@ impl Backups {
 
     /// The table for the nodes' configuration. Nobody keeps the private key.
     pub fn table(&self) -> String {
-        let (to, key) = (self.0.path(), ordo_backup::generate_key().recipient);
+        let to = self.0.path();
+        let key = ordo_backup::generate_key().recipient;
         format!("\n[backup]\nto = {to:?}\nrecipients = [{key:?}]\n")
     }
 

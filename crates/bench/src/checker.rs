@@ -94,7 +94,8 @@ mod tests {
                 .find(|sequence| workload.fails(workload.number(INTERFACE, *sequence)) == fails);
             found.unwrap_or(0)
         };
-        let (passes, fails) = (first(false), first(true));
+        let passes = first(false);
+        let fails = first(true);
         (workload, passes, fails)
     }
 

@@ -149,7 +149,8 @@ async fn compare(
     bar: &ProgressBar,
     mut on_a_cluster: impl AsyncFnMut(bool) -> Result<(Result<Measured>, Result<String>)>,
 ) -> Result<(Result<Measured>, Result<String>)> {
-    let (mut runs, mut ended) = (Vec::new(), Ok(String::new()));
+    let mut runs = Vec::new();
+    let mut ended = Ok(String::new());
     for (secure, number) in comparison::order(pairs).zip(1..) {
         let side = comparison::side(secure);
         bar.set_prefix(format!("run {number} of {}, {side}  ", 2 * pairs));

@@ -134,7 +134,8 @@ fn syncs(directory: &Path, bytes: usize) -> io::Result<f64> {
     fill(&file, SEGMENT_BYTES)?;
     file.sync_data()?;
     let data = vec![0x5a; bytes];
-    let (start, mut count) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut count = 0;
     while start.elapsed() < MEASURED_FOR {
         file.write_all_at(&data, (count * bytes % SEGMENT_BYTES) as u64)?;
         file.sync_data()?;
@@ -184,8 +185,10 @@ fn loopback() -> io::Result<f64> {
 
 fn memcpy() -> f64 {
     // Larger than any cache.
-    let (source, mut target) = (vec![0x5a_u8; SEGMENT_BYTES], vec![0; SEGMENT_BYTES]);
-    let (start, mut copies) = (Instant::now(), 0);
+    let source = vec![0x5a_u8; SEGMENT_BYTES];
+    let mut target = vec![0; SEGMENT_BYTES];
+    let start = Instant::now();
+    let mut copies = 0;
     while start.elapsed() < MEASURED_FOR {
         target.copy_from_slice(std::hint::black_box(&source));
         std::hint::black_box(&mut target);

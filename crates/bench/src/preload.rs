@@ -37,7 +37,8 @@ impl Preload {
         messages: u64,
         took: Duration,
     ) -> Result<Self> {
-        let (start, pause) = (Instant::now(), quiet / LOOKS);
+        let start = Instant::now();
+        let pause = quiet / LOOKS;
         let mut quiet_looks = 0;
         while quiet_looks < LOOKS && (quiet_looks > 0 || start.elapsed() < BUSY_MAX) {
             let begin = meter.begin().await?;
@@ -85,7 +86,8 @@ mod tests {
 
     #[test]
     fn a_node_that_compacts_or_is_busy_has_not_settled() {
-        let (mut used, second) = (step().used, Duration::from_secs(1));
+        let mut used = step().used;
+        let second = Duration::from_secs(1);
         assert!(!is_quiet(&used, second));
         used.counts.compaction_bytes = vec![Some(0)];
         assert!(is_quiet(&used, second));

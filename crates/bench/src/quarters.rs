@@ -28,7 +28,8 @@ impl Quarters {
 
     /// Notes how many messages are done by `now`. Between two looks, the rate is taken to be even.
     pub fn look(&mut self, now: Duration, done: u64) {
-        let (now, done) = (now.as_secs_f64(), done as f64);
+        let now = now.as_secs_f64();
+        let done = done as f64;
         let (before, done_before) = std::mem::replace(&mut self.last, (now, done));
         for quarter in self.ends.len() + 1..=PARTS {
             let end = self.each * quarter as f64;

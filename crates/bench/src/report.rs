@@ -81,7 +81,8 @@ impl Report {
         let limits = limits.map_or_else(Vec::new, |limits| limits.reached(&step, payload_bytes));
         let messages = step.messages as f64;
         let per_msg = |count: Option<u64>| count.map(|count| rounded(count as f64 / messages));
-        let (usage, counts) = (&step.used.usage, &step.used.counts);
+        let usage = &step.used.usage;
+        let counts = &step.used.counts;
         let nodes = |value: fn(&ProcessUsage) -> Option<f64>| {
             let nodes = usage.nodes();
             let values = nodes.filter_map(|node| Some((node.name.clone(), rounded(value(node)?))));
@@ -99,7 +100,8 @@ impl Report {
         let percent = |cpu: Duration| rounded(100.0 * cpu.as_secs_f64() / seconds);
         let commands = counts.commands.zip(counts.entries);
         let mut problems = step.problems;
-        let (arrived, accepted) = (step.delivered + step.skipped, step.answers.accepted);
+        let arrived = step.delivered + step.skipped;
+        let accepted = step.answers.accepted;
         let sent = step.messages;
         if accepted != sent {
             problems.push(format!("{accepted} of {sent} messages were accepted"));
@@ -220,7 +222,8 @@ impl Card for Report {
         let figure = |value: Option<f64>, unit: &str| {
             value.map_or_else(String::new, |value| format!("{} {unit}", decimals(value)))
         };
-        let (delivered, skipped) = (HumanCount(self.delivered), HumanCount(self.skipped));
+        let delivered = HumanCount(self.delivered);
+        let skipped = HumanCount(self.skipped);
         let quarters = self.quarters_msgs_s.iter().map(|rate| decimals(*rate));
         let quarters = quarters.reduce(|earlier, rate| format!("{earlier}, {rate}"));
         vec![

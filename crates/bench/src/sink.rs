@@ -88,7 +88,8 @@ impl Sink {
             .enumerate()
             .map(|(interface, name)| {
                 let subscription = consumers[interface % consumers.len()].subscribe(name.as_str());
-                let (workload, progress) = (Arc::clone(workload), Arc::clone(progress));
+                let workload = Arc::clone(workload);
+                let progress = Arc::clone(progress);
                 receive(
                     subscription,
                     interface,
@@ -224,7 +225,8 @@ async fn receive(
     while let Some(delivery) = subscription.next().await {
         let delivery = delivery?;
         let arrived = Arrived::of(&delivery, &workload);
-        let (sequence, message_id) = (delivery.sequence(), delivery.message_id());
+        let sequence = delivery.sequence();
+        let message_id = delivery.message_id();
         if let Err(problem) = checker.check(&workload, sequence, message_id, arrived) {
             progress.wrong(problem);
         }

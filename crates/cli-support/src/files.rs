@@ -10,7 +10,8 @@ use crate::output;
 /// Lists the files of a directory, ordered by name, without hidden files and directories.
 pub fn files_of(directory: &Path) -> Result<VecDeque<PathBuf>> {
     let entries = std::fs::read_dir(directory).with_context(|| directory.display().to_string())?;
-    let (mut files, mut others) = (Vec::new(), Vec::new());
+    let mut files = Vec::new();
+    let mut others = Vec::new();
     for entry in entries {
         let entry = entry.with_context(|| directory.display().to_string())?;
         let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");

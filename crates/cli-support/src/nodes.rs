@@ -80,7 +80,8 @@ impl Nodes {
             .prefix("ordo-nodes-")
             .tempdir_in(&within)
             .with_context(|| format!("creating a directory in {}", within.display()))?;
-        let (count, mut random) = (3 * COUNT as usize, rand::rng());
+        let count = 3 * COUNT as usize;
+        let mut random = rand::rng();
         let ports = (0..100 * count).map(|_| random.random_range(PORTS));
         let Some(addresses) = free_addresses(ports, count) else {
             bail!(

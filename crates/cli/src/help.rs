@@ -50,7 +50,8 @@ pub fn for_terminal() -> Command {
             .split(' ')
             .filter_map(|name| ordo.find_subcommand(name))
         {
-            let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
+            let name = command.get_name();
+            let about = command.get_about().unwrap_or_default();
             let _ = writeln!(template, "  {literal}{name:12}{literal:#} {about}");
         }
     }

@@ -56,7 +56,8 @@ impl StagedFile {
 
     /// Writes one line, and gives the file its name in one step.
     pub fn commit(self, line: &str) -> Result<()> {
-        let (file, text) = (self.temporary.as_file(), format!("{line}\n"));
+        let file = self.temporary.as_file();
+        let text = format!("{line}\n");
         let failed = || format!("writing {:?}", self.path);
         file.write_all_at(text.as_bytes(), 0)
             .and_then(|()| file.set_len(text.len() as u64))

@@ -80,7 +80,8 @@ impl Service<Request<Body>> for Fenced {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let (fence, address) = (self.fence.clone(), Arc::clone(&self.address));
+        let fence = self.fence.clone();
+        let address = Arc::clone(&self.address);
         let is_exempt = incarnation::is_exempt(request.uri().path());
         let required = fence.incarnation();
         if required > FIRST {

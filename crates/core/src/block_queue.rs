@@ -130,7 +130,8 @@ mod tests {
     /// The same as a plain list, whatever is added and taken.
     #[test]
     fn entries_come_in_order_and_are_found_by_position() {
-        let (mut queue, mut list) = (BlockQueue::<_, 32>::default(), VecDeque::new());
+        let mut queue = BlockQueue::<_, 32>::default();
+        let mut list = VecDeque::new();
         let mut next = 0..;
         for (added, taken) in [
             (1, 1),

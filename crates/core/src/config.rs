@@ -392,7 +392,8 @@ macro_rules! compare {
 impl InterfaceConfig {
     /// What another configuration changes, for people, but for `paused` and `draining`.
     pub(crate) fn changes(&self, new: &Self) -> Vec<String> {
-        let (old, mut changes) = (self, Vec::new());
+        let old = self;
+        let mut changes = Vec::new();
         let names = |of: &Self| {
             let stages: Vec<&str> = of.stages.iter().map(|there| &*there.name).collect();
             let destinations = of.destinations.iter().map(|there| &*there.name);

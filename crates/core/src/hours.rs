@@ -91,7 +91,8 @@ impl Hours {
         sequence: Sequence,
         now: ClusterTime,
     ) -> bool {
-        let (hour, is_first) = (hour_of(now), self.hours.is_empty());
+        let hour = hour_of(now);
+        let is_first = self.hours.is_empty();
         let begins = is_first || hour.saturating_sub(self.last) >= together;
         if begins {
             self.hours.push(FinishedHour {

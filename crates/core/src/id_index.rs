@@ -341,7 +341,8 @@ mod tests {
         let mut index = IdIndex::default();
         assert_eq!(index.find(id(0)).count(), 0);
         // The places wrap around in between.
-        let (mut from, mut to) = (u32::MAX - 20_000, u32::MAX - 20_000);
+        let mut from = u32::MAX - 20_000;
+        let mut to = u32::MAX - 20_000;
         for len in [1, 0, 9, 1_000, 30_000, 4_000, 50_000, 3, 0] {
             while to.wrapping_sub(from) < len {
                 index.insert(id(to), to, id_of);
@@ -401,7 +402,8 @@ mod tests {
 
     #[test]
     fn a_thousand_messages_are_read_about_once_each_while_their_table_grows() {
-        let (mut index, read) = (IdIndex::default(), std::cell::Cell::new(0));
+        let mut index = IdIndex::default();
+        let read = std::cell::Cell::new(0);
         for place in 0..1_000 {
             index.insert(id(place), place, |place| {
                 read.set(read.get() + 1);

@@ -358,7 +358,8 @@ fn sessions(rows: &[SessionRow]) -> Vec<Session> {
 fn check(interface: &Interface, known_from: Option<Sequence>) -> Result<(), LoadError> {
     let name = &interface.name;
     let known_from = known_from.ok_or_else(|| LoadError(format!("{name} lacks its counters")))?;
-    let (through, slots) = (interface.slowest_checkpoint(), interface.slots.len());
+    let through = interface.slowest_checkpoint();
+    let slots = interface.slots.len();
     if !interface.has_its_slots() {
         let last = interface.last_sequence;
         return Err(LoadError(format!(

@@ -499,7 +499,9 @@ pub struct ReplyRow {
 impl std::fmt::Debug for ReplyRow {
     // The body is contents.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (kind, code, bytes) = (self.kind, &self.code, self.body_bytes);
+        let kind = self.kind;
+        let code = &self.code;
+        let bytes = self.body_bytes;
         write!(f, "ReplyRow({kind:?} {code} {bytes} bytes)")
     }
 }

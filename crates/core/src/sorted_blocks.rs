@@ -142,23 +142,24 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn it_behaves_like_a_map(changes in prop::collection::vec((0u32..600, any::<u8>()), 0..2_000)) {
-            let (mut blocks, mut map) = (SortedBlocks::new(), BTreeMap::new());
-            for (key, value) in changes {
-                match value % 3 {
-                    0 => assert_eq!(blocks.remove(key), map.remove(&key)),
-                    _ => assert_eq!(blocks.insert((key, value)), map.insert(key, (key, value))),
+            #[test]
+            fn it_behaves_like_a_map(changes in prop::collection::vec((0u32..600, any::<u8>()), 0..2_000)) {
+                let mut blocks = SortedBlocks::new();
+    let mut map = BTreeMap::new();
+                for (key, value) in changes {
+                    match value % 3 {
+                        0 => assert_eq!(blocks.remove(key), map.remove(&key)),
+                        _ => assert_eq!(blocks.insert((key, value)), map.insert(key, (key, value))),
+                    }
+                    let other = key ^ u32::from(value);
+                    assert_eq!(blocks.get(other), map.get(&other));
+                    assert_eq!(blocks.len(), map.len());
                 }
-                let other = key ^ u32::from(value);
-                assert_eq!(blocks.get(other), map.get(&other));
-                assert_eq!(blocks.len(), map.len());
-            }
-            for from in (0..600).step_by(37) {
-                assert!(blocks.iter_from(from).eq(map.range(from..).map(|(_, entry)| entry)));
+                for from in (0..600).step_by(37) {
+                    assert!(blocks.iter_from(from).eq(map.range(from..).map(|(_, entry)| entry)));
+                }
             }
         }
-    }
 
     #[test]
     fn little_capacity_is_unused_in_any_order() {

@@ -77,7 +77,10 @@ pub(crate) fn rows(at: WallTime, groups: Vec<WatchGroup>) -> Vec<(u32, WatchRow)
     if events <= WATCH_EVENTS_MAX {
         return vec![(0, WatchRow { at, groups })];
     }
-    let (mut rows, mut row, mut in_row, mut first) = (Vec::new(), Vec::new(), 0, 0);
+    let mut rows = Vec::new();
+    let mut row = Vec::new();
+    let mut in_row = 0;
+    let mut first = 0;
     for group in groups {
         let mut rest = group.events.as_slice();
         while !rest.is_empty() {

@@ -99,7 +99,8 @@ impl Large {
                 .map(|there| there.watermark.0 + 1 - there.first_sequence.0)
                 .sum::<u64>()
         };
-        let (before, mut effects) = (watermark(&bench.state), Vec::new());
+        let before = watermark(&bench.state);
+        let mut effects = Vec::new();
         for reply in bench
             .state
             .apply(&Production, bench.index, entry, &mut effects)
@@ -223,7 +224,8 @@ fn backlog(measured: &mut Measured) {
     behind.apply(vec![*command.clone()]);
     let interface = large.id();
     measured.command(behind, Command::Continue(Continue { interface }));
-    let (actor, why) = (String::new(), String::new());
+    let actor = String::new();
+    let why = String::new();
     measured.command(
         large,
         Command::Operate(Operate {
@@ -268,7 +270,8 @@ fn dead_letters(measured: &mut Measured) {
     large.line(&format!("grant default position={}", messages()));
     let forget = format!("later; forget {}", messages());
     measured.lines(&large, &[&forget, "update version=1 stages=check"]);
-    let (interface, sequences) = (large.id(), || (1..=BULK).map(Sequence));
+    let interface = large.id();
+    let sequences = || (1..=BULK).map(Sequence);
     let keys = || sequences().map(DeadLetterKey::of).collect();
     let resent = |sequence| ResendMessage {
         lineage: None,
@@ -393,7 +396,8 @@ fn dead_letters(measured: &mut Measured) {
 /// An order with as many items as it may have, and the commands that touch no message.
 fn order(measured: &mut Measured) {
     let mut large = Large::new("");
-    let (interface, order) = (large.id(), ORDER);
+    let interface = large.id();
+    let order = ORDER;
     let item = |n: usize| NewItem {
         key: n.to_string(),
         digest: digest_of(b"x"),

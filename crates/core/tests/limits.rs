@@ -131,9 +131,11 @@ fn a_stage_is_suspended_by_as_many_rows_however_many_messages_wait_in_it() {
 fn what_many_messages_changed_is_taken_ahead_in_parts_and_is_the_same_in_the_end() {
     let mut state = waiting(10_000);
     let mut other = state.clone();
-    let (mut ahead, mut at_once) = (Store::default(), Store::default());
+    let mut ahead = Store::default();
+    let mut at_once = Store::default();
     ahead.write(state.take_readable_mutations(Vec::new()));
-    let (mut left, mut parts) = (state.changed(), 0);
+    let mut left = state.changed();
+    let mut parts = 0;
     while left > 0 {
         ahead.write(state.take_ahead(&mut left));
         parts += 1;
@@ -153,7 +155,8 @@ fn what_many_messages_changed_is_taken_ahead_in_parts_and_is_the_same_in_the_end
 fn messages_may_come_and_change_between_the_parts_that_are_taken_ahead() {
     let mut state = waiting(2_000);
     let mut other = state.clone();
-    let (mut ahead, mut at_once) = (Store::default(), Store::default());
+    let mut ahead = Store::default();
+    let mut at_once = Store::default();
     for part in 0..4 {
         ahead.write(state.take_ahead(&mut 1));
         // More than a part takes, of those that have a row by now and of those that have none.
@@ -176,7 +179,8 @@ fn messages_may_come_and_change_between_the_parts_that_are_taken_ahead() {
 #[test]
 fn a_session_has_no_more_unreceived_answers_than_one_command_may_forget() {
     let unreceived_max = limits::FORGOTTEN_AT_ONCE as u64;
-    let (by_session, by_others) = (unreceived_max + 5_000, 4 * unreceived_max);
+    let by_session = unreceived_max + 5_000;
+    let by_others = 4 * unreceived_max;
     let last = by_session + by_others;
     let mut state = State::default();
     let mut commands = vec![create(InterfaceConfig {

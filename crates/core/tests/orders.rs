@@ -256,7 +256,8 @@ fn after_a_discard_an_order_is_begun_again_to_correct_it() {
         (open.clone(), ordered(1))
     );
     assert_eq!(bench.begin(), ordered(1));
-    let (destination, sequence) = (DestinationNumber(0), Sequence(1));
+    let destination = DestinationNumber(0);
+    let sequence = Sequence(1);
     let turn = ordo_core::Turn(0);
     bench.apply(Command::SkipDelivery(ordo_core::SkipDelivery {
         interface: LAB,

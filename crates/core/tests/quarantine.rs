@@ -67,7 +67,8 @@ impl Pair {
         assert_eq!(reply, again, "the replicas' replies");
         self.store.take(&mut self.state);
         self.replica_store.take(&mut self.replica);
-        let (a, b) = (self.store.canonical(), self.replica_store.canonical());
+        let a = self.store.canonical();
+        let b = self.replica_store.canonical();
         assert_eq!(a, b, "the replicas' stores");
         self.replica = self.replica_store.load();
         reply.into_iter().next().unwrap()
@@ -264,7 +265,7 @@ fn only_this_one_is_set_aside(pair: &mut Pair, name: &str) {
     }
     let moved =
         |row: &&String| !row.starts_with("Clock") && row.contains(&interface_id(name).to_string());
-    let (before, after) = (before, pair.store.canonical());
+    let after = pair.store.canonical();
     let of_it = |rows: &[String]| rows.iter().filter(moved).cloned().collect::<Vec<_>>();
     assert_eq!(of_it(&before), of_it(&after), "it stands as it stood");
     let other = if name == "a" { "b" } else { "a" };

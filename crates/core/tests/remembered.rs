@@ -79,7 +79,8 @@ impl Run {
     }
 
     fn create(&mut self, interface: u64) {
-        let (id, name) = (id(interface), interface.to_string());
+        let id = id(interface);
+        let name = interface.to_string();
         let create = create(id, &name, InterfaceConfig::default());
         self.apply(vec![create, grant(id)]);
     }

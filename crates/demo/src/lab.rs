@@ -405,7 +405,8 @@ async fn accept(
         match accepted {
             Ok((stream, _)) => {
                 shared.record(|records| records.connections += 1);
-                let (shared, stop) = (Arc::clone(&shared), stop.clone());
+                let shared = Arc::clone(&shared);
+                let stop = stop.clone();
                 tasks.spawn(async move {
                     tokio::select! {
                         () = stop.cancelled() => {}

@@ -250,19 +250,17 @@ impl OrderGenerator {
         let identifier = identifier
             .map(|identifier| format!("{identifier}^^^SWG^MR"))
             .unwrap_or_default();
-        let (family, given) = (pick(rng, &FAMILY_NAMES), pick(rng, &GIVEN_NAMES));
-        let (year, month, day) = (
-            rng.random_range(1930..2026_u32),
-            rng.random_range(1..13_u32),
-            rng.random_range(1..29_u32),
-        );
+        let family = pick(rng, &FAMILY_NAMES);
+        let given = pick(rng, &GIVEN_NAMES);
+        let year = rng.random_range(1930..2026_u32);
+        let month = rng.random_range(1..13_u32);
+        let day = rng.random_range(1..29_u32);
         let sex = pick(rng, &["F", "M", "U"]);
         let house = rng.random_range(1..400_u32);
-        let (street, city) = (pick(rng, &STREETS), pick(rng, &CITIES));
-        let (ward, room) = (
-            pick(rng, &["3W", "ICU", "ED", "PED", "NEO"]),
-            rng.random_range(1..40_u32),
-        );
+        let street = pick(rng, &STREETS);
+        let city = pick(rng, &CITIES);
+        let ward = pick(rng, &["3W", "ICU", "ED", "PED", "NEO"]);
+        let room = rng.random_range(1..40_u32);
         let doctor = pick(rng, &DOCTORS);
         [
             format!(
@@ -404,7 +402,8 @@ mod tests {
 
     #[test]
     fn orders_go_to_several_laboratories_with_every_priority() {
-        let (mut labs, mut priorities) = (BTreeSet::new(), BTreeSet::new());
+        let mut labs = BTreeSet::new();
+        let mut priorities = BTreeSet::new();
         for order in OrderGenerator::new("RAD", 11).take(200) {
             let StageResult::Complete { headers, .. } = route(&order.payload) else {
                 panic!("not routed")

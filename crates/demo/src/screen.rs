@@ -90,7 +90,8 @@ impl Screen {
         let sequence = sequence
             .map(|sequence| format!("#{sequence}"))
             .unwrap_or_default();
-        let (clock, width) = (self.clock(), self.control_id_width);
+        let clock = self.clock();
+        let width = self.control_id_width;
         self.print(&format!("{clock}  {interface:<10} {sequence:>5}  {message_type:<8} {control_id:<width$} {word}  {text}"));
     }
 

@@ -64,7 +64,8 @@ async fn orders_are_filed_in_order_and_acknowledged_by_control_id() {
     })
     .await
     .unwrap();
-    let (rad, chem) = (orders("RAD", 20), orders("CHEM", 20));
+    let rad = orders("RAD", 20);
+    let chem = orders("CHEM", 20);
     let mut connection = connect(&lab).await;
     for order in rad.iter().zip(&chem).flat_map(|(a, b)| [a, b]) {
         let ack = exchange(&mut connection, order).await;
@@ -265,7 +266,8 @@ async fn it_answers_as_other_laboratories_do() {
         _ => LabAnswer::Drop,
     });
     let mut connection = connect(&lab).await;
-    let (accept, commit) = (AckCode::ApplicationAccept, AckCode::CommitAccept);
+    let accept = AckCode::ApplicationAccept;
+    let commit = AckCode::CommitAccept;
     let expected = [
         &[accept, accept][..],
         &[commit, AckCode::ApplicationError],

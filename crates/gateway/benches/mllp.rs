@@ -23,7 +23,8 @@ fn framed(payloads: impl IntoIterator<Item = impl AsRef<[u8]>>) -> BytesMut {
 
 /// Decodes everything that a connection brings, and returns the number of messages.
 fn decode(stream: &[u8]) -> usize {
-    let (mut codec, mut buffer) = (MllpCodec::default(), BytesMut::new());
+    let mut codec = MllpCodec::default();
+    let mut buffer = BytesMut::new();
     let mut messages = 0;
     for read in stream.chunks(READ_BYTES) {
         buffer.extend_from_slice(read);

@@ -181,14 +181,13 @@ impl Gateway {
             ended: CancellationToken::new(),
         };
         gateway.report_health(cluster, pages.map(|(listener, _)| listener), &tls);
-        let (files, ended) = (Arc::clone(&tls.files), gateway.ended.clone());
+        let files = Arc::clone(&tls.files);
+        let ended = gateway.ended.clone();
         tokio::spawn(async move { ended.run_until_cancelled(files.watch()).await });
         let reply_ids = Arc::new(ReplyIds::new());
         let refused_frames = config.inbound.refused_interface.as_ref().map(|interface| {
-            let (bytes, metrics) = (
-                config.inbound.refused_bytes_per_hour,
-                gateway.metrics.clone(),
-            );
+            let bytes = config.inbound.refused_bytes_per_hour;
+            let metrics = gateway.metrics.clone();
             RefusedFrames::start(
                 cluster,
                 interface,
@@ -268,7 +267,8 @@ impl Gateway {
         listen: &ListenConfig,
         cluster: &Cluster,
     ) -> Result<InterfaceRouter<InterfaceProducer>, StartError> {
-        let (tasks, abort) = (self.tasks.clone(), self.abort.clone());
+        let tasks = self.tasks.clone();
+        let abort = self.abort.clone();
         let Ok(template) = Template::parse(&listen.interface) else {
             // Each has its own producer, so that a paused interface can't fill the queue of another.
             let producer = InterfaceProducer::builder(cluster).start()?;
@@ -312,7 +312,9 @@ impl Gateway {
             ));
         }
         let health = Arc::clone(&self.health);
-        let (cluster, metrics, ended) = (cluster.clone(), self.metrics.clone(), self.ended.clone());
+        let cluster = cluster.clone();
+        let metrics = self.metrics.clone();
+        let ended = self.ended.clone();
         tokio::spawn(async move { monitor(&health, &cluster, &metrics, &ended).await });
     }
 
@@ -392,7 +394,8 @@ impl Gateway {
 
     fn start_stages(&self, config: &GatewayConfig, cluster: &Cluster, tls: &Tls) {
         for (stage, files) in config.stage.iter().zip(&tls.stage_webhooks) {
-            let (webhook, metrics) = (stage.webhook.clone(), self.metrics.clone());
+            let webhook = stage.webhook.clone();
+            let metrics = self.metrics.clone();
             let endpoint = Endpoint::new(webhook, files.clone(), &config.outbound, metrics);
             tracing::info!(
                 stage = stage.name,

@@ -202,7 +202,8 @@ impl Store {
 }
 
 async fn filter(cluster: Cluster, interface: String, stop: CancellationToken) {
-    let (mut logged, prefix) = (None, interface.as_str());
+    let mut logged = None;
+    let prefix = interface.as_str();
     loop {
         let worker = cluster.worker().name(NAME).interface_prefix(prefix);
         let worker = worker.stage_spawned(STAGE, |assignment| async move {

@@ -54,7 +54,8 @@ impl Tls {
         let listen = listen.collect();
         let send = config.send.iter().enumerate().map(|(i, send)| {
             let tls = send.tls.as_ref().filter(|_| send.webhook.is_none())?;
-            let (settings, table) = (&tls.settings, format!("send[{i}].tls"));
+            let settings = &tls.settings;
+            let table = format!("send[{i}].tls");
             Some(Arc::new(TlsClient {
                 connector: loader.connector(&table, settings, Protocol::Mllp)?,
                 table,
@@ -162,7 +163,8 @@ impl Loader {
             return None;
         }
         let acceptor = self.keep(&table, Acceptor::new(settings.clone(), protocol))?;
-        let (name, metrics) = (table.clone(), metrics.clone());
+        let name = table.clone();
+        let metrics = metrics.clone();
         let count = move |cause| metrics.handshake_failed(&table, cause);
         Some(TlsPort::new(name, acceptor, count))
     }

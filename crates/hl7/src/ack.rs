@@ -303,7 +303,8 @@ impl Outcome {
 /// Returns true if the message is a reply that must not be acknowledged: MSH-9.1 is ACK, or an MSA follows its header
 /// in original mode.
 pub fn is_final(message: &Message<'_>) -> bool {
-    let (msh, follows) = (message.msh(), message.segments().nth(1));
+    let msh = message.msh();
+    let follows = message.segments().nth(1);
     let is_reply = follows.is_some_and(|segment| segment.name() == b"MSA");
     msh.message_type().code == b"ACK" || is_reply && AckMode::of(&msh) == AckMode::Original
 }

@@ -235,7 +235,8 @@ mod tests {
     #[test]
     fn messages_are_found_as_they_stand_whatever_ends_their_segments() {
         for end in ["\r", "\n", "\r\n"] {
-            let (one, two) = (ONE.replace('\r', end), TWO.replace('\r', end));
+            let one = ONE.replace('\r', end);
+            let two = TWO.replace('\r', end);
             let bare = open(&[&one[..], &two].concat()).unwrap();
             assert_eq!(bare.messages, [one.clone(), two.clone()]);
             assert!(bare.reply(&[], Reading::Bytes, "T", "C").is_none());

@@ -188,7 +188,8 @@ impl<'a> Iterator for Pieces<'a> {
 }
 
 fn position_iso_2022(text: &[u8], separator: u8) -> Option<usize> {
-    let (mut two_bytes, mut shifted) = (false, false);
+    let mut two_bytes = false;
+    let mut shifted = false;
     let mut at = 0;
     while let Some(&byte) = text.get(at) {
         at += 1;

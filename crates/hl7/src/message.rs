@@ -62,7 +62,8 @@ impl<'a> Message<'a> {
 
     /// All segments in order, MSH first; empty lines left out.
     pub fn segments(&self) -> impl Iterator<Item = Segment<'a>> + use<'a> {
-        let (separator, encoding) = (self.msh.field_separator(), self.msh.encoding_characters());
+        let separator = self.msh.field_separator();
+        let encoding = self.msh.encoding_characters();
         let reading = self.msh.reading();
         self.bytes
             .split(|byte| is_segment_end(*byte))
@@ -122,7 +123,8 @@ impl<'a> Segment<'a> {
 
     /// All fields after the name, in order. For MSH, the first one is MSH-2.
     pub fn fields(&self) -> impl Iterator<Item = Field<'a>> + use<'a> {
-        let (encoding, reading) = (self.encoding, self.reading);
+        let encoding = self.encoding;
+        let reading = self.reading;
         self.pieces().skip(1).map(move |bytes| Field {
             bytes,
             encoding,
@@ -154,7 +156,8 @@ impl<'a> Field<'a> {
 
     /// Repetitions of the field; a single one, which may be empty, if it does not repeat.
     pub fn repetitions(&self) -> impl Iterator<Item = Field<'a>> + use<'a> {
-        let (encoding, reading) = (self.encoding, self.reading);
+        let encoding = self.encoding;
+        let reading = self.reading;
         reading
             .split(self.bytes, encoding.repetition)
             .map(move |bytes| Field {

@@ -192,7 +192,8 @@ impl Account {
         mut progress: impl FnMut(u64, u64),
     ) -> Result<Vec<Self>> {
         let before = admin.all_interfaces(prefix).await?;
-        let (mut accounts, total) = (Vec::<Self>::new(), before.len() as u64);
+        let mut accounts = Vec::<Self>::new();
+        let total = before.len() as u64;
         let mut request = AccountForInterfacesRequest {
             prefix: prefix.to_owned(),
             cursor: String::new(),
@@ -319,7 +320,8 @@ impl Account {
         }
         let kept = self.looked_at;
         for (there, [before, after]) in self.destinations.iter().zip(&self.counters) {
-            let (destination, skipped) = (&there.destination, skipped(there));
+            let destination = &there.destination;
+            let skipped = skipped(there);
             let waiting = there.undelivered + there.unreleased;
             let sum = there.delivered + skipped + there.passed + waiting;
             if sum != kept {

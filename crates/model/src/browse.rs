@@ -143,7 +143,8 @@ impl Listing {
 
     /// Adds the response to the next call, and returns true if the page needs another.
     pub fn add(&mut self, response: BrowseMessagesResponse) -> bool {
-        let (page, request) = (&mut self.page, &mut self.request);
+        let page = &mut self.page;
+        let request = &mut self.request;
         let rows = response.messages.into_iter();
         let rows = rows.map(|it| ListedMessage::new(it, response.withheld, &request.destination));
         let older = marked(OLDER, &response.older_cursor);

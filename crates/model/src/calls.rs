@@ -13,7 +13,8 @@ pub(crate) async fn run<F: Future>(
     call: impl Fn(usize) -> F,
     mut record: impl FnMut(usize, F::Output) -> bool,
 ) -> u64 {
-    let (mut places, mut calls) = (0..count, FuturesUnordered::new());
+    let mut places = 0..count;
+    let mut calls = FuturesUnordered::new();
     let mut is_stopped = false;
     loop {
         while !is_stopped

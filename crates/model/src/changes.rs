@@ -352,12 +352,10 @@ impl Plan {
     }
 
     fn create(&mut self, declared: Declaration) {
-        let (name, line, config, start) = (
-            declared.name,
-            declared.line,
-            declared.config,
-            declared.start,
-        );
+        let name = declared.name;
+        let line = declared.line;
+        let config = declared.config;
+        let start = declared.start;
         let settings = settings::non_defaults(&config)
             .into_iter()
             .chain(start.non_defaults());

@@ -356,13 +356,16 @@ impl Member {
         confirmed: bool,
         problems: &mut Vec<ClusterProblem>,
     ) -> Self {
-        let (id, public, peer) = (node.node_id, &node.public_address, &node.peer_address);
+        let id = node.node_id;
+        let public = &node.public_address;
+        let peer = &node.peer_address;
         let mut role = word(node.role().as_str_name(), "NODE_ROLE_");
         // Without a confirmation, it is only one node's word who leads or is about to.
         if !confirmed && matches!(node.role(), NodeRole::Leader | NodeRole::Candidate) {
             role = "follower".to_owned();
         }
-        let (mut capacity, mut level_max) = (node.room, node.feature_level_max);
+        let mut capacity = node.room;
+        let mut level_max = node.feature_level_max;
         let mut security = None;
         let mut diverged_index = node.diverged_index;
         let (own, unreachable) = match own {

@@ -195,7 +195,8 @@ pub async fn plan(
     mut control: Control,
     selection: &ControlSelection,
 ) -> Result<ControlPlan, PlanError> {
-    let (prefix, id) = (&selection.prefix, &selection.problem_id);
+    let prefix = &selection.prefix;
+    let id = &selection.problem_id;
     let mut destination = selection.destination.clone();
     let interfaces = if let Some(name) = &selection.interface {
         vec![admin.get_interface(name).await?]
@@ -245,13 +246,16 @@ impl ControlPlan {
     ) -> Result<Self, PlanError> {
         let is_meant =
             |it: &&proto::DestinationState| destination.is_empty() || it.name == destination;
-        let (mut planned, mut unchanged, mut held_otherwise) = (Vec::new(), 0, 0);
+        let mut planned = Vec::new();
+        let mut unchanged = 0;
+        let mut held_otherwise = 0;
         for interface in interfaces {
             let mut meant = interface.destinations.iter().filter(is_meant).peekable();
             if meant.peek().is_none() {
                 continue;
             }
-            let (mut destinations, mut is_held_otherwise) = (Vec::new(), false);
+            let mut destinations = Vec::new();
+            let mut is_held_otherwise = false;
             for state in meant {
                 let (changes, at) = PlannedDestination::of(state, &control, are_holds_added);
                 is_held_otherwise |= at.has_others;
@@ -320,7 +324,8 @@ impl ControlPlan {
 
     /// Describes it for people.
     pub fn sentence(&self) -> String {
-        let ([verb, _], refused) = (self.control.verbs(), self.refused());
+        let [verb, _] = self.control.verbs();
+        let refused = self.refused();
         let count = counted(self.interfaces.len() as u64 - refused, "interface");
         let others = calls::other_outcomes(&[
             (refused, "refused"),

@@ -173,7 +173,8 @@ impl Selection {
             Some(names) => names.0.iter().collect(),
             None => vec![&self.interface],
         };
-        let (mut summary, mut is_complete) = (Summary::default(), true);
+        let mut summary = Summary::default();
+        let mut is_complete = true;
         for interface in interfaces {
             let mut request = SummarizeDeadLettersRequest {
                 prefix: self.prefix.clone(),

@@ -195,7 +195,8 @@ impl Reader<'_> {
                 destinations: settings::defaults().destinations,
                 ..Default::default()
             };
-            let (mut start, mut is_list_invalid) = (Start::default(), false);
+            let mut start = Start::default();
+            let mut is_list_invalid = false;
             for entry in &entries {
                 let field = entry.key.field();
                 // A setting of a stage or a destination would only repeat the error of its list.

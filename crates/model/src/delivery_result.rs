@@ -132,7 +132,8 @@ impl ReceiverAnswer {
     }
 
     fn of(result: &proto::DeliveryResult) -> Option<Self> {
-        let (name, reason) = (&result.destination, reason(result));
+        let name = &result.destination;
+        let reason = reason(result);
         let is_delivered = result.state() == DeliveryState::Delivered;
         let is_waiting = result.state() == DeliveryState::Waiting;
         let (kind, mut text) = match reply(result) {
@@ -226,7 +227,8 @@ fn reply(result: &proto::DeliveryResult) -> ReplyKind {
 
 /// The code and the text. A consumer's reason often has the code already.
 fn reason(result: &proto::DeliveryResult) -> String {
-    let (code, text) = (&result.code, &result.text);
+    let code = &result.code;
+    let text = &result.text;
     let mut words = text.split(|it: char| !it.is_alphanumeric());
     if text.is_empty() {
         code.clone()

@@ -371,7 +371,9 @@ impl Destination {
 
     /// The commands by which an operator decides, while it is held.
     fn decision(&self, interface: &str, instance: &str) -> Option<String> {
-        let (name, head, turn) = (&self.name, self.checkpoint + 1, self.turn);
+        let name = &self.name;
+        let head = self.checkpoint + 1;
+        let turn = self.turn;
         if let Some(ahead) = &self.ahead {
             let [received, resume] = ahead.commands(interface, instance, name);
             return Some(format!(

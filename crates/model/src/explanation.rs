@@ -80,7 +80,8 @@ impl Card for Explanation {
     }
 
     fn below(&self) -> Option<String> {
-        let (name, instance) = (&self.interface.name, &self.interface.instance);
+        let name = &self.interface.name;
+        let instance = &self.interface.instance;
         let failed = self.head.as_ref().and_then(Message::failed_turn);
         let decision = failed.map(|(sequence, turn)| {
             let commands = decisions_about(name, instance, sequence, "", turn);

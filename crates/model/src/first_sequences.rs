@@ -34,9 +34,11 @@ impl FirstSequences {
                 return Err(errors);
             }
         };
-        let (width, mut firsts) = (file.headings.len().max(2), BTreeMap::new());
+        let width = file.headings.len().max(2);
+        let mut firsts = BTreeMap::new();
         for row in &file.rows {
-            let (name, text) = (row.cell(file.names), row.cell(column));
+            let name = row.cell(file.names);
+            let text = row.cell(column);
             let error = match text.parse::<u64>() {
                 _ if row.width() > width => {
                     format!(

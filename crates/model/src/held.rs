@@ -77,8 +77,8 @@ impl From<proto::Held> for HeldRow {
     fn from(wire: proto::Held) -> Self {
         let withheld = is_key_withheld(&wire);
         let ahead = wire.ahead.map(Ahead::from);
-        let (mut resume_command, instance) =
-            (String::new(), crate::instance::option(&wire.instance));
+        let mut resume_command = String::new();
+        let instance = crate::instance::option(&wire.instance);
         let command = if let Some(ahead) = &ahead {
             let [received, resume] =
                 ahead.commands(&wire.interface, &wire.instance, &wire.destination);
@@ -173,8 +173,8 @@ impl HeldRow {
         let count = |is_held: fn(&&proto::Interface) -> bool| {
             interfaces.iter().filter(is_held).count() as u64
         };
-        let (ingest_held, delivery_held) =
-            (count(|it| it.ingest_held), count(|it| it.delivery_held));
+        let ingest_held = count(|it| it.ingest_held);
+        let delivery_held = count(|it| it.delivery_held);
         Some(Self {
             command: release_command(
                 Selection::Prefix(prefix),

@@ -61,7 +61,8 @@ pub fn step(values: impl serde::Serialize) -> String {
 
 /// The id of a plan, written `DIGEST@INCARNATION`. Each step is an instance, and a text that says what is done there.
 pub fn plan_id<'a>(steps: impl IntoIterator<Item = (&'a str, String)>) -> String {
-    let (mut digest, mut incarnation) = (Uuid::nil(), None);
+    let mut digest = Uuid::nil();
+    let mut incarnation = None;
     for (instance, what) in steps {
         digest = Uuid::new_v5(&digest, format!("{instance} {what}").as_bytes());
         incarnation = incarnation.or(incarnation_of(instance));

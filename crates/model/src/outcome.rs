@@ -82,7 +82,8 @@ fn continued_as(message: &proto::Message) -> u64 {
 
 fn summary(message: &proto::Message, continued_as: u64) -> (String, String) {
     use MessageStatus::{Cancelled, Delivered, Failed, Filtered, Parked, Pending, Ready, Skipped};
-    let (own, outcomes) = (message.status(), &message.outcomes);
+    let own = message.status();
+    let outcomes = &message.outcomes;
     let is_delivered = |it: &proto::MessageOutcome| it.status() == Delivered;
     let is_unknown = if outcomes.is_empty() {
         own != Delivered

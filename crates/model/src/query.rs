@@ -156,7 +156,9 @@ pub async fn all(
         request.sort(),
         InterfaceSort::Unspecified | InterfaceSort::Name
     );
-    let (mut found, mut names, mut total) = (Vec::new(), HashSet::new(), None);
+    let mut found = Vec::new();
+    let mut names = HashSet::new();
+    let mut total = None;
     loop {
         request.limit = (limit - found.len()).min(PAGE_MAX as usize) as u32;
         let page = admin.query_interfaces(request.clone()).await?;

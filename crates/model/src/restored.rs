@@ -50,7 +50,8 @@ pub fn release_command(selection: Selection<'_>, ingest: bool, delivery: bool) -
 /// Removes all but the first few receivers that are ahead from the holds of a prefix. Returns the text for below the
 /// table, if there are any.
 pub fn shorten_receivers_ahead(held: &mut Vec<proto::Held>, prefix: &str) -> Option<String> {
-    let (mut count, mut related) = (0, 0);
+    let mut count = 0;
+    let mut related = 0;
     held.retain(|held| {
         let Some(ahead) = held.ahead else {
             return true;

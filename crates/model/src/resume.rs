@@ -124,7 +124,8 @@ pub struct ResumeFailure {
 
 /// Reads the selected destinations that are suspended or held. It changes nothing.
 pub async fn plan(admin: &Admin, selection: &ResumeSelection) -> Result<ResumePlan, PlanError> {
-    let (prefix, id) = (&selection.prefix, &selection.problem_id);
+    let prefix = &selection.prefix;
+    let id = &selection.problem_id;
     if id.is_empty() {
         let interfaces = selected(admin, prefix, selection.names.as_ref()).await?;
         return ResumePlan::of(interfaces, selection).map(ResumePlan::identified);
@@ -162,7 +163,8 @@ pub async fn selected(
 
 fn check(problem: &proto::Problem, destination: &str) -> Result<(), PlanError> {
     use ProblemKind::{DestinationHeld, DestinationRetrying, DestinationUnreachable};
-    let (id, kind) = (&problem.id, problem.kind());
+    let id = &problem.id;
+    let kind = problem.kind();
     if kind == ProblemKind::OperatorHold {
         return Err(PlanError::WrongKind(format!(
             "problem {id} is about operator holds, which end only with `ordo delivery resume --operator-holds`"
@@ -431,7 +433,8 @@ mod tests {
 
     #[tokio::test]
     async fn refusals_are_named_and_the_rest_is_done_with_bounded_concurrency() {
-        let (open, most) = (&Cell::new(0), &Cell::new(0));
+        let open = &Cell::new(0);
+        let most = &Cell::new(0);
         let resume = |place| {
             open.set(open.get() + 1);
             most.set(most.get().max(open.get()));

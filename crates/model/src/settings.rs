@@ -101,7 +101,8 @@ impl Key {
         if let Some((kind, rest)) = text.split_once('.')
             && let Some((name, key)) = rest.rsplit_once('.')
         {
-            let (name, key) = (name.trim().to_owned(), identifier(key));
+            let name = name.trim().to_owned();
+            let key = identifier(key);
             match identifier(kind).as_str() {
                 "stage" => return check_key::<StageConfig>(&key).map(|()| Self::Stage(name, key)),
                 "destination" => {

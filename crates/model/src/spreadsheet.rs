@@ -137,10 +137,8 @@ mod tests {
         let mut parts = zip::ZipArchive::new(std::io::Cursor::new(file)).expect("it is an archive");
         let mut read =
             |name| std::io::read_to_string(parts.by_name(name).expect(name)).expect(name);
-        let (sheet, texts) = (
-            read("xl/worksheets/sheet1.xml"),
-            read("xl/sharedStrings.xml"),
-        );
+        let sheet = read("xl/worksheets/sheet1.xml");
+        let texts = read("xl/sharedStrings.xml");
         assert_eq!(
             (
                 sheet.matches("<c ").count(),

@@ -49,7 +49,9 @@ pub fn iso_time(unix_ms: u64) -> String {
 
 /// Formats a time span for people: `350 ms`, `4.2 s`, `3 min 20 s`, `2 h 5 min`, `3 d 4 h`.
 pub fn span(ms: u64) -> String {
-    let (seconds, minutes, hours) = (ms / 1_000, ms / 60_000, ms / 3_600_000);
+    let seconds = ms / 1_000;
+    let minutes = ms / 60_000;
+    let hours = ms / 3_600_000;
     match ms {
         0..1_000 => format!("{ms} ms"),
         1_000..60_000 => format!("{seconds}.{} s", ms % 1_000 / 100),

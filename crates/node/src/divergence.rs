@@ -309,7 +309,8 @@ impl Divergence {
 
     /// One sentence for each node that has diverged, and for each difference that this does not explain.
     pub(crate) fn problems(&self) -> Vec<v1::ClusterProblem> {
-        let (own_id, state) = (self.identity.node_id(), self.lock());
+        let own_id = self.identity.node_id();
+        let state = self.lock();
         let own = state.own.diverged_index;
         let others = state.others.iter().filter_map(|(node_id, other)| {
             match (other.replica.diverged_index, other.differs_at) {

@@ -275,7 +275,8 @@ pub(crate) fn write(
 
 /// Writes a file in `directory` durably, and gives it its name in one step.
 pub(crate) fn write_file(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), IdentityError> {
-    let (path, fresh) = (directory.join(name), directory.join(format!("{name}.new")));
+    let path = directory.join(name);
+    let fresh = directory.join(format!("{name}.new"));
     let mut file = File::create(&fresh).map_err(IdentityError::io("create", &fresh))?;
     file.write_all(bytes)
         .map_err(IdentityError::io("write", &fresh))?;

@@ -209,11 +209,10 @@ impl Proposer {
         let (sender, receiver) = oneshot::channel();
         let listener = Listener::Caller(sender, permits);
         let proposal = Proposal::new(commands, Class::Ingest(run), listener);
-        let (waiting_bytes, bytes) = (&self.shared.ingest_bytes, proposal.bytes);
-        let (waiting, limit) = (
-            waiting_bytes.fetch_add(bytes, Ordering::Relaxed),
-            self.shared.ingest_bytes_max,
-        );
+        let waiting_bytes = &self.shared.ingest_bytes;
+        let bytes = proposal.bytes;
+        let waiting = waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let limit = self.shared.ingest_bytes_max;
         if waiting > limit {
             waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
             return Err(ProposeError::Full {

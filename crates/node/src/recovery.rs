@@ -44,7 +44,8 @@ impl Request {
             let text = "it is not the data directory of a node";
             return Err(io::Error::new(io::ErrorKind::NotFound, text));
         }
-        let (path, new) = (path(data_dir), path(data_dir).with_extension("new"));
+        let new = path(data_dir).with_extension("new");
+        let path = path(data_dir);
         std::fs::write(&new, serde_json::to_vec(self)?)?;
         // The node may run as another user.
         std::fs::set_permissions(&new, std::fs::Permissions::from_mode(0o644))?;

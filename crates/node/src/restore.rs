@@ -61,7 +61,8 @@ pub async fn restore(
 ) -> Result<LossReport, RestoreError> {
     let mut cluster = NewCluster::new(config, options, seams)?;
     let mut directory = Directory::lock_empty(&config.data_dir)?;
-    let (reader, watch) = (source.reader, &options.watch);
+    let reader = source.reader;
+    let watch = &options.watch;
     let inventory = watch
         .until_stopped(reader.directory().inventory())
         .await??;

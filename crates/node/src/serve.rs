@@ -163,13 +163,15 @@ pub async fn start_with<P: Components>(
     let (public, peer, http) = listeners.addresses();
     let basis = Basis::new(config, files, &seams)?;
     let mark = ordo_backup::Mark::read(&basis.config.data_dir)?;
-    let (config, peers) = (Arc::clone(&basis.config), basis.peers.clone());
+    let config = Arc::clone(&basis.config);
+    let peers = basis.peers.clone();
     let mut storage = open_storage(&config, &basis.identity, seams.storage.take()).await?;
     let level = Arc::clone(&peers.levels.cluster);
     let metrics = Arc::clone(&basis.metrics);
     let mut started = start_machine(&config, &seams, &components, level, metrics, &mut storage)?;
     refuse_rollback(&peers, &mut storage, &mut started.machine).await?;
-    let (log, store) = (storage.log, storage.store);
+    let log = storage.log;
+    let store = storage.store;
     let network = PeerNetwork::new(peers, log.clone(), store.clone(), &config.raft);
     let raft_log = components.log(storage.raft_log);
     let raft = start_raft(&config, network, raft_log, started.machine).await?;
@@ -223,7 +225,8 @@ impl Basis {
         let mut identity = Identity::open(&config, || draw_uuid(&rng))?;
         identity.process_id = draw_uuid(&rng).as_u64_pair().1;
         let identity = Arc::new(identity);
-        let (config, metrics) = (Arc::new(config), Arc::new(Metrics::default()));
+        let config = Arc::new(config);
+        let metrics = Arc::new(Metrics::default());
         let dialer = PeerDialer::new(
             Arc::clone(&seams.dial),
             config.tls.clone(),

@@ -103,7 +103,8 @@ impl AccessHistory {
                 ("access_changes_leave_a_row", text)
             });
             for (check, text) in of_probe.into_iter().chain(of_audit) {
-                let (expires, changes) = (token.expires, &token.changes);
+                let expires = token.expires;
+                let changes = &token.changes;
                 violations.push((
                     check,
                     format!("{identity}: {text}; expires at {expires:?}; {changes:?}"),

@@ -79,11 +79,13 @@ impl Drill {
     /// The interfaces cannot be created, or the client library rejects the plan.
     pub async fn start(cluster: &Cluster, plan: Plan) -> Result<Self, DrillError> {
         let journal = Journal::default();
-        let (work_held, restarts) = (watch::Sender::new(false), watch::Sender::new(()));
+        let work_held = watch::Sender::new(false);
+        let restarts = watch::Sender::new(());
         let names = (0..plan.interfaces).map(|index| Name::from(format!("drill/{index}")));
         let interfaces: Vec<_> = names.collect();
         let admin = cluster.admin().on_behalf_of("drill", "");
-        let (mut senders, mut receivers) = (Vec::new(), JoinSet::new());
+        let mut senders = Vec::new();
+        let mut receivers = JoinSet::new();
         for (index, name) in interfaces.iter().enumerate() {
             retry(&plan, "creating an interface", || async {
                 // An earlier call may have succeeded without a response.
@@ -95,7 +97,8 @@ impl Drill {
             .await?;
             senders.push(Sender::new(cluster, &journal, &plan, index, name)?);
             let restarts = (index % 3 == 0).then(|| restarts.subscribe());
-            let (cluster, journal) = (cluster.clone(), journal.clone());
+            let cluster = cluster.clone();
+            let journal = journal.clone();
             receivers.spawn(receiver::receive(cluster, journal, name.clone(), restarts));
         }
         let workers =

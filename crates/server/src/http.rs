@@ -117,7 +117,8 @@ pub async fn serve<C>(
         .header_read_timeout(HEAD_WITHIN)
         .max_buf_size(HEAD_BYTES_MAX)
         .max_headers(HEADERS_MAX);
-    let (graceful, abort) = (GracefulShutdown::new(), CancellationToken::new());
+    let graceful = GracefulShutdown::new();
+    let abort = CancellationToken::new();
     let closing = pin!(closing);
     let mut incoming = incoming.take_until(closing);
     while let Some(Ok(accepted)) = incoming.next().await {
@@ -138,7 +139,8 @@ pub async fn serve<C>(
             }
         });
         // Boxed, because the compiler can't prove the connection's future `Send` inside an async block.
-        let (served, abort) = (served.boxed(), abort.clone());
+        let served = served.boxed();
+        let abort = abort.clone();
         tokio::spawn(async move {
             abort.run_until_cancelled(served).await;
             drop(permit);

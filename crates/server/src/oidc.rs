@@ -171,7 +171,8 @@ impl ProviderClient {
 async fn send(url: &Url, request: RequestBuilder) -> Result<(StatusCode, Vec<u8>), String> {
     let failed = |error| format!("{url}: {}", causes(error));
     let request = request.header(ACCEPT, "application/json");
-    let (mut response, mut body) = (request.send().await.map_err(failed)?, Vec::new());
+    let mut response = request.send().await.map_err(failed)?;
+    let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(failed)? {
         if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
             return Err(format!(

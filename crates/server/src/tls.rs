@@ -84,7 +84,8 @@ impl TlsPort {
         let last = logged_at.get(&error.cause);
         if last.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
             logged_at.insert(error.cause, Instant::now());
-            let (remote, cause) = (address.map(tracing::field::display), error.cause.label());
+            let remote = address.map(tracing::field::display);
+            let cause = error.cause.label();
             tracing::warn!(port = self.name, remote, cause, "{error}");
         }
     }

@@ -24,7 +24,8 @@ use uuid::Uuid;
 const FLUSHED: u64 = 20;
 
 fn keys(criterion: &mut Criterion) {
-    let (id, at) = (InterfaceId(Uuid::from_u128(7)), Sequence(1 << 20));
+    let id = InterfaceId(Uuid::from_u128(7));
+    let at = Sequence(1 << 20);
     let keys = [
         Key::Counters(id),
         Key::Slot(id, at),

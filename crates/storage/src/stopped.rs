@@ -74,7 +74,8 @@ impl StoppedStorage {
         if let Some(purge) = log.bounds().purge
             && purge.index > applied.index()
         {
-            let (applied, purged) = (applied.index(), purge.index);
+            let applied = applied.index();
+            let purged = purge.index;
             return Err(StoreError::Behind { applied, purged }.into());
         }
         Ok(Self {
@@ -123,7 +124,8 @@ impl StoppedStorage {
     /// error.
     pub fn unapplied(&self) -> impl Iterator<Item = Result<Vec<Entry>, LogError>> + Send + '_ {
         let after = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index + 1);
-        let (mut next, end) = (after(self.applied.last_log_id), after(self.last));
+        let mut next = after(self.applied.last_log_id);
+        let end = after(self.last);
         std::iter::from_fn(move || {
             let start = std::mem::replace(&mut next, end);
             (start < end).then(|| {

@@ -39,7 +39,8 @@ impl Traffic {
     /// The whole life of the next [`MESSAGES`], which go to the interfaces in turn: the entry in which they are
     /// ingested, one for each stage that completes them, and the one in which they are acknowledged.
     pub fn lives(&mut self) -> Vec<Entry> {
-        let (interfaces, stages) = (self.interfaces, self.stages);
+        let interfaces = self.interfaces;
+        let stages = self.stages;
         let messages = self.messages..self.messages + MESSAGES;
         self.messages = messages.end;
         let mut step = |command: &dyn Fn(InterfaceId, Sequence) -> Command| {

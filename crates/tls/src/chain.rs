@@ -232,7 +232,8 @@ fn weaknesses(certificate: &X509Certificate<'_>) -> Vec<(Flaw, String)> {
 
 fn dates(certificate: &X509Certificate<'_>, now_ms: u64) -> Option<(Flaw, String)> {
     let validity = certificate.validity();
-    let (from_ms, until_ms) = (ms(validity.not_before), ms(validity.not_after));
+    let from_ms = ms(validity.not_before);
+    let until_ms = ms(validity.not_after);
     if now_ms > until_ms {
         return Some((Flaw::Expired, format!("expired at {}", date(until_ms))));
     }

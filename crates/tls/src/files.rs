@@ -165,7 +165,8 @@ pub(crate) fn certified(
     if position.is_some_and(|position| position > 0) {
         return Err(certificate.error(REVERSED));
     }
-    let (own, now) = (parsed.swap_remove(0), now_ms());
+    let own = parsed.swap_remove(0);
+    let now = now_ms();
     if now > own.not_after_ms {
         return Err(certificate.error(&format!("expired at {}", date(own.not_after_ms))));
     }
@@ -184,7 +185,9 @@ pub(crate) fn certified(
 
 /// The trusted CAs, and when the next of them expires. One that has already expired is not trusted.
 fn roots(file: &File) -> Result<(Arc<RootCertStore>, u64), LoadError> {
-    let (mut roots, mut expires_at_ms, now) = (RootCertStore::empty(), u64::MAX, now_ms());
+    let mut roots = RootCertStore::empty();
+    let mut expires_at_ms = u64::MAX;
+    let now = now_ms();
     for (der, parsed) in file.certificates()? {
         if parsed.not_after_ms >= now {
             expires_at_ms = expires_at_ms.min(parsed.not_after_ms);

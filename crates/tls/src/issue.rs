@@ -170,7 +170,8 @@ impl Authority {
     /// # Errors
     /// A file cannot be used, or the certificate has expired or is not that of a CA.
     pub fn open(certificate: &Path, key: &Path) -> Result<Self, IssueError> {
-        let (file, key) = (File::read("ca", certificate)?, File::read("key", key)?);
+        let file = File::read("ca", certificate)?;
+        let key = File::read("key", key)?;
         let (chain, certificate) = certified(&file, &key)?;
         if !certificate.is_ca {
             return Err(file.error("is not the certificate of a CA").into());

@@ -46,7 +46,8 @@ impl Checked {
         let Some((key, certificate)) = &material.own else {
             return Ok(None);
         };
-        let (chain, roots) = (parse(&key.cert), material.roots.as_deref());
+        let chain = parse(&key.cert);
+        let roots = material.roots.as_deref();
         let purposes = match &settings.own_name {
             Some(_) => &[Purpose::Server, Purpose::Client][..],
             None => &[purpose],
@@ -131,7 +132,8 @@ impl Checked {
             return Ok(());
         }
         let is_new = |it: &&Finding| previous.doubts.iter().all(|old| old.flaw != it.flaw);
-        let (chain, names) = (parse(&self.chain), previous.certificate.names_shown());
+        let chain = parse(&self.chain);
+        let names = previous.certificate.names_shown();
         let text = if let Some(text) = joined(self.doubts.iter().filter(is_new)) {
             text
         } else if chain.has_lost_issuer(&parse(&previous.chain), now_ms)
@@ -195,7 +197,9 @@ fn is_valid_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
 }
 
 fn is_trusted(chain: &[CertificateDer<'_>], roots: &Arc<RootCertStore>, purpose: Purpose) -> bool {
-    let (first, others, now) = (&chain[0], &chain[1..], UnixTime::now());
+    let first = &chain[0];
+    let others = &chain[1..];
+    let now = UnixTime::now();
     match purpose {
         Purpose::Server => ParsedCertificate::try_from(first).is_ok_and(|parsed| {
             let algorithms = provider().signature_verification_algorithms.all;
@@ -279,7 +283,8 @@ fn check_as_peer(
 fn complete(mut ends: [Connection; 2]) -> Result<(), Error> {
     let failed = |error: std::io::Error| Error::General(error.to_string());
     for _ in 0..2 * FLIGHTS_MAX {
-        let ([from, to], mut records) = (&mut ends, Vec::new());
+        let [from, to] = &mut ends;
+        let mut records = Vec::new();
         while from.wants_write() {
             from.write_tls(&mut records).map_err(failed)?;
         }

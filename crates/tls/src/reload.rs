@@ -92,7 +92,8 @@ impl<T> Reloading<T> {
         purpose: Purpose,
         build: Build<T>,
     ) -> Result<Self, LoadError> {
-        let (material, at_ms) = (contents.parse()?, now_ms());
+        let material = contents.parse()?;
+        let at_ms = now_ms();
         let own = Checked::new(&settings, protocol, purpose, &material, at_ms)?;
         let loaded = Loaded {
             contents,
@@ -136,7 +137,8 @@ impl<T> Reloading<T> {
             self.purpose,
             self.build,
         )?;
-        let (previous, own) = (self.loaded().own.clone(), renewed.loaded().own.clone());
+        let previous = self.loaded().own.clone();
+        let own = renewed.loaded().own.clone();
         if let Some((previous, own)) = previous.zip(own) {
             own.check_replaces(&previous, &self.settings, now_ms())?;
         }
@@ -155,7 +157,8 @@ impl<T> Reloading<T> {
         let mut loaded = self.loaded();
         match changed {
             Ok(Some(new)) => {
-                let (certificate, ca) = (&self.settings.certificate, &self.settings.ca);
+                let certificate = &self.settings.certificate;
+                let ca = &self.settings.ca;
                 tracing::info!(?certificate, ?ca, "reloaded the TLS files");
                 *loaded = new
                     .loaded

@@ -84,7 +84,8 @@ impl Verifier {
             return Err(HandshakeError::new(Cause::NotPinned, text).into_rustls());
         }
         let at = |ms| UnixTime::since_unix_epoch(Duration::from_millis(ms));
-        let (not_before, not_after) = (at(certificate.not_before_ms), at(certificate.not_after_ms));
+        let not_before = at(certificate.not_before_ms);
+        let not_after = at(certificate.not_after_ms);
         match now {
             time if time > not_after => {
                 Err(CertificateError::ExpiredContext { time, not_after }.into())
@@ -107,10 +108,8 @@ impl Verifier {
         let Some((roots, _)) = &self.cas else {
             return Ok(());
         };
-        let (parsed, all) = (
-            ParsedCertificate::try_from(end_entity)?,
-            self.algorithms.all,
-        );
+        let parsed = ParsedCertificate::try_from(end_entity)?;
+        let all = self.algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all)?;
         verify_server_name(&parsed, name).map_err(|_| {
             let name = name.to_str();
@@ -179,7 +178,8 @@ impl Verifier {
         der: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let (algorithms, is_tls13) = (&self.algorithms, version == ProtocolVersion::TLSv1_3);
+        let algorithms = &self.algorithms;
+        let is_tls13 = version == ProtocolVersion::TLSv1_3;
         let checked = match (&self.cas, is_tls13) {
             (Some(_), true) => verify_tls13_signature(message, der, signed, algorithms),
             (Some(_), false) => verify_tls12_signature(message, der, signed, algorithms),

@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn large_bodies_share_a_budget_that_small_ones_do_not_need() {
         static SMALL: Semaphore = Semaphore::const_new(10);
-        let (mut first, large) = (Buffer::default(), vec![0; FREE_BYTES + 10]);
+        let mut first = Buffer::default();
+        let large = vec![0; FREE_BYTES + 10];
         first.push(&large, &SMALL).unwrap();
         assert!(Buffer::default().push(&large, &SMALL).is_err());
         Buffer::default()

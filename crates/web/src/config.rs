@@ -159,7 +159,8 @@ impl Config {
 
     /// Reads the TLS files and creates the client, which connects on first use.
     pub(crate) fn connect(&self) -> Result<Cluster, ConfigErrors> {
-        let (tls, mut credentials) = (&self.credentials, Credentials::new());
+        let tls = &self.credentials;
+        let mut credentials = Credentials::new();
         if let Some(ca) = &tls.ca {
             credentials = credentials.ca(ca);
         }

@@ -43,7 +43,8 @@ const UNSUPPORTED: [&str; 4] = [
 ];
 
 pub(crate) async fn guard(State(app): State<App>, request: Request, next: Next) -> Response {
-    let (begin, method) = (Instant::now(), request.method().clone());
+    let begin = Instant::now();
+    let method = request.method().clone();
     let route = request.extensions().get::<MatchedPath>().cloned();
     let checked =
         check(&app.config, &method, request.headers()).and_then(|()| check_meaning(&request));

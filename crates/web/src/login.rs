@@ -118,7 +118,8 @@ async fn from_provider(
     headers: HeaderMap,
     RawQuery(query): RawQuery,
 ) -> Response {
-    let (mut attempt, callback) = (Attempt::new(&app, &headers, ""), parse::<Callback>(query));
+    let mut attempt = Attempt::new(&app, &headers, "");
+    let callback = parse::<Callback>(query);
     let Some(provider) = &app.provider else {
         return attempt.without_provider();
     };

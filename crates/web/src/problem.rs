@@ -82,7 +82,8 @@ impl Problem {
 
     /// A request with an invalid field.
     pub(crate) fn invalid(field: &str, detail: impl Into<String>) -> Self {
-        let (field, detail) = (field.to_owned(), detail.into());
+        let field = field.to_owned();
+        let detail = detail.into();
         let problem = Self::new(StatusCode::BAD_REQUEST, format!("{field}: {detail}"));
         Self {
             errors: vec![FieldError { field, detail }],

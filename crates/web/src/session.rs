@@ -53,7 +53,8 @@ impl Session {
     }
 
     fn keep<T: Any + Send + Sync>(&self, value: T) -> String {
-        let (id, mut values) = (random_id(), lock(&self.values));
+        let id = random_id();
+        let mut values = lock(&self.values);
         if values.len() == VALUES_MAX {
             values.pop_front();
         }

@@ -22,7 +22,8 @@ pub fn of_headers(headers: &HeaderMap) -> Result<u32, Failure> {
     };
     let text = String::from_utf8_lossy(value.as_bytes());
     text.parse().map_err(|_| {
-        let (text, max) = (crate::request::quoted(&text), u32::MAX);
+        let text = crate::request::quoted(&text);
+        let max = u32::MAX;
         let text = format!("{METADATA} is {text}; allowed: a number up to {max}");
         Failure::field(METADATA, text)
     })

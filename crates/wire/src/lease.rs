@@ -101,7 +101,8 @@ fn suspended() -> Duration {
         let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
         Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
     };
-    let (mut least, mut found) = (Duration::MAX, Duration::ZERO);
+    let mut least = Duration::MAX;
+    let mut found = Duration::ZERO;
     for _ in 0..TRIES {
         let before = read(ClockId::Monotonic);
         let since_boot = read(ClockId::Boottime);

@@ -149,7 +149,8 @@ pub fn check_headers(headers: &[v1::Header]) -> Result<(), Failure> {
 }
 
 fn check_payload(config: &InterfaceConfig, payload: &[u8]) -> Result<(), Failure> {
-    let (bytes, limit) = (payload.len(), config.payload_bytes_max as usize);
+    let bytes = payload.len();
+    let limit = config.payload_bytes_max as usize;
     if bytes <= limit {
         return Ok(());
     }
@@ -436,7 +437,8 @@ fn outcome_of(
             reason: reason_of(filter.reason)?,
         },
         Some(work_report::Outcome::Defer(defer)) => {
-            let (bytes, limit) = (defer.state.len(), DEFER_STATE_BYTES_MAX);
+            let bytes = defer.state.len();
+            let limit = DEFER_STATE_BYTES_MAX;
             if bytes > limit {
                 let text = format!("defer.state has {bytes} bytes; at most {limit} are allowed");
                 return Err(Failure::new(Reason::TooLarge, text));

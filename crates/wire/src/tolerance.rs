@@ -190,7 +190,8 @@ fn examine(
     proof: Option<Proof>,
 ) -> Assessment {
     let voters = leader.nodes.iter().filter(|it| votes(it, change)).count();
-    let (mut healthy, mut flaws) = (Vec::new(), Vec::new());
+    let mut healthy = Vec::new();
+    let mut flaws = Vec::new();
     for node in leader.nodes.iter().filter(|it| stays(it, change)) {
         let node_id = node.node_id;
         let own = answers.get(&node_id).cloned().transpose();
@@ -264,7 +265,8 @@ impl Member<'_> {
     }
 
     fn check_progress(&self, leader: &Status) -> Result<(), (Cause, String)> {
-        let (node, behind) = (self.node, |why| Err((Cause::Behind, why)));
+        let node = self.node;
+        let behind = |why| Err((Cause::Behind, why));
         let is_silent = match self.proof {
             Some(proof) => is_silent(leader, node.node_id, proof),
             None => node.silent_ms > Some(SILENT_MS_MAX),
@@ -283,7 +285,8 @@ impl Member<'_> {
             None => leader.due_index.max(recent),
         };
         if node.matched_index < due {
-            let (has, last) = (node.matched_index, leader.last_log_index.max(due));
+            let has = node.matched_index;
+            let last = leader.last_log_index.max(due);
             return behind(format!(
                 "has not caught up: it has stored {has} of {last} log entries"
             ));
@@ -321,10 +324,8 @@ impl Member<'_> {
     }
 
     fn fault(&self) -> Option<(Kind, String)> {
-        let (itself, problems) = (
-            self.itself(),
-            self.own.map_or(&[][..], |it| &it.typed_problems),
-        );
+        let itself = self.itself();
+        let problems = self.own.map_or(&[][..], |it| &it.typed_problems);
         let room = itself.room.or(self.node.room).unwrap_or_default();
         let known = [
             (itself.diverged_index > 0).then_some(Kind::Diverged),

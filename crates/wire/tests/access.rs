@@ -23,7 +23,8 @@ fn grant(role: Role, prefix: &str, stage: &str, destination: &str) -> v1::RoleGr
 #[test]
 fn an_identity_has_a_prefix_and_a_printable_name() {
     let long = |prefix: &str, bytes| format!("{prefix}{}", "a".repeat(bytes));
-    let (token, certificate) = (long("token:", 200), long("cert:", 250));
+    let token = long("token:", 200);
+    let certificate = long("cert:", 250);
     for text in [
         "token:a.B_1-@",
         r#"cert:Zoë O'Neil \ "lab""#,

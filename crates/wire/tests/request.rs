@@ -68,7 +68,8 @@ fn ingest(message: v1::IngestMessage) -> Result<CheckedIngest, Failure> {
         payload: "order".into(),
         ..message
     };
-    let (interface, config) = (InterfaceId(Uuid::from_u128(1)), InterfaceConfig::default());
+    let interface = InterfaceId(Uuid::from_u128(1));
+    let config = InterfaceConfig::default();
     ingest_of(
         ordo_core::FeatureLevel::LATEST,
         interface,

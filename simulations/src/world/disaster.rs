@@ -54,7 +54,8 @@ impl Disasters<'_> {
         let mut rng = StdRng::seed_from_u64(seed);
         let latency_max = Duration::from_millis(rng.random_range(1..20));
         let mut sim = network(seed, latency_max);
-        let (watch, timing) = (Watch::new(notes.clone()), timing(&mut rng));
+        let watch = Watch::new(notes.clone());
+        let timing = timing(&mut rng);
         let counts = (VOTERS as u64, OLD_NODES_MAX as u64);
         let hosts = machines(&mut rng, counts, &timing, root, notes);
         let script = Script::draw(seed, interfaces, &mut rng);
@@ -238,7 +239,8 @@ impl Disasters<'_> {
 
     /// Reads the present cluster's archive, and compares it with the committed log.
     fn check_archive(&self, directory: &ClusterDirectory) -> Option<Archive> {
-        let (notes, watch) = (&self.world.notes, &self.world.watch);
+        let notes = &self.world.notes;
+        let watch = &self.world.watch;
         let archive = Archive::read(directory);
         let archive = archive.map_err(|error| notes.violation("archive_is_readable", error));
         let archive = archive.ok()?;

@@ -60,11 +60,13 @@ impl<C: Clients> World<'_, C> {
                 self.cut_off(at, way, clients, ms);
             }
             Fault::CutPair { ms } => {
-                let (a, b) = (self.pick(Who::Any), self.pick(Who::Any));
+                let a = self.pick(Who::Any);
+                let b = self.pick(Who::Any);
                 if a == b {
                     return false;
                 }
-                let (a, b) = (self.hosts[a].name.clone(), self.hosts[b].name.clone());
+                let a = self.hosts[a].name.clone();
+                let b = self.hosts[b].name.clone();
                 self.cut(vec![(a.clone(), b.clone()), (b, a)], ms);
             }
             Fault::Loss { permille, ms } => {
@@ -148,7 +150,8 @@ impl<C: Clients> World<'_, C> {
     }
 
     pub(super) fn pick(&mut self, who: Who) -> usize {
-        let (members, leader) = (self.members(), self.leader());
+        let members = self.members();
+        let leader = self.leader();
         let any = members[self.rng.random_range(0..members.len())];
         match (who, leader) {
             (Who::Leader, Some(leader)) => leader,
@@ -358,7 +361,8 @@ impl<C: Clients> World<'_, C> {
             }
             Action::Links(pairs) => {
                 for (a, b) in pairs {
-                    let (a, b) = (a.as_str(), b.as_str());
+                    let a = a.as_str();
+                    let b = b.as_str();
                     self.sim.set_link_latency(a, b, LATENCY_MIN);
                     self.sim
                         .set_link_max_message_latency(a, b, self.latency_max);

@@ -73,7 +73,8 @@ impl World<'_, Workload> {
     }
 
     fn stall_all_disks(&mut self) -> Option<()> {
-        let (before, until_ms) = (self.leadership(), self.now_ms() + SHARED_STALL_MS);
+        let before = self.leadership();
+        let until_ms = self.now_ms() + SHARED_STALL_MS;
         self.notes.line("all disks stall");
         for host in &self.hosts {
             host.degrade(|it| it.disk_hung_until_ms = until_ms);
@@ -83,7 +84,8 @@ impl World<'_, Workload> {
     }
 
     fn partial_fault(&mut self) -> Option<()> {
-        let (mut nodes, leader) = (self.members(), self.leader()?);
+        let mut nodes = self.members();
+        let leader = self.leader()?;
         nodes.shuffle(&mut self.rng);
         let is_everywhere = self.rng.random_ratio(1, 8);
         let until_ms = self.now_ms() + LASTS_MS;
@@ -138,7 +140,8 @@ impl World<'_, Workload> {
     }
 
     pub(super) fn begin(&mut self, at: usize, fault: Partial, until_ms: u64) {
-        let (host, others) = (self.hosts[at].clone(), self.node_names());
+        let host = self.hosts[at].clone();
+        let others = self.node_names();
         self.notes
             .line(format_args!("FAULT {fault:?} of {}", host.name));
         let kind = match fault {

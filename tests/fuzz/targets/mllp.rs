@@ -50,7 +50,8 @@ fuzz_target!(|data: &[u8]| {
 
 /// Reads the frames at the beginning strictly by the protocol; returns true if nothing else follows.
 fn strict(bytes: &[u8], limit: usize) -> (Vec<&[u8]>, bool) {
-    let (mut frames, mut rest) = (Vec::new(), bytes);
+    let mut frames = Vec::new();
+    let mut rest = bytes;
     while let Some(body) = rest.strip_prefix(&[START_OF_FRAME]) {
         let is_mark = |byte: &u8| [START_OF_FRAME, END_OF_FRAME].contains(byte);
         let length = body.iter().position(is_mark).unwrap_or(body.len());
@@ -81,7 +82,9 @@ fn check_places(bytes: &[u8], frames: &[&Bytes], limit: usize) {
 
 /// Divides the bytes into reads of 1 to 16 bytes, drawn from `seed`.
 fn cut_up(bytes: &[u8], seed: u8) -> Vec<&[u8]> {
-    let (mut reads, mut rest, mut state) = (Vec::new(), bytes, u32::from(seed));
+    let mut reads = Vec::new();
+    let mut rest = bytes;
+    let mut state = u32::from(seed);
     while !rest.is_empty() {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
         let length = 1 + (state >> 28) as usize;
@@ -93,7 +96,8 @@ fn cut_up(bytes: &[u8], seed: u8) -> Vec<&[u8]> {
 }
 
 fn decode(reads: &[&[u8]], limit: usize) -> Found {
-    let (mut codec, mut buffer) = (MllpCodec::new(limit), BytesMut::new());
+    let mut codec = MllpCodec::new(limit);
+    let mut buffer = BytesMut::new();
     let mut found = Vec::new();
     for read in reads {
         buffer.extend_from_slice(read);

@@ -92,7 +92,9 @@ impl Journal {
                 u64::from_ne_bytes(word)
             };
             at += HEAD_BYTES;
-            let (inode, a, b) = (number(1), number(2), number(3));
+            let inode = number(1);
+            let a = number(2);
+            let b = number(3);
             let file = files.entry(inode).or_default();
             match u8::try_from(number(0)) {
                 Ok(b'W') => {
@@ -128,7 +130,8 @@ impl Journal {
     /// # Errors
     /// When a file can't be written.
     pub fn image(&self, to: &Path, rng: &mut impl RngExt) -> Result<(u64, u64)> {
-        let (mut sectors, mut bytes) = (0, 0);
+        let mut sectors = 0;
+        let mut bytes = 0;
         // Share of the unsynced writes that is lost: none, all, or any part.
         let lost = [0.0, 0.1, 0.5, 0.9, 1.0][rng.random_range(0..5)];
         for held in &self.files {

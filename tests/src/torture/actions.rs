@@ -81,7 +81,8 @@ impl Action {
         loop {
             attempts += 1;
             let prefix = format!("desk/{:08x}/", rng.random::<u32>());
-            let (desk, before) = (Desk { site, prefix }, until("a leader", term).await?);
+            let desk = Desk { site, prefix };
+            let before = until("a leader", term).await?;
             let result = desk.run(self, rng).await;
             until("the interfaces to be deleted", async || desk.clear().await).await?;
             match result {
@@ -101,7 +102,8 @@ impl Action {
 impl Desk<'_> {
     async fn run(&self, action: Action, rng: &mut StdRng) -> Result<()> {
         let verb = if rng.random() { "discard" } else { "redrive" };
-        let (over_http, count) = (rng.random(), rng.random_range(1..=4));
+        let over_http = rng.random();
+        let count = rng.random_range(1..=4);
         match action {
             Action::DeadLetters => self.dead_letters(verb, over_http, count).await,
             Action::LateConfirmation => self.late_confirmation(verb, count).await,
@@ -121,7 +123,8 @@ impl Desk<'_> {
     }
 
     async fn dead_letters(&self, verb: &str, over_http: bool, count: u64) -> Result<()> {
-        let (site, prefix) = (self.site, self.name("lab/"));
+        let site = self.site;
+        let prefix = self.name("lab/");
         site.step(format!("  {verb} dead letters with {}", tool(over_http)));
         self.fail(&[("lab/a", count), ("lab/b", 1), ("labs", 1)])
             .await?;
@@ -228,7 +231,9 @@ impl Desk<'_> {
     }
 
     async fn apply_without_retention(&self, over_http: bool) -> Result<()> {
-        let (site, name, tool) = (self.site, self.name("a"), tool(over_http));
+        let site = self.site;
+        let name = self.name("a");
+        let tool = tool(over_http);
         site.step(format!("  apply a file without keep_payload with {tool}"));
         let line = format!("interface create {name} --keep-payload 7d");
         site.ordo(&line).await?.ok()?;
@@ -254,7 +259,8 @@ impl Desk<'_> {
     }
 
     async fn apply_file(&self, csv: &str, over_http: bool, dry_run: bool) -> Result<Value> {
-        let (site, prefix) = (self.site, &self.prefix);
+        let site = self.site;
+        let prefix = &self.prefix;
         if over_http {
             let query = format!("format=csv&prefix={prefix}&prune=true&dry_run={dry_run}");
             let path = format!("/interfaces/apply?{query}");
@@ -310,7 +316,8 @@ impl Desk<'_> {
 
     /// Adds dead letters to interfaces, which it creates if necessary. No worker is left to take a redrive.
     async fn fail(&self, counts: &[(&str, u64)]) -> Result<()> {
-        let (cluster, existing) = (&self.site.cluster, self.interfaces().await?);
+        let cluster = &self.site.cluster;
+        let existing = self.interfaces().await?;
         let producer = cluster.producer().start()?;
         let _worker = worker(cluster, &[STAGE])?;
         for (name, count) in counts {
@@ -332,7 +339,8 @@ impl Desk<'_> {
 
     /// The interfaces and sequences of the dead letters that are neither discarded nor redriven.
     async fn open_dead_letters(&self) -> Result<BTreeSet<(String, u64)>> {
-        let (admin, mut open) = (self.site.cluster.admin(), BTreeSet::new());
+        let admin = self.site.cluster.admin();
+        let mut open = BTreeSet::new();
         for interface in self.interfaces().await? {
             let page = admin.list_dead_letters(&interface.name, 0, 0).await?;
             let dead_letters = page.dead_letters.iter().filter(|it| it.redriven_as == 0);

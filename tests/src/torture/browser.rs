@@ -60,7 +60,8 @@ impl Browser {
     pub async fn post(&self, path: &str, content_type: &str, body: String) -> Result<Value> {
         let request = self.request(path)?.header(CONTENT_TYPE, content_type);
         let response = request.body(body).send().await?;
-        let (status, text) = (response.status(), response.text().await?);
+        let status = response.status();
+        let text = response.text().await?;
         ensure!(status == StatusCode::OK, "POST {path}: {status} {text}");
         Ok(serde_json::from_str(&text)?)
     }
@@ -152,7 +153,8 @@ impl Session<'_> {
                 self.cookies.insert(name.to_owned(), value.to_owned());
             }
             let Some(next) = response.headers().get(LOCATION) else {
-                let (status, html) = (response.status(), response.text().await?);
+                let status = response.status();
+                let html = response.text().await?;
                 return Ok(Page { status, html });
             };
             let Browser { client, origin, .. } = self.browser;

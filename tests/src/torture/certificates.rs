@@ -24,7 +24,8 @@ pub enum Mistake {
 /// Replaces a node's key and certificate.
 pub fn renew(nodes: &Nodes, place: usize, mistake: Option<Mistake>) -> Result<()> {
     let id = nodes.nodes[place].id;
-    let (stem, now) = (format!("node-{id}"), SystemTime::now());
+    let stem = format!("node-{id}");
+    let now = SystemTime::now();
     let read = |name: &str| fs::read_to_string(nodes.directory().join(name));
     let named = match mistake {
         Some(Mistake::OtherNodesName) => id % 3 + 1,

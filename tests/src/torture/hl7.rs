@@ -91,7 +91,8 @@ fn order(number: u64) -> Bytes {
 
 /// Sends each order until it is acknowledged, and returns their number.
 async fn send(gateway: SocketAddr, stop: CancellationToken) -> Result<u64> {
-    let (mut sent, mut connection) = (0, None);
+    let mut sent = 0;
+    let mut connection = None;
     let mut is_repeat = false;
     while is_repeat || !stop.is_cancelled() {
         if connection.is_none() {

@@ -117,7 +117,8 @@ async fn run(site: &mut Site, plan: &Plan) -> Result<()> {
         false_alarms: 0,
     };
     let mut rng = StdRng::seed_from_u64(plan.seed);
-    let (mut harms, mut actions) = (Deck::new(&plan.harms), Deck::new(&plan.actions));
+    let mut harms = Deck::new(&plan.harms);
+    let mut actions = Deck::new(&plan.actions);
     let reverts = harms.choices.contains(&Harm::MachinesReverted);
     harms.choices.retain(|it| *it != Harm::MachinesReverted);
     let rounds = if harms.choices.is_empty() {
@@ -138,7 +139,8 @@ async fn run(site: &mut Site, plan: &Plan) -> Result<()> {
         run.false_alarms == 0,
         "the steps show alarms without a cause"
     );
-    let (orders, messages) = (run.orders.finish().await?, run.traffic.finish().await?);
+    let orders = run.orders.finish().await?;
+    let messages = run.traffic.finish().await?;
     run.site.nodes.agree().await;
     if reverts {
         revert(run.site).await?;
@@ -167,8 +169,10 @@ async fn revert(site: &mut Site) -> Result<()> {
 impl Run<'_> {
     async fn round(&mut self, harm: Harm, actions: [Action; 2], seed: u64) -> Result<()> {
         let rng = |part| StdRng::seed_from_u64(sub_seed(seed, part));
-        let (mut of_harm, mut of_actions) = (rng("harm"), rng("actions"));
-        let (place, restarted) = (of_harm.random_range(0..3), of_harm.random_range(0..3));
+        let mut of_harm = rng("harm");
+        let mut of_actions = rng("actions");
+        let place = of_harm.random_range(0..3);
+        let restarted = of_harm.random_range(0..3);
         let (during, before): (Vec<_>, Vec<_>) =
             actions.into_iter().partition(|it| it.fits_any_harm());
         for action in before {

@@ -29,7 +29,8 @@ pub async fn restore(site: &Site, reported: Restorable) -> Result<()> {
     );
     let restored = async {
         let report = site.json(&line).await?;
-        let (index, time_ms) = (&report["restored_index"], &report["restored_time_ms"]);
+        let index = &report["restored_index"];
+        let time_ms = &report["restored_time_ms"];
         ensure!(
             index.as_u64() >= Some(reported.index) && time_ms.as_u64() >= Some(reported.time_ms),
             "it reached entry {index} at {time_ms}"
@@ -80,7 +81,8 @@ async fn has_can_stop(site: &Site) -> Result<bool> {
 
 pub async fn messages_flow(traffic: &Traffic) -> Result<()> {
     // More than one for each producer and consumer, whose answers may have been on their way.
-    let (accepted, arrived) = (traffic.accepted() + 4, traffic.arrived() + 4);
+    let accepted = traffic.accepted() + 4;
+    let arrived = traffic.arrived() + 4;
     until("messages to be accepted and delivered", async || {
         ensure!(traffic.accepted() >= accepted, "none is accepted");
         ensure!(traffic.arrived() >= arrived, "none is delivered");

@@ -33,7 +33,8 @@ impl Repository {
 
     /// The last section of every node's configuration.
     pub fn section(&self, backs_up_often: bool) -> String {
-        let (to, key) = (self.path(), self.directory.join("backup.pub"));
+        let to = self.path();
+        let key = self.directory.join("backup.pub");
         let interval = if backs_up_often { "20s" } else { "24h" };
         format!(
             "[backup]\nto = {to:?}\narchive_interval_ms = \"1s\"\ninterval_ms = \"{interval}\"\n\
@@ -98,7 +99,8 @@ impl Repository {
     /// Puts `new` in the place of `name`. A node may create `name` again between the two steps.
     fn replace(&self, name: &str, new: &str) -> Result<()> {
         let hidden = tempfile::tempdir_in(&self.directory)?;
-        let (path, new) = (self.directory.join(name), self.directory.join(new));
+        let path = self.directory.join(name);
+        let new = self.directory.join(new);
         let is_replaced = (0..10).any(|attempt: u32| {
             let _ = fs::rename(&path, hidden.path().join(attempt.to_string()));
             fs::rename(&new, &path).is_ok()
@@ -162,7 +164,8 @@ impl Repository {
         let listed: Vec<_> = listed.filter(|it| it["stored_bytes"] != 0).collect();
         let file = listed.choose(rng).context("a backup has files")?;
         let text = |field: &str| file[field].as_str().context("a manifest names its files");
-        let (begin, end) = (format!("{}-", text("name")?), text("uploaded_by")?);
+        let begin = format!("{}-", text("name")?);
+        let end = text("uploaded_by")?;
         let is_it = |path: &PathBuf| name(path).starts_with(&begin) && name(path).ends_with(end);
         let object = self.objects("files").into_iter().find(is_it);
         let object = object.with_context(|| format!("the repository lacks {file}"))?;

@@ -125,7 +125,8 @@ impl Site {
         issued.write(self.nodes.directory(), "web")?;
         let addresses = self.nodes.addresses();
         let cluster: Vec<_> = addresses.split(',').collect();
-        let (gateway, web) = (self.gateway.address, self.web.address);
+        let gateway = self.gateway.address;
+        let web = self.web.address;
         let gateway = format!(
             "cluster = {cluster:?}\n[credentials]\nca = \"ca.crt\"\ntoken_file = \"gateway.token\"\n\
              [[listen]]\naddress = \"{gateway}\"\ninterface = \"{ORDERS}\"\n\
@@ -221,7 +222,8 @@ impl Site {
     /// Starts a node, and waits until it says that it is ready.
     pub async fn start_node(&mut self, place: usize) -> Result<()> {
         self.nodes.nodes[place].start()?;
-        let (id, http) = (self.nodes.nodes[place].id, self.nodes.nodes[place].http);
+        let id = self.nodes.nodes[place].id;
+        let http = self.nodes.nodes[place].http;
         until(&format!("node {id} to be ready"), async || {
             let page = self.nodes.get(http, "/readyz").await?;
             ensure!(page.starts_with("HTTP/1.1 200"), "{page}");

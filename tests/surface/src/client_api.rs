@@ -93,7 +93,8 @@ fn members(item: &Item, name: &str) -> Vec<String> {
                     required.extend(method.default.is_none().then(|| text(&method.sig.ident)));
                 }
             }
-            let (bounds, required) = (text(&item.supertraits), required.join(", "));
+            let bounds = text(&item.supertraits);
+            let required = required.join(", ");
             members.push(format!("requires {bounds} {{ {required} }}"));
         }
         Item::Impl(item) if type_name(&item.self_ty).is_some_and(|it| it == name) => {
@@ -140,7 +141,8 @@ fn signature(signature: &Signature) -> String {
         FnArg::Typed(parameter) => text(&parameter.ty),
     });
     let inputs = inputs.collect::<Vec<_>>().join(", ");
-    let (name, generics) = (&signature.ident, &signature.generics);
+    let name = &signature.ident;
+    let generics = &signature.generics;
     let parts = [
         text(&signature.asyncness),
         format!("fn {name}{}({inputs})", text(generics)),

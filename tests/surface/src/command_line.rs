@@ -11,7 +11,8 @@ const KIND: &str = "cli ";
 
 /// Lists everything that the help pages show. Global flags are listed once.
 pub fn list(ordo: &Path) -> Result<Items> {
-    let (mut items, mut global) = (Items::new(), Vec::new());
+    let mut items = Items::new();
+    let mut global = Vec::new();
     for (command, text) in pages(ordo)? {
         let mut page = Page::parse(&text);
         page.flags.retain(|flag| !global.contains(flag));

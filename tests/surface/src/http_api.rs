@@ -41,7 +41,8 @@ impl<'a> List<'a> {
         self.items.insert(place.to_owned());
         for parameter in elements(&operation["parameters"]) {
             let parameter = self.resolve(parameter);
-            let (kind, name) = (word(&parameter["in"]), word(&parameter["name"]));
+            let kind = word(&parameter["in"]);
+            let name = word(&parameter["name"]);
             self.add_field(&format!("{place} {kind} {name}"), &parameter["schema"]);
         }
         self.add_body(&format!("{place} body"), &operation["requestBody"]);

@@ -11,7 +11,8 @@ use crate::source::{Crate, arguments, derived, last_name, string, text};
 pub fn list(program: &Crate) -> Items {
     let mut items = Items::new();
     for file in &program.files {
-        let (module, items) = (file.module.as_str(), &mut items);
+        let module = file.module.as_str();
+        let items = &mut items;
         Output { module, items }.visit_file(&file.syntax);
     }
     items

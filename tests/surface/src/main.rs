@@ -52,7 +52,9 @@ enum Action {
 
 fn main() -> Result<()> {
     let args = Args::parse();
-    let (path, source, ordo) = (&args.path, &args.source, &args.ordo);
+    let path = &args.path;
+    let source = &args.source;
+    let ordo = &args.ordo;
     match args.action {
         Action::Check => check(&released(path)?, &offered(source, ordo)?, ordo),
         Action::Extend => extend(path, &offered(source, ordo)?),
@@ -77,11 +79,14 @@ fn extend(list: &Path, offered: &Items) -> Result<()> {
 
 fn offered(source: &Path, ordo: &Path) -> Result<Items> {
     let read = |name| Crate::read(source, name);
-    let (mut cli, node, gateway) = (read("cli")?, read("node")?, read("gateway")?);
+    let mut cli = read("cli")?;
+    let node = read("node")?;
+    let gateway = read("gateway")?;
     for part in ["bench", "cli-support", "demo", "model"] {
         cli.include(read(part)?);
     }
-    let (web, server) = (read("web")?, read("server")?);
+    let web = read("web")?;
+    let server = read("server")?;
     let mut items = command_line::list(ordo)?;
     items.extend(configuration::list(ordo, &node, &gateway, &web, &server)?);
     items.extend(http_api::list(ordo)?);

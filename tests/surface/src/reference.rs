@@ -114,7 +114,9 @@ fn metrics(source: &Path) -> Result<String> {
         writeln!(page, "| metric | type | meaning |\n| --- | --- | --- |")?;
         for metric in services::metrics(&Crate::read(source, name)?) {
             ensure!(!metric.help.is_empty(), "{} has no help", metric.name);
-            let (name, kind, help) = (metric.name, metric.kind, cell(&metric.help));
+            let name = metric.name;
+            let kind = metric.kind;
+            let help = cell(&metric.help);
             writeln!(page, "| `{name}` | {kind} | {help} |")?;
         }
     }

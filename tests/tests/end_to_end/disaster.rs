@@ -152,7 +152,8 @@ impl Shell {
     /// Sends `count` incompressible messages, to the interfaces in turn.
     async fn fill(&self, interfaces: &[impl AsRef<str>], count: usize, bytes: usize) {
         let producer = self.nodes.cluster().unwrap().producer().start().unwrap();
-        let (mut random, mut receipts) = (StdRng::seed_from_u64(1), Vec::new());
+        let mut random = StdRng::seed_from_u64(1);
+        let mut receipts = Vec::new();
         for name in interfaces.iter().cycle().take(count) {
             let mut payload = vec![0; bytes];
             random.fill_bytes(&mut payload);
@@ -207,10 +208,8 @@ fn loss_in(report: &Value) -> Loss {
 async fn passes(drill: Drill) -> Findings {
     drill.goes_on(10).await.unwrap();
     let findings = check(&drill.finish().await.unwrap());
-    let (count, first) = (
-        findings.violations.len(),
-        findings.violations.iter().take(20),
-    );
+    let count = findings.violations.len();
+    let first = findings.violations.iter().take(20);
     let first: Vec<_> = first.map(ToString::to_string).collect();
     assert_eq!(count, 0, "{first:#?}");
     println!("{findings:?}");

@@ -29,7 +29,9 @@ impl Page {
 
 fn read(path: &Path) -> Page {
     let text = fs::read_to_string(path).unwrap();
-    let (mut page, mut heading, mut in_block) = (Page::default(), None::<String>, false);
+    let mut page = Page::default();
+    let mut heading = None::<String>;
+    let mut in_block = false;
     for event in Parser::new_ext(&text, Options::ENABLE_TABLES) {
         match event {
             Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
@@ -74,12 +76,14 @@ fn pages_in(directory: &Path, recursive: bool, pages: &mut Vec<PathBuf>) {
 
 #[test]
 fn every_link_leads_to_a_file_and_heading_and_the_index_lists_every_page() {
-    let (root, mut pages) = (Path::new(ROOT), Vec::new());
+    let root = Path::new(ROOT);
+    let mut pages = Vec::new();
     pages_in(root, false, &mut pages);
     pages_in(&root.join("docs"), true, &mut pages);
     let readme = root.join("README.md").canonicalize().unwrap();
     let index = root.join("docs/README.md").canonicalize().unwrap();
-    let (mut problems, mut listed) = (Vec::new(), vec![readme, index.clone()]);
+    let mut problems = Vec::new();
+    let mut listed = vec![readme, index.clone()];
     for path in &pages {
         for link in read(path).links.iter().filter(|link| !link.contains("://")) {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
@@ -140,7 +144,8 @@ fn the_guides_quote_every_example_from_a_program_in_each_language() {
 
 #[test]
 fn every_java_block_is_an_excerpt_of_compiled_code() {
-    let (root, mut pages) = (Path::new(ROOT), Vec::new());
+    let root = Path::new(ROOT);
+    let mut pages = Vec::new();
     pages_in(&root.join("docs"), true, &mut pages);
     let directories = [root.join(JAVA_EXAMPLES), root.join(JAVA_SNIPPETS)];
     for path in &pages {
@@ -159,7 +164,8 @@ async fn run_examples(page: &str) {
     let script = read(&Path::new(ROOT).join(page)).code("sh").concat();
     assert!(script.contains("ordo "), "{page} has no examples");
     let nodes = Nodes::three().await.unwrap();
-    let (directory, log) = (tempfile::tempdir().unwrap(), nodes.directory().join("log"));
+    let directory = tempfile::tempdir().unwrap();
+    let log = nodes.directory().join("log");
     let output = File::create(&log).unwrap();
     let mut bash = with_ordo("bash", &nodes)
         .args(["-e", "-x", "-o", "pipefail", "-c", &script])

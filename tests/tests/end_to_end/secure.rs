@@ -76,7 +76,8 @@ impl Shell {
 
     /// Waits until the first node has counted a failed handshake.
     async fn until_handshake_failed(&self, port: &str, cause: &str) {
-        let (port, cause) = (format!("port={port:?}"), format!("cause={cause:?}"));
+        let port = format!("port={port:?}");
+        let cause = format!("cause={cause:?}");
         eventually(
             &format!("a failed handshake with {port} {cause}"),
             async || {

@@ -98,7 +98,8 @@ impl World {
                 env!("CARGO_MANIFEST_DIR"),
                 "/../../tests/peers/webhook_endpoint.py"
             );
-            let (port, record) = (address.port().to_string(), path("record"));
+            let port = address.port().to_string();
+            let record = path("record");
             start(python, &[&[script, &port, &record, OLD, NEW], tls].concat())
         };
         let [http, https] = free_addresses(2)[..] else {
@@ -138,7 +139,8 @@ impl World {
 
     /// Writes a configuration. Returns `ordo gateway ARGS` with it, and its HTTP address.
     fn command(&self, args: &[&str], settings: &str) -> (Command, SocketAddr) {
-        let (directory, http) = (self.nodes.directory(), free_addresses(1)[0]);
+        let directory = self.nodes.directory();
+        let http = free_addresses(1)[0];
         let text = format!(
             "cluster = ['{}']\nhttp = '{http}'\n{settings}\n[outbound]\npause_ms_min = 10\npause_ms_max = 100\n",
             self.nodes.addresses()

@@ -82,7 +82,8 @@ pub(super) async fn unread(at: Target, stop: CancellationToken) -> String {
         let end = raw.flood(|_| data.clone(), 1_000, &stop).await;
         usize::from(end.is_some())
     };
-    let (first, again) = (hello.encode_to_vec(), reports.encode_to_vec());
+    let first = hello.encode_to_vec();
+    let again = reports.encode_to_vec();
     let workers = (0..8).map(|_| attack(WORK, first.clone(), again.clone()));
     let answers = answers.encode_to_vec();
     let consumers = (0..8).map(|_| attack(DELIVER, Vec::new(), answers.clone()));
@@ -98,7 +99,8 @@ pub(super) async fn bombs(at: Target, stop: CancellationToken) -> String {
     let bomb = encoded(&batch(HONEST.to_owned(), empty));
     assert!(bomb.len() < 1 << 20);
     let attack = async || {
-        let (channel, mut times) = (at.channel().await, 0);
+        let channel = at.channel().await;
+        let mut times = 0;
         while times == 0 || !stop.is_cancelled() {
             let status = ingest(&channel, bomb.clone()).await;
             let expected = (Code::InvalidArgument, Reason::TooLarge);
@@ -179,7 +181,8 @@ async fn ingest(channel: &Channel, frame: Bytes) -> Status {
     let frames = tokio_stream::iter([frame]).chain(tokio_stream::pending());
     let mut client = tonic::client::Grpc::new(channel.clone());
     client.ready().await.unwrap();
-    let (request, path) = (tonic::Request::new(frames), INGEST.parse().unwrap());
+    let request = tonic::Request::new(frames);
+    let path = INGEST.parse().unwrap();
     let opened = client.streaming(request, path, ProstCodec::default()).await;
     let mut answers: Streaming<proto::IngestResponse> = match opened {
         Ok(answers) => answers.into_inner(),

@@ -12,7 +12,8 @@ use tonic::{Code, Status};
 
 /// Sends the beginnings of long frames that never end: about 1,900 MiB of them, until some are refused.
 pub(super) async fn beginnings(at: Target, stop: CancellationToken) -> String {
-    let (refused, enough) = (AtomicUsize::new(0), CancellationToken::new());
+    let refused = AtomicUsize::new(0);
+    let enough = CancellationToken::new();
     let attack = async || {
         let tcp = TcpStream::connect(at.public).await.unwrap();
         let (client, connection) = h2::client::handshake(tcp).await.unwrap();

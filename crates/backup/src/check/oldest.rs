@@ -79,10 +79,8 @@ impl Search {
                 self.pass = Some(pass);
                 continue;
             }
-            let (earlier, oldest) = (
-                self.backups[..pass.complete].last(),
-                &self.backups[pass.complete],
-            );
+            let earlier = self.backups[..pass.complete].last();
+            let oldest = &self.backups[pass.complete];
             self.found = Some(Oldest {
                 backup_id: oldest.id.clone(),
                 time_ms: oldest.time_ms(),

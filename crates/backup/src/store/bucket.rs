@@ -107,7 +107,9 @@ impl Bucket {
     pub(super) async fn download(self: &Arc<Self>, name: &str) -> Result<Download> {
         let found = self.store.get(&self.path(name)?).await;
         let found = found.map_err(|error| self.failed("read", name, &error))?;
-        let (bucket, name, bytes) = (Arc::clone(self), name.to_owned(), found.meta.size);
+        let bucket = Arc::clone(self);
+        let name = name.to_owned();
+        let bytes = found.meta.size;
         let chunks =
             (found.into_stream()).map_err(move |error| bucket.failed("read", &name, &error));
         let chunks = chunks.fuse().boxed();
@@ -124,7 +126,8 @@ impl Bucket {
     }
 
     pub(super) async fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
-        let (path, mode) = (self.path(name)?, PutMode::Create.into());
+        let path = self.path(name)?;
+        let mode = PutMode::Create.into();
         let written = match self.store.put_opts(&path, bytes.clone().into(), mode).await {
             Err(object_store::Error::AlreadyExists { .. }) => return Ok(false),
             // The server has no conditional writes. Only two writers at the same moment can both succeed then.
@@ -160,7 +163,8 @@ impl Bucket {
     /// the code and the message are repeated: the rest may echo the request with its session token.
     fn failed(&self, action: &'static str, name: &str, error: &object_store::Error) -> Error {
         use object_store::Error as Failure;
-        let (object, text) = (self.describe(name), error.to_string());
+        let object = self.describe(name);
+        let text = error.to_string();
         let status = between(&text, "status code: ", ":");
         // A refused deletion is one item of a successful answer.
         let code = between(&text, "<Code>", "</Code>").or_else(|| between(&text, "(code: ", ")"));
@@ -240,7 +244,8 @@ impl Upload {
         if self.multipart.is_some() {
             self.send_part().await?;
         }
-        let (path, part) = (self.bucket.path(&self.name)?, self.take_part());
+        let path = self.bucket.path(&self.name)?;
+        let part = self.take_part();
         let finished = match &mut self.multipart {
             Some(multipart) => multipart.complete().await,
             None => self.bucket.store.put(&path, part).await,
@@ -262,7 +267,8 @@ impl Upload {
     }
 
     async fn send_part(&mut self) -> Result<()> {
-        let (path, part) = (self.bucket.path(&self.name)?, self.take_part());
+        let path = self.bucket.path(&self.name)?;
+        let part = self.take_part();
         let failed = |error| self.bucket.failed("write", &self.name, &error);
         let multipart = match &mut self.multipart {
             Some(multipart) => multipart,

@@ -63,7 +63,8 @@ impl Directory {
         after: &str,
         before: Option<&str>,
     ) -> Result<Vec<Listed>> {
-        let (directory, after) = (self.path(directory), after.to_owned());
+        let directory = self.path(directory);
+        let after = after.to_owned();
         let before = before.map(str::to_owned);
         blocking(move || {
             scan(&directory, |name, entry| {
@@ -131,7 +132,8 @@ impl Directory {
     }
 
     pub(super) async fn upload(&self, name: &str) -> Result<Upload> {
-        let (root, path) = (self.path(""), self.path(name));
+        let root = self.path("");
+        let path = self.path(name);
         blocking(move || {
             let directory = directory_of(&path);
             create_directory(&root, directory)?;
@@ -180,7 +182,8 @@ impl Directory {
     }
 
     pub(super) async fn sweep(&self, directory: &str, before_ms: u64) -> Result<()> {
-        let (path, before) = (self.path(directory), Duration::from_millis(before_ms));
+        let path = self.path(directory);
+        let before = Duration::from_millis(before_ms);
         let names = blocking(move || {
             scan(&path, |name, entry| {
                 let is_abandoned = name.starts_with(TEMPORARY)

@@ -133,7 +133,9 @@ async fn a_reader_repeats_a_failed_read_and_notices_a_segment_that_its_plan_lack
     plan.segments.retain(|segment| segment.first != 90);
 
     store.fail(40..41);
-    let (mut log, mut all, mut failures) = (reader.log(&plan), Vec::new(), 0);
+    let mut log = reader.log(&plan);
+    let mut all = Vec::new();
+    let mut failures = 0;
     all.extend(log.next().await.unwrap().unwrap());
     tokio::task::yield_now().await;
     assert!((2..=17).contains(&store.requests().len()));
@@ -149,7 +151,8 @@ async fn a_reader_repeats_a_failed_read_and_notices_a_segment_that_its_plan_lack
 
 #[tokio::test]
 async fn the_end_is_found_from_any_hint_and_a_good_one_lists_little() {
-    let (store, (_directory, in_directory)) = (FaultyStore::default(), in_directory());
+    let store = FaultyStore::default();
+    let (_directory, in_directory) = in_directory();
     for repository in [store.repository(), in_directory] {
         let (writer, _) = plain(&repository);
         assert_eq!(writer.directory().archive_end(5).await.unwrap(), None);
@@ -176,7 +179,8 @@ async fn the_end_is_found_from_any_hint_and_a_good_one_lists_little() {
 async fn a_segment_needs_consecutive_entries_within_the_limit() {
     let store = FaultyStore::default();
     let (writer, _) = plain(&store.repository());
-    let (mut large, data) = (entries(1, 128), bytes::Bytes::from(vec![0; 1 << 20]));
+    let mut large = entries(1, 128);
+    let data = bytes::Bytes::from(vec![0; 1 << 20]);
     large.iter_mut().for_each(|it| it.data = data.clone());
     for (entries, what) in [
         (Vec::new(), "needs an entry"),
@@ -192,7 +196,8 @@ async fn a_segment_needs_consecutive_entries_within_the_limit() {
 async fn a_segment_has_the_documented_bytes() {
     let (directory, repository) = in_directory();
     archive(&plain(&repository).0, &[(7, 7)]).await;
-    let (path, ms) = (&objects(&directory, "log")[0], time_of(7));
+    let path = &objects(&directory, "log")[0];
+    let ms = time_of(7);
     assert!(path.ends_with(format!("{0:020}-{0:020}-{ms}-{ms}.seg", 7)));
     let checked = [
         &99_u64.to_le_bytes()[..],

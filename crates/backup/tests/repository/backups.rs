@@ -28,7 +28,8 @@ async fn a_backup_reads_back_from_every_store_with_and_without_a_key() {
     for handles in [plain, encrypted] {
         let (_directory, in_directory) = in_directory();
         for repository in [in_directory, FaultyStore::default().repository()] {
-            let ((writer, reader), mut snapshot) = (handles(&repository), Snapshot::of(&files));
+            let (writer, reader) = handles(&repository);
+            let mut snapshot = Snapshot::of(&files);
             let manifest = snapshot.back_up(&writer, 7).await.unwrap().manifest;
             assert_eq!(manifest.id, "20260101T000007Z");
             let listed = reader.directory().backups().await.unwrap().readable;
@@ -102,7 +103,8 @@ async fn files_that_end_with_their_own_checksum_are_not_mistaken_for_each_other(
         let contents = [text, &crc32c::crc32c(text).to_le_bytes()].concat();
         Snapshot::default().with("MANIFEST.ordo", &contents)
     };
-    let (mut first, mut second) = (snapshot(b"one"), snapshot(b"two"));
+    let mut first = snapshot(b"one");
+    let mut second = snapshot(b"two");
     assert_eq!(first.files, second.files);
     first.back_up(&writer, 1).await.unwrap();
     let manifest = second.back_up(&writer, 2).await.unwrap().manifest;
@@ -112,7 +114,8 @@ async fn files_that_end_with_their_own_checksum_are_not_mistaken_for_each_other(
 #[tokio::test]
 async fn a_damaged_object_is_replaced_for_later_backups() {
     let (directory, repository) = in_directory();
-    let ((writer, reader), mut snapshot) = (encrypted(&repository), Snapshot::of(&[("1.sst", 99)]));
+    let (writer, reader) = encrypted(&repository);
+    let mut snapshot = Snapshot::of(&[("1.sst", 99)]);
     snapshot.back_up(&writer, 1).await.unwrap();
     edit(&objects(&directory, "files")[0], |it| {
         it.truncate(it.len() - 1)
@@ -187,10 +190,8 @@ async fn an_upload_keeps_to_its_rate() {
         rate: NonZeroU64::new(50_000),
         ..BackupOptions::default()
     };
-    let (mut snapshot, start) = (
-        Snapshot::of(&[("a", 400_000), ("b", 100_000)]),
-        Instant::now(),
-    );
+    let mut snapshot = Snapshot::of(&[("a", 400_000), ("b", 100_000)]);
+    let start = Instant::now();
     snapshot.back_up_with(&writer, 1, &options).await.unwrap();
     assert_eq!(start.elapsed().as_secs(), 10);
 }
@@ -273,7 +274,8 @@ async fn a_download_never_replaces_a_file() {
     let (writer, reader) = plain(&FaultyStore::default().repository());
     let mut snapshot = Snapshot::of(&[("a", 1), ("b", 1), ("c", 1)]);
     let manifest = snapshot.back_up(&writer, 1).await.unwrap().manifest;
-    let (directory, progress) = (tempfile::tempdir().unwrap(), Progress::default());
+    let directory = tempfile::tempdir().unwrap();
+    let progress = Progress::default();
     let existing = directory.path().join("b");
     fs::write(&existing, "mine").unwrap();
     let result = reader

@@ -135,7 +135,8 @@ async fn checks_cost_the_same_however_large_the_state_is_and_however_much_is_ret
                 state.back_up(&writer, index).await.unwrap();
             }
         }
-        let (mut checker, expected) = (Checker::default(), expected(end - 10, end));
+        let mut checker = Checker::default();
+        let expected = expected(end - 10, end);
         while check(&mut checker, &writer, &expected)
             .await
             .oldest
@@ -164,7 +165,8 @@ async fn objects_in_an_archive_class_are_neither_restorable_nor_reused() {
     for part in ["/files/", "/log/"] {
         let store = FaultyStore::default();
         let (writer, reader) = plain(&store.repository());
-        let (mut state, mut checker) = (Snapshot::of(&[("1.sst", 10)]), Checker::default());
+        let mut state = Snapshot::of(&[("1.sst", 10)]);
+        let mut checker = Checker::default();
         state.back_up(&writer, 10).await.unwrap();
         archive(&writer, &[(0, 15)]).await;
         assert_eq!(

@@ -180,10 +180,8 @@ async fn an_unreadable_manifest_is_passed_over_only_if_that_loses_nothing() {
 #[tokio::test]
 async fn any_recipient_can_read_and_the_error_for_other_keys_names_those_needed() {
     let (_directory, repository) = in_directory();
-    let (directory, keys) = (
-        repository.cluster(CLUSTER),
-        [(); 3].map(|()| generate_key()),
-    );
+    let directory = repository.cluster(CLUSTER);
+    let keys = [(); 3].map(|()| generate_key());
     let writer =
         directory.writer(Recipients::parse([&keys[0].recipient, &keys[1].recipient]).unwrap());
     let manifest = small_backup(&writer, 1).await;

@@ -8,7 +8,8 @@ use crate::support::*;
 #[tokio::test]
 async fn a_directory_is_encrypted_until_its_newest_backup_and_its_last_segment_are_plain() {
     let repository = FaultyStore::default().repository();
-    let ((keyed, _), (keyless, _)) = (encrypted(&repository), plain(&repository));
+    let (keyed, _) = encrypted(&repository);
+    let (keyless, _) = plain(&repository);
     let reason = async || keyless.directory().encryption().await.unwrap();
     assert_eq!(reason().await, None);
     archive(&keyed, &[(0, 5)]).await;

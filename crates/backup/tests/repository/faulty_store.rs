@@ -170,7 +170,9 @@ impl ObjectStore for FaultyStore {
         prefix: Option<&Path>,
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (store, prefix, mut offset) = (self.clone(), prefix.cloned(), offset.clone());
+        let store = self.clone();
+        let prefix = prefix.cloned();
+        let mut offset = offset.clone();
         if self.state.lock().unwrap().ignores_offset {
             offset = Path::default();
         }
@@ -195,7 +197,8 @@ impl ObjectStore for FaultyStore {
 #[async_trait]
 impl MultipartUpload for FaultyUpload {
     fn put_part(&mut self, data: PutPayload) -> UploadPart {
-        let (store, request) = (self.0.clone(), format!("part {}", data.content_length()));
+        let store = self.0.clone();
+        let request = format!("part {}", data.content_length());
         let part = self.1.put_part(data);
         async move { store.request(request).await.and(part.await) }.boxed()
     }

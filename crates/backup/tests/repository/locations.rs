@@ -79,10 +79,8 @@ fn settings_are_checked_without_a_request() {
 #[tokio::test]
 async fn a_missing_directory_is_an_error_to_read_and_is_created_only_below_an_existing_one() {
     let directory = tempfile::tempdir().unwrap();
-    let (unmounted, mount) = (
-        directory.path().join("mount/ordo"),
-        directory.path().join("mount"),
-    );
+    let unmounted = directory.path().join("mount/ordo");
+    let mount = directory.path().join("mount");
     let error = open(&mount).find_cluster(None).await.unwrap_err();
     assert!(matches!(error, Error::NotFound(_)), "{error}");
     assert_says(&error, &["does not exist"]);

@@ -43,7 +43,8 @@ async fn a_prune_deletes_only_what_no_kept_backup_of_its_own_cluster_needs() {
     .await;
     let notes = directory.path().join(format!("{CLUSTER}/files/my-notes"));
     fs::write(&notes, "x").unwrap();
-    let (subdirectory, before) = (writer.directory(), files_in(directory.path()));
+    let subdirectory = writer.directory();
+    let before = files_in(directory.path());
 
     let planned = subdirectory
         .prune(keep(2), time_of(40), true)
@@ -264,7 +265,9 @@ async fn a_step_of_the_clock_neither_prunes_early_nor_stops_pruning() {
         (2, 5..6),
     ] {
         let (writer, _) = plain(&FaultyStore::default().repository());
-        let (directory, mut latest_ms, mut kept) = (writer.directory(), 0, Vec::new());
+        let directory = writer.directory();
+        let mut latest_ms = 0;
+        let mut kept = Vec::new();
         for day in 0..16 {
             let step_ms = i64::from(wrong_days.contains(&day)) * step_days * DAY_MS as i64;
             let now_ms = (time_of(0) + day * DAY_MS).saturating_add_signed(step_ms);

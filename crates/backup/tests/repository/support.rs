@@ -126,7 +126,8 @@ pub async fn backup_at(writer: &Writer, index: u64, wall_time_ms: u64, now_ms: u
 
 /// Downloads a backup, and checks that a failure leaves nothing behind.
 pub async fn download(reader: &Reader, manifest: &Manifest) -> Result<BTreeMap<String, Bytes>> {
-    let (directory, progress) = (tempfile::tempdir().unwrap(), Progress::default());
+    let directory = tempfile::tempdir().unwrap();
+    let progress = Progress::default();
     let result = reader.download(manifest, directory.path(), &progress).await;
     let paths = files_in(directory.path());
     assert!(result.is_ok() || paths.is_empty(), "{paths:?}");
@@ -142,7 +143,8 @@ pub async fn download(reader: &Reader, manifest: &Manifest) -> Result<BTreeMap<S
 /// The entries that a restore would apply.
 pub async fn replay(reader: &Reader, backup: Option<&str>, until: Until) -> Result<Vec<Entry>> {
     let plan = reader.directory().inventory().await?.plan(backup, until)?;
-    let (mut log, mut all) = (reader.log(&plan), Vec::new());
+    let mut log = reader.log(&plan);
+    let mut all = Vec::new();
     while let Some(batch) = log.next().await? {
         assert!(!batch.is_empty());
         all.extend(batch);
@@ -161,7 +163,8 @@ pub fn plain(repository: &Repository) -> (Writer, Reader) {
 
 /// A writer and a reader with a new pair of keys.
 pub fn encrypted(repository: &Repository) -> (Writer, Reader) {
-    let (directory, key) = (repository.cluster(CLUSTER), generate_key());
+    let directory = repository.cluster(CLUSTER);
+    let key = generate_key();
     (
         directory.writer(Recipients::parse([key.recipient]).unwrap()),
         directory.reader(Identities::parse(&key.identity).unwrap()),

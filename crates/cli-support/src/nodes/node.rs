@@ -63,7 +63,9 @@ impl Node {
             self.id, self.data, self.public, self.peer, self.http
         );
         for member in members {
-            let (id, peer, public) = (member.id, member.peer, member.public);
+            let id = member.id;
+            let peer = member.peer;
+            let public = member.public;
             text +=
                 &format!("\n[[peers]]\nnode_id = {id}\npeer = \"{peer}\"\npublic = \"{public}\"\n");
         }
@@ -83,7 +85,8 @@ impl Node {
 
     /// Waits until it answers.
     pub async fn wait_up(&mut self, admin: &Admin) -> Result<()> {
-        let (id, address) = (self.id, self.public.to_string());
+        let id = self.id;
+        let address = self.public.to_string();
         let deadline = Instant::now() + START_MAX;
         while admin.cluster_status_of(&address).await.is_err() {
             if let Some(process) = &mut self.process

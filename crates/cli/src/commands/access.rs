@@ -155,7 +155,9 @@ async fn grant(admin: &Admin, output: Output, args: Grant) -> Result<()> {
     let answer = admin
         .grant_role(grant.clone(), args.allow_unmatched)
         .await?;
-    let (row, changed, interfaces) = (GrantRow::from(grant), answer.changed, answer.interfaces);
+    let row = GrantRow::from(grant);
+    let changed = answer.changed;
+    let interfaces = answer.interfaces;
     let done = if changed {
         "granted"
     } else {

@@ -55,7 +55,8 @@ pub struct List {
 }
 
 pub async fn run(global: &Global, command: Command) -> Result<()> {
-    let (admin, output) = (global.admin()?, Output::new(global.output));
+    let admin = global.admin()?;
+    let output = Output::new(global.output);
     match command {
         Command::List(list) => {
             let rows = rows(&admin, list).await?;
@@ -68,7 +69,8 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
 }
 
 async fn rows(admin: &Admin, list: List) -> Result<Vec<AuditRow>> {
-    let (mut rows, mut pages) = (Vec::new(), Pages::after(list.after));
+    let mut rows = Vec::new();
+    let mut pages = Pages::after(list.after);
     loop {
         let page = pages.next(admin).await?;
         let wanted = page.rows.into_iter();

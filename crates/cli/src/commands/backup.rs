@@ -142,7 +142,8 @@ fn keygen(output: Output, Keygen { out }: &Keygen) -> Result<()> {
     }
     let file = StagedFile::create(out, false)?;
     let key = ordo_backup::generate_key();
-    let (recipient, fingerprint) = (&key.recipient, &key.fingerprint);
+    let recipient = &key.recipient;
+    let fingerprint = &key.fingerprint;
     file.commit(&format!(
         "# fingerprint: {fingerprint}\n# public key: {recipient}\n{}",
         key.identity

@@ -173,7 +173,8 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         Command::Recover(args) => return recover::run(global, args).await,
         online => online,
     };
-    let (admin, addresses) = (global.admin()?, global.addresses()?);
+    let admin = global.admin()?;
+    let addresses = global.addresses()?;
     let output = Output::new(global.output);
     match command {
         Command::Init => {
@@ -304,7 +305,8 @@ async fn raise(admin: &Admin, named: &[String], output: Output) -> Result<()> {
             "the feature level was not raised: a node runs version 0.1; upgrade all nodes first";
         of_version_0_1(error, text)
     })?;
-    let (previous, level) = (raised.previous_level, raised.level);
+    let previous = raised.previous_level;
+    let level = raised.level;
     // A leader that is not upgraded yet has nothing to raise, although other nodes support more.
     if previous == level {
         let advice = initialized(admin, named).await?.levels().level.advice;
@@ -326,7 +328,8 @@ async fn raise(admin: &Admin, named: &[String], output: Output) -> Result<()> {
 
 /// Has one member or all of them reclaim disk space; in turn, so that a quorum is never slow at once.
 async fn reclaim(admin: &Admin, status: &Status, only: Option<u64>, output: Output) -> Result<()> {
-    let (mut done, mut failed) = (Vec::new(), Vec::new());
+    let mut done = Vec::new();
+    let mut failed = Vec::new();
     for (node_id, address) in status.members() {
         if only.is_some_and(|only| only != node_id) {
             continue;

@@ -102,7 +102,8 @@ struct Storage {
 impl From<Config> for Checked {
     fn from(config: Config) -> Self {
         let warnings = config.warnings();
-        let (limits, raft) = (config.limits, config.raft);
+        let limits = config.limits;
+        let raft = config.raft;
         let peers = config.peers.into_iter();
         Self {
             warnings,
@@ -158,7 +159,8 @@ impl Card for Checked {
                 peer.node_id, peer.peer, peer.public
             )
         };
-        let (limits, raft) = (&self.limits, &self.raft);
+        let limits = &self.limits;
+        let raft = &self.raft;
         let mut properties = vec![
             ("node_id", self.node_id.to_string()),
             ("data_dir", self.data_dir.display().to_string()),

@@ -140,7 +140,8 @@ async fn consume(
     tally: &mut Tally,
     count: u64,
 ) -> Result<()> {
-    let (mut done, mut is_stopping) = (0, false);
+    let mut done = 0;
+    let mut is_stopping = false;
     let mut refused = pin!(waiter.refused_handshake());
     while done < count && !is_stopping {
         let next = tokio::select! {
@@ -166,7 +167,8 @@ async fn consume(
             () = delivery.revoked() => Answer::unavailable_sent(PAUSE, "the grant may have passed to another consumer"),
             () = second_signal => Answer::unavailable_sent(PAUSE, "the program was killed: its consumer was interrupted"),
         };
-        let (sequence, is_done) = (delivery.sequence(), answer == Answer::Ack);
+        let sequence = delivery.sequence();
+        let is_done = answer == Answer::Ack;
         let reported = receiver.report(&delivery, &answer);
         done += u64::from(is_done);
         if let Err(error) = delivery.answer(answer.clone()) {
@@ -302,10 +304,8 @@ fn write(directory: &Path, delivery: &Delivery) -> Result<()> {
         return Ok(());
     }
     let name = format!("{:012}", delivery.sequence());
-    let (path, unfinished) = (
-        directory.join(&name),
-        directory.join(format!(".{name}.part")),
-    );
+    let path = directory.join(&name);
+    let unfinished = directory.join(format!(".{name}.part"));
     // The same contents are a repeated delivery.
     if std::fs::read(&path).is_ok_and(|there| there != *delivery.payload()) {
         bail!(Conflict(format!(

@@ -40,7 +40,8 @@ pub struct Name {
 }
 
 pub fn run(global: &Global, command: Command) -> Result<()> {
-    let (file, output) = (global.context_file()?, Output::new(global.output));
+    let file = global.context_file()?;
+    let output = Output::new(global.output);
     match command {
         Command::Add(Add { name, force }) => {
             let added = file.add(&name, global.new_context()?, force);

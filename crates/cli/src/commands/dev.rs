@@ -72,7 +72,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let mut signals = Signals::new()?;
     let _lock = lock(&args.dir)?;
     let mut node = start_node(&args).await?;
-    let (public, peer, http) = (node.public, node.peer, node.http);
+    let public = node.public;
+    let peer = node.peer;
+    let http = node.http;
     let console = async {
         let led = timeout(LEAD_WITHIN, lead(public, peer)).await;
         led.context("the node did not become the leader")??;
@@ -153,7 +155,8 @@ async fn start_node(args: &Args) -> Result<ServeHandle> {
 
 /// Initializes a new node, waits until it leads, and records the addresses that it has in this run.
 async fn lead(public: SocketAddr, peer: SocketAddr) -> Result<()> {
-    let (public, peer) = (public.to_string(), peer.to_string());
+    let public = public.to_string();
+    let peer = peer.to_string();
     let admin = Cluster::connect([&public])?.admin().timeout(LEAD_WITHIN);
     let admin = admin.on_behalf_of("ordo dev", "");
     if let Err(error) = admin.init_cluster(&public).await

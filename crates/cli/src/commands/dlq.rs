@@ -255,7 +255,8 @@ pub async fn run(global: &Global, mut command: Command) -> Result<()> {
         }) => {
             let admin = expected.pin(&admin, &name.interface, false).await?;
             let destination = name.destination(&admin).await?;
-            let (interface, sequence) = (&name.interface, name.sequence);
+            let interface = &name.interface;
+            let sequence = name.sequence;
             let edit = edited_dead_letter(&admin, interface, sequence, &destination, edit).await?;
             let selected = in_order::one(&admin, interface, sequence, &destination).await?;
             let in_order = InOrder {

@@ -298,7 +298,8 @@ async fn exit_of(
         input.write_all(payload).await
     };
     let mut write = std::pin::pin!(write);
-    let (mut is_writing, mut is_reading) = (true, true);
+    let mut is_writing = true;
+    let mut is_reading = true;
     while !pipes.is_too_large() {
         tokio::select! {
             status = child.wait() => return status.map(Some),

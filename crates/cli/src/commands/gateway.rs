@@ -112,7 +112,9 @@ fn check(global: &Global, args: &CheckArgs) -> Result<()> {
     let mut config = load(&args.config, |_| {})?;
     let (_, mut warnings) = connect(global, &mut config)?;
     warnings.extend(config.warnings());
-    let (listen, send, stage) = (config.listen.len(), config.send.len(), config.stage.len());
+    let listen = config.listen.len();
+    let send = config.send.len();
+    let stage = config.stage.len();
     let mut text = format!(
         "{} has no errors: {listen} [[listen]], {send} [[send]]",
         args.config.display()

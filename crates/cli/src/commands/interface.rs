@@ -190,7 +190,8 @@ fn first_sequence() -> RangedU64ValueParser<u64> {
 /// Fails if an interface would still refuse messages after it is resumed.
 fn check_resumable(interface: &proto::Interface) -> Result<()> {
     if interface.forwarding {
-        let (name, why) = (&interface.name, changes::STAYS_SWITCHED_BACK);
+        let name = &interface.name;
+        let why = changes::STAYS_SWITCHED_BACK;
         bail!(Conflict(format!("cannot resume {name:?}: {why}")));
     }
     Ok(())

@@ -156,7 +156,8 @@ pub fn selector(text: &str) -> Result<MessageSelector, String> {
 }
 
 pub async fn run(global: &Global, command: Command) -> Result<()> {
-    let (admin, output) = (global.admin()?, Output::new(global.output));
+    let admin = global.admin()?;
+    let output = Output::new(global.output);
     match command {
         Command::Show(show) => {
             let answer = admin
@@ -268,7 +269,8 @@ impl Read {
             part: part.into(),
         };
         let contents = admin.read_message(request).await?;
-        let (kept, whole) = (contents.payload.len(), contents.payload_bytes);
+        let kept = contents.payload.len();
+        let whole = contents.payload_bytes;
         if self.reply && (kept as u64) < whole {
             output::note(&format!(
                 "only the first {kept} of the reply's {whole} bytes were kept"
@@ -283,10 +285,8 @@ impl Read {
 
     /// The one destination of which a reply is kept.
     async fn only_replier(&self, admin: &Admin) -> Result<String> {
-        let (admin, selector) = (
-            admin.clone().without_contents(),
-            MessageSelector::Sequence(self.sequence),
-        );
+        let admin = admin.clone().without_contents();
+        let selector = MessageSelector::Sequence(self.sequence);
         let results = admin.get_message(&self.interface, selector).await?.results;
         let kept = results.into_iter().filter(|it| it.reply_bytes > 0);
         match &Vec::from_iter(kept.map(|it| it.destination))[..] {
@@ -325,7 +325,8 @@ impl Find {
                 "give only one of TEXT, --id, --key and --header".to_owned()
             ));
         }
-        let (prefix, cursor) = (self.prefix.take(), self.cursor.take());
+        let prefix = self.prefix.take();
+        let cursor = self.cursor.take();
         let request = self.request();
         Ok(SearchMessagesRequest {
             prefix: prefix.unwrap_or_default(),

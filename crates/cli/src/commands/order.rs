@@ -224,7 +224,8 @@ async fn items(orders: &Orders, output: Output, which: Which) -> Result<()> {
 }
 
 async fn list(orders: &Orders, output: Output, args: List) -> Result<()> {
-    let (mut rows, mut after) = (Vec::new(), Bytes::new());
+    let mut rows = Vec::new();
+    let mut after = Bytes::new();
     loop {
         let request = ListOrdersRequest {
             interface: args.interface.clone(),

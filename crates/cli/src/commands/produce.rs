@@ -200,7 +200,8 @@ impl Run {
         producer: &Producer,
         args: &Args,
     ) -> Result<()> {
-        let (mut number, is_numbered) = (0, !args.producer.is_empty());
+        let mut number = 0;
+        let is_numbered = !args.producer.is_empty();
         while self.progress.stop.is_none()
             && let Some(item) = self.next(&mut items).await?
         {
@@ -483,7 +484,8 @@ impl Run {
 /// Reason why an interface takes no message now.
 fn wait_of(interface: &proto::Interface) -> String {
     let config = interface.config.clone().unwrap_or_default();
-    let (last, watermark) = (interface.last_sequence, interface.watermark);
+    let last = interface.last_sequence;
+    let watermark = interface.watermark;
     let checkpoints = interface.destinations.iter().map(|there| there.checkpoint);
     let backlog = watermark.saturating_sub(checkpoints.min().unwrap_or(watermark));
     let unreleased = last.saturating_sub(watermark);

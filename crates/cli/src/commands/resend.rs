@@ -96,7 +96,8 @@ pub struct Args {
 }
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
-    let (admin, output) = (global.admin()?, Output::new(global.output));
+    let admin = global.admin()?;
+    let output = Output::new(global.output);
     let admin = match &args.interface {
         Some(name) => args.expected.on(&admin, name),
         None => args.expected.forbid().map(|()| admin)?,

@@ -439,7 +439,8 @@ pub fn key_sentence(
     decision: proto::Decision,
     answer: &ResolveKeyResponse,
 ) -> String {
-    let (first, failed) = (answer.first_sequence, held.sequence);
+    let first = answer.first_sequence;
+    let failed = held.sequence;
     let about = match decision {
         proto::Decision::Skip => format!("#{failed} was skipped"),
         proto::Decision::Edit => format!("#{failed} is being retried with the new contents"),

@@ -262,7 +262,8 @@ async fn draw(watch: Watch, mut signals: Signals) {
             // The operator may be answering a question.
             Phase::Preparing => continue,
             Phase::Downloading(bytes) => {
-                let (done, total) = (views::bytes(bytes.done()), views::bytes(bytes.total()));
+                let done = views::bytes(bytes.done());
+                let total = views::bytes(bytes.total());
                 format!("downloading the backup: {done} of {total}")
             }
             Phase::Loading => "loading the state".to_owned(),

@@ -213,7 +213,8 @@ mod tests {
     #[test]
     fn a_written_secret_can_be_used_as_a_token_file() {
         let directory = tempfile::tempdir().unwrap();
-        let (path, secret) = (directory.path().join("token"), new_secret());
+        let path = directory.path().join("token");
+        let secret = new_secret();
         let target = SecretTarget {
             out: Some(path.clone()),
             force: false,

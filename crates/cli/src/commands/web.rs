@@ -45,10 +45,12 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     if args.openapi {
         return output::line(&ordo_web::openapi());
     }
-    let (config, output) = (configure(global, &args)?, Output::new(global.output));
+    let config = configure(global, &args)?;
+    let output = Output::new(global.output);
     if args.check {
         ordo_web::check(&config).map_err(|errors| UsageError(errors.to_string()))?;
-        let (tls, anonymous) = (config.tls.mode.as_str(), config.allows_anonymous());
+        let tls = config.tls.mode.as_str();
+        let anonymous = config.allows_anonymous();
         let text = format!(
             "the configuration has no errors: {}, TLS {tls}, calls without a token are {}",
             config.listen,

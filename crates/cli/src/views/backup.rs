@@ -289,7 +289,8 @@ fn gaps(recorded: &[Gap], archived: &[Span]) -> Vec<GapRange> {
         })
         .collect();
     for pair in archived.windows(2) {
-        let (first_index, last_index) = (pair[0].last + 1, pair[1].first - 1);
+        let first_index = pair[0].last + 1;
+        let last_index = pair[1].first - 1;
         let explained = (recorded.iter()).fold(first_index, |next, gap| {
             if gap.first <= next {
                 next.max(gap.last.saturating_add(1))
@@ -322,7 +323,8 @@ impl From<&Span> for Range {
 
 impl Range {
     fn text(&self) -> String {
-        let (from, to) = (time(self.first_time_ms), time(self.last_time_ms));
+        let from = time(self.first_time_ms);
+        let to = time(self.last_time_ms);
         match (self.first_index, self.last_index) {
             (first, last) if to.is_empty() => format!("index {first} to {last}"),
             (first, last) if first == last => format!("{to} (index {last})"),

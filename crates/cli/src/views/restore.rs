@@ -186,7 +186,8 @@ impl Row for NodeRow<'_> {
 
 /// What the recovery of a node will do, in lines.
 pub fn recovery(node: &StoppedNode) -> Vec<String> {
-    let (last, committed) = (node.last_index, node.committed_index);
+    let last = node.last_index;
+    let committed = node.committed_index;
     let mut lines = vec![
         format!(
             "Node {} of cluster {} will become a new cluster, with its log through entry {last} (term {}).",

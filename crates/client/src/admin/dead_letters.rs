@@ -53,7 +53,8 @@ impl Admin {
         sequence: u64,
         destination: &str,
     ) -> Result<GetDeadLetterResponse, CallError> {
-        let (interface, destination) = (interface.to_owned(), destination.to_owned());
+        let interface = interface.to_owned();
+        let destination = destination.to_owned();
         let request = GetDeadLetterRequest {
             interface,
             sequence,

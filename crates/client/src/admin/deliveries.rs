@@ -26,7 +26,8 @@ impl Admin {
         sequence: u64,
         turn: u32,
     ) -> Result<u32, CallError> {
-        let (interface, destination) = (interface.to_owned(), destination.to_owned());
+        let interface = interface.to_owned();
+        let destination = destination.to_owned();
         let request = SkipDeliveryRequest {
             interface,
             destination,
@@ -49,7 +50,8 @@ impl Admin {
         destination: &str,
         turn: Option<u32>,
     ) -> Result<u32, CallError> {
-        let (interface, destination) = (interface.to_owned(), destination.to_owned());
+        let interface = interface.to_owned();
+        let destination = destination.to_owned();
         let request = ResumeDeliveryRequest {
             interface,
             destination,

@@ -145,7 +145,8 @@ impl Admin {
 /// A cheap query that a node answers only if it knows every field of the filter. An older node would ignore the
 /// newer ones, and redrive or discard more than was selected.
 pub(super) fn probe_for(interface: &str, filter: Option<&DeadLetterFilter>) -> Option<Check> {
-    let (filter, none) = (filter?, "0".repeat(12));
+    let filter = filter?;
+    let none = "0".repeat(12);
     let group = if filter.as_counted || filter.group.contains(reason_id::SEPARATOR) {
         // Nodes of version 0.2 refuse the id of an exact reason.
         reason_id::within(&none, "")

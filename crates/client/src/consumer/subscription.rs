@@ -43,7 +43,8 @@ enum Wait {
 
 impl Subscription {
     pub(super) fn new(inner: Arc<SubscriptionState>, shared: Arc<ConsumerShared>) -> Self {
-        let (lease, closing) = (shared.lease.watch(), shared.closing.subscribe());
+        let lease = shared.lease.watch();
+        let closing = shared.closing.subscribe();
         Self {
             inner,
             shared,

@@ -323,7 +323,8 @@ impl SubscriptionState {
 
     /// Where `sequence` stands, which was answered under `grant`.
     pub(super) fn stands(&self, grant: Grant, sequence: u64) -> Stands {
-        let (state, epoch) = (self.state(), grant.epoch);
+        let state = self.state();
+        let epoch = grant.epoch;
         // After a restore the sequence may be another message's.
         let is_over = |last: Position| last.sequence >= sequence || !grant.covers(&last);
         match state.grant_state {

@@ -113,7 +113,8 @@ impl Chain {
         stages: &[Stage],
         token: u64,
     ) -> Option<Assignment> {
-        let (now, link) = (Instant::now(), self.outcomes.len());
+        let now = Instant::now();
+        let link = self.outcomes.len();
         self.size.0 += outcome.body_bytes();
         self.size.1 += outcome.parts() + usize::from(link > 0);
         let fits = self.size.0 <= BODY_BYTES_MAX && self.size.1 <= FRAME_PARTS_MAX;

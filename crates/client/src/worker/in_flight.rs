@@ -218,7 +218,8 @@ impl InFlightWork {
         frame: &Arc<Frame>,
         extend_at: Option<Instant>,
     ) -> Option<Outcome> {
-        let (index, token) = (assignment.index, assignment.token);
+        let index = assignment.index;
+        let token = assignment.token;
         let mut working = match &self.stages[stage].handler {
             Handler::Call(handler) => return Some(handler(assignment)),
             Handler::Future(handler) => handler(assignment),
@@ -252,7 +253,8 @@ impl InFlightWork {
             };
             Counters::count(&self.counters.assigned);
             held.current = Some(chain.current);
-            let (stage, extend_at) = (chain.current.stage, Some(chain.extend_at));
+            let stage = chain.current.stage;
+            let extend_at = Some(chain.extend_at);
             let Some(next) = self.call(stage, assignment, &chain.frame, extend_at) else {
                 let chain = Some(chain);
                 self.held.insert(token, Running { held, chain });

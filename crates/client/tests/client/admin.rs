@@ -8,7 +8,8 @@ use std::time::Duration;
 
 #[tokio::test]
 async fn a_follower_names_the_leader_and_the_call_goes_there() {
-    let (leader, follower) = (Node::start().await, Node::start().await);
+    let leader = Node::start().await;
+    let follower = Node::start().await;
     follower
         .script(|script| script.refuses = Some(Failure::not_leader(Some(leader.address.clone()))));
     let admin = follower.cluster().admin();
@@ -63,7 +64,8 @@ async fn a_change_with_an_unknown_outcome_is_not_repeated_and_a_read_is() {
 
 #[tokio::test]
 async fn a_leader_that_does_not_answer_is_not_taken_for_it_any_more() {
-    let (leader, follower) = (Node::start().await, Node::start().await);
+    let leader = Node::start().await;
+    let follower = Node::start().await;
     // Accepts connections and never answers.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = listener.local_addr().unwrap().to_string();

@@ -45,7 +45,8 @@ fn state(subscription: u32, state: State) -> DeliverResponse {
 }
 
 fn ended(subscription: u32, reason: Reason, text: &str) -> DeliverResponse {
-    let (reason, text) = (reason.into(), text.to_owned());
+    let reason = reason.into();
+    let text = text.to_owned();
     state(
         subscription,
         State::Ended(SubscriptionEnded { reason, text }),
@@ -389,11 +390,9 @@ async fn a_hundred_thousand_interfaces_are_subscribed_without_delay() {
 async fn only_the_first_unacknowledged_message_can_be_answered_by_anything_but_ack() {
     let (_node, _consumer, [mut orders], mut side) = subscribed(["orders"]).await;
     side.grant(1, [message(1), message(2), skip(3), message(4)]);
-    let (first, second, third) = (
-        next(&mut orders).await,
-        next(&mut orders).await,
-        next(&mut orders).await,
-    );
+    let first = next(&mut orders).await;
+    let second = next(&mut orders).await;
+    let third = next(&mut orders).await;
     assert_eq!(
         second.reject("no"),
         Err(AnswerError::NotHead { sequence: 2 })
@@ -418,12 +417,14 @@ async fn after_a_reconnect_it_resumes_behind_what_was_handled_and_hands_nothing_
     let mut orders = consumer.subscribe("orders");
     let (side, first) = Side::open(&mut node).await;
     side.grant(1, (1..=3).map(message));
-    let (one, two) = (next(&mut orders).await, next(&mut orders).await);
+    let one = next(&mut orders).await;
+    let two = next(&mut orders).await;
     one.ack();
     side.stream
         .fail(Failure::new(Reason::Superseded, "a new run began"));
     let (mut side, again) = Side::open(&mut node).await;
-    let (before, after) = (&first.subscribe[0], &again.subscribe[0]);
+    let before = &first.subscribe[0];
+    let after = &again.subscribe[0];
     assert_eq!(after.consumer_id, before.consumer_id);
     let position = after.position.clone().unwrap();
     assert_eq!(
@@ -725,7 +726,8 @@ async fn what_is_in_hand_when_closing_takes_too_long_falls_silent() {
     let close_max = Duration::from_millis(50);
     let consumer = node.cluster().consumer().close_max(close_max);
     let consumer = consumer.start().unwrap();
-    let (mut orders, mut others) = (consumer.subscribe("orders"), consumer.subscribe("others"));
+    let mut orders = consumer.subscribe("orders");
+    let mut others = consumer.subscribe("others");
     let (mut side, _) = Side::open(&mut node).await;
     for number in [1, 2] {
         side.grant(number, [message(1)]);
@@ -763,7 +765,8 @@ async fn closing_waits_for_whoever_lets_go_of_what_takes_too_long() {
 async fn what_is_in_hand_is_aborted_when_another_holds_the_grant() {
     let (_node, _consumer, [mut orders], side) = subscribed(["orders"]).await;
     side.grant(1, [message(1), message(2)]);
-    let (first, second) = (next(&mut orders).await, next(&mut orders).await);
+    let first = next(&mut orders).await;
+    let second = next(&mut orders).await;
     assert!(first.may_begin());
     assert!(first.revoked().now_or_never().is_none());
     let holder = "another".to_owned();

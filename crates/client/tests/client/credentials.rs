@@ -42,7 +42,8 @@ struct Setup {
 
 impl Setup {
     async fn new() -> Self {
-        let (node, file) = (Node::start().await, NamedTempFile::new().unwrap());
+        let node = Node::start().await;
+        let file = NamedTempFile::new().unwrap();
         std::fs::write(&file, secret(1).expose()).unwrap();
         let builder = Cluster::builder().addresses([&node.address]);
         let cluster = builder
@@ -100,7 +101,8 @@ fn event(cursor: &str) -> WatchResponse {
 
 #[tokio::test]
 async fn a_client_for_one_caller_sends_only_that_token_and_shares_the_connection() {
-    let (node, dialed) = (Node::start().await, Arc::new(AtomicUsize::new(0)));
+    let node = Node::start().await;
+    let dialed = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&dialed);
     let connector = move |address: &str| {
         count.fetch_add(1, Ordering::Relaxed);
@@ -111,7 +113,8 @@ async fn a_client_for_one_caller_sends_only_that_token_and_shares_the_connection
         .connector(connector);
     let credentials = Credentials::new().token(secret(1));
     let own = builder.credentials(credentials).build().unwrap();
-    let (second, third) = (own.with_token(secret(2)), own.with_token(secret(3)));
+    let second = own.with_token(secret(2));
+    let third = own.with_token(secret(3));
     for cluster in [&second, &own, &third, &second] {
         within(cluster.admin().caller()).await.unwrap();
     }
@@ -214,8 +217,9 @@ async fn streams_that_end_with_an_expired_token_go_on_with_the_replaced_one() {
     let _subscription = consumer.subscribe("orders");
     let mut watch = setup.cluster.watch("", "");
     let node = &mut setup.node;
-    let (mut ingest, work, deliver) =
-        (node.ingest().await, node.work().await, node.deliver().await);
+    let mut ingest = node.ingest().await;
+    let work = node.work().await;
+    let deliver = node.deliver().await;
     let (first, watching) = tokio::join!(within(watch.next()), async {
         let watching = node.watch().await;
         watching.send(event("1"));
@@ -364,7 +368,8 @@ async fn a_rate_limited_change_is_repeated() {
 
 #[tokio::test]
 async fn a_token_is_not_sent_in_plaintext_beyond_loopback() {
-    let (mut setup, leader) = (Setup::new().await, Node::start().await);
+    let mut setup = Setup::new().await;
+    let leader = Node::start().await;
     // Not a loopback address, although a connection to it would reach this test's own node.
     let remote = leader.address.replace("127.0.0.1", "0.0.0.0");
     let builder = |address: &str| {

@@ -22,7 +22,8 @@ fn event(sequence: u64) -> WatchResponse {
 
 #[tokio::test]
 async fn a_change_goes_on_to_the_restored_node_whatever_an_old_one_answers() {
-    let (old, restored) = (node_of(None).await, node_of(Some(7)).await);
+    let old = node_of(None).await;
+    let restored = node_of(Some(7)).await;
     for refuses in [
         None,
         Some(Failure::new(Reason::InterfaceExists, "in the old cluster")),

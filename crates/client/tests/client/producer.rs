@@ -125,7 +125,8 @@ async fn no_more_than_half_of_what_an_interface_recognizes_is_unanswered() {
 
 #[tokio::test]
 async fn a_cut_stream_is_replayed_in_order_from_the_first_unanswered_message_on_the_new_leader() {
-    let (mut old, mut new) = (Node::start().await, Node::start().await);
+    let mut old = Node::start().await;
+    let mut new = Node::start().await;
     let producer = old.cluster().producer().start().unwrap();
     let sends = send_all(&producer, 1..=5);
     let mut stream = old.ingest().await;
@@ -163,7 +164,8 @@ async fn a_cut_stream_is_replayed_in_order_from_the_first_unanswered_message_on_
 
 #[tokio::test]
 async fn a_node_that_dies_without_a_word_is_replaced_by_another() {
-    let (mut first, mut second) = (Node::start().await, Node::start().await);
+    let mut first = Node::start().await;
+    let mut second = Node::start().await;
     second.script(|script| script.refuses = Some(Failure::not_leader(Some(first.address.clone()))));
     let cluster = Cluster::connect([first.address.clone(), second.address.clone()]).unwrap();
     let producer = cluster.producer().start().unwrap();

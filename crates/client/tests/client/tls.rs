@@ -127,7 +127,8 @@ async fn call(cluster: &Cluster) -> Result<(), CallError> {
 
 #[tokio::test]
 async fn a_client_presents_its_certificate_and_checks_the_host_or_the_given_name() {
-    let (pki, node) = (Pki::new(), Node::start().await);
+    let pki = Pki::new();
+    let node = Node::start().await;
     let front = Front::start(&pki, &node).await;
     call(&cluster(&[&front.address], pki.client()))
         .await
@@ -146,7 +147,9 @@ async fn a_client_presents_its_certificate_and_checks_the_host_or_the_given_name
 
 #[tokio::test]
 async fn a_call_fails_early_with_the_cause_and_the_address_if_every_handshake_fails() {
-    let (pki, other, node) = (Pki::new(), Pki::new(), Node::start().await);
+    let pki = Pki::new();
+    let other = Pki::new();
+    let node = Node::start().await;
     let front = Front::start(&pki, &node).await;
     let foreign = pki
         .trust()
@@ -192,11 +195,11 @@ async fn a_call_fails_early_with_the_cause_and_the_address_if_every_handshake_fa
 
 #[tokio::test]
 async fn a_failed_handshake_at_one_node_does_not_stop_a_change_that_another_accepts() {
-    let (pki, other, node) = (Pki::new(), Pki::new(), Node::start().await);
-    let (good, bad) = (
-        Front::start(&pki, &node).await,
-        Front::start(&other, &node).await,
-    );
+    let pki = Pki::new();
+    let other = Pki::new();
+    let node = Node::start().await;
+    let good = Front::start(&pki, &node).await;
+    let bad = Front::start(&other, &node).await;
     // The hint makes sure that the bad one is tried.
     node.script(|script| script.fails_once = vec![Failure::not_leader(Some(bad.address.clone()))]);
     let admin = cluster(&[&good.address], pki.client()).admin().timeout(DAY);
@@ -206,7 +209,9 @@ async fn a_failed_handshake_at_one_node_does_not_stop_a_change_that_another_acce
 
 #[tokio::test]
 async fn a_worker_retries_failed_handshakes_until_its_ca_file_is_replaced() {
-    let (pki, old, mut node) = (Pki::new(), Pki::new(), Node::start().await);
+    let pki = Pki::new();
+    let old = Pki::new();
+    let mut node = Node::start().await;
     let front = Front::start(&pki, &node).await;
     let cluster = cluster(&[&front.address], pki.client().ca(old.file("ca.crt")));
     let _worker = worker(&cluster);
@@ -221,7 +226,8 @@ async fn a_worker_retries_failed_handshakes_until_its_ca_file_is_replaced() {
 #[tokio::test]
 async fn a_shared_channel_takes_a_replaced_certificate_after_a_refusal_and_keeps_it_if_the_next_is_bad()
  {
-    let (pki, mut node) = (Pki::new(), Node::start().await);
+    let pki = Pki::new();
+    let mut node = Node::start().await;
     let front = Front::start(&pki, &node).await;
     let cluster = cluster(&[&front.address], pki.client());
     call(&cluster).await.unwrap();
@@ -241,7 +247,9 @@ async fn a_shared_channel_takes_a_replaced_certificate_after_a_refusal_and_keeps
 
 #[tokio::test]
 async fn a_call_that_failed_in_the_handshake_works_after_the_node_has_reloaded() {
-    let (pki, served, node) = (Pki::new(), Pki::new(), Node::start().await);
+    let pki = Pki::new();
+    let served = Pki::new();
+    let node = Node::start().await;
     let front = Front::start(&served, &node).await;
     let cluster = cluster(&[&front.address], pki.client());
     call(&cluster).await.unwrap_err();
@@ -252,7 +260,8 @@ async fn a_call_that_failed_in_the_handshake_works_after_the_node_has_reloaded()
 
 #[tokio::test]
 async fn a_stalled_handshake_counts_as_unsent_and_is_not_about_credentials() {
-    let (pki, silent) = (Pki::new(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let pki = Pki::new();
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = silent.local_addr().unwrap().to_string();
     let admin = cluster(&[&address], pki.client()).admin().timeout(DAY);
     let error = within(admin.init_cluster(&address)).await.unwrap_err();
@@ -274,7 +283,8 @@ fn credentials_that_cannot_work_are_refused_with_the_setting() {
             .addresses([address])
             .credentials(credentials)
     };
-    let (certificate, key) = (pki.file("client.crt"), pki.file("client.key"));
+    let certificate = pki.file("client.crt");
+    let key = pki.file("client.key");
     let cases = [
         (
             Credentials::new().ca(pki.file("missing")),

@@ -210,7 +210,8 @@ async fn synchronous_and_spawned_handlers_work_alike() {
 
 #[tokio::test]
 async fn after_a_leader_change_it_names_what_it_holds_and_reports_again_what_was_not_recorded() {
-    let (mut old, mut new) = (Node::start().await, Node::start().await);
+    let mut old = Node::start().await;
+    let mut new = Node::start().await;
     let go_on = Arc::new(Notify::new());
     let waiting = Arc::clone(&go_on);
     let builder = old
@@ -463,7 +464,8 @@ async fn a_handler_may_extend_its_lease_itself() {
 #[tokio::test]
 async fn handlers_go_on_at_once_up_to_the_credits() {
     let mut node = Node::start().await;
-    let (busy, peak) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let busy = Arc::new(AtomicUsize::new(0));
+    let peak = Arc::new(AtomicUsize::new(0));
     let all = Arc::new(tokio::sync::Barrier::new(8));
     let seen = Arc::clone(&peak);
     let builder = node
@@ -471,7 +473,9 @@ async fn handlers_go_on_at_once_up_to_the_credits() {
         .worker()
         .concurrency(8)
         .stage("check", move |_| {
-            let (busy, peak, all) = (Arc::clone(&busy), Arc::clone(&peak), Arc::clone(&all));
+            let busy = Arc::clone(&busy);
+            let peak = Arc::clone(&peak);
+            let all = Arc::clone(&all);
             async move {
                 peak.fetch_max(busy.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
                 all.wait().await;
@@ -563,7 +567,8 @@ async fn a_chain_passes_every_kind_of_handler_and_a_drain_waits_for_its_report()
     let append = |it: &Assignment| {
         Outcome::complete_with([&it.payload()[..], it.stage().as_bytes()].concat())
     };
-    let (entered, gate) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let entered = Arc::new(Notify::new());
+    let gate = Arc::new(Notify::new());
     let signals = (Arc::clone(&entered), Arc::clone(&gate));
     let mut node = Node::start().await;
     let builder = node.cluster().worker();

@@ -48,7 +48,8 @@ impl CommandContext<'_> {
     }
 
     fn create_token(&mut self, identity: &str, token: Token) -> Result<bool, Refusal> {
-        let (access, now) = (&self.state.access, token.created);
+        let access = &self.state.access;
+        let now = token.created;
         let old = access.token(identity);
         if old.is_some_and(|old| old.is_valid(now)) {
             return Err(Refusal::TokenExists(identity.to_owned()));

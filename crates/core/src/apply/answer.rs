@@ -38,7 +38,8 @@ pub(super) enum RejectedBy {
 impl CommandContext<'_> {
     pub(super) fn answer(&mut self, command: &mut Answer) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
-        let (number, sequence) = (command.destination, command.sequence);
+        let number = command.destination;
+        let sequence = command.sequence;
         context.check_answer(number, command.epoch, sequence)?;
         let reply = command.reply.take();
         match &command.kind {
@@ -398,10 +399,8 @@ impl InterfaceContext<'_> {
         by: RejectedBy,
     ) -> Result<(), Refusal> {
         if self.interface.dead_letters_full() {
-            let (count, bytes) = (
-                self.interface.dead_letters.len(),
-                self.interface.dead_letter_bytes,
-            );
+            let count = self.interface.dead_letters.len();
+            let bytes = self.interface.dead_letter_bytes;
             return Err(Refusal::DeadLettersFull { count, bytes });
         }
         let Some(slot) = self.interface.slot_mut(sequence) else {
@@ -418,7 +417,8 @@ impl InterfaceContext<'_> {
             reason: reason.clone(),
         };
         let extension = &self.destination(number).extension;
-        let (losses, failures) = (extension.losses, extension.failures_in_a_row);
+        let losses = extension.losses;
+        let failures = extension.failures_in_a_row;
         self.keep_dead_letter(key, failure, attempts, losses);
         match by {
             RejectedBy::Failure | RejectedBy::Time => {

@@ -151,7 +151,8 @@ impl CommandContext<'_> {
         };
         let dead_letters = |keys: &[DeadLetterKey]| match (keys.first(), keys.last()) {
             (Some(first), Some(last)) if first != last => {
-                let (first, last) = (first.sequence, last.sequence);
+                let first = first.sequence;
+                let last = last.sequence;
                 format!("{} dead letters of sequences {first} to {last}", keys.len())
             }
             (Some(key), _) => at(key.sequence, key.destination),
@@ -195,18 +196,22 @@ impl CommandContext<'_> {
             }
             Command::Cancel(c) => ("cancel", at(c.sequence, c.destination)),
             Command::Resend(c) => {
-                let (first, last) = (c.messages.first(), c.messages.last());
+                let first = c.messages.first();
+                let last = c.messages.last();
                 let sequence = |message: Option<&ResendMessage>| {
                     message.map_or(Sequence::ZERO, |message| message.sequence)
                 };
-                let (first, last) = (sequence(first), sequence(last));
+                let first = sequence(first);
+                let last = sequence(last);
                 let to = name(c.destination);
                 ("resend", format!("sequences {first} to {last} to {to}"))
             }
             Command::Reprocess(c) => {
                 let sequences = || c.messages.iter().map(|(message, _)| message.sequence);
-                let (first, last) = (sequences().min(), sequences().max());
-                let (first, last) = (first.unwrap_or_default(), last.unwrap_or_default());
+                let first = sequences().min();
+                let last = sequences().max();
+                let first = first.unwrap_or_default();
+                let last = last.unwrap_or_default();
                 let to = Vec::from_iter(c.destinations.numbers().map(name)).join(", ");
                 ("reprocess", format!("sequences {first} to {last} for {to}"))
             }
@@ -297,7 +302,8 @@ fn listed(mut changes: Vec<String>) -> String {
 
 /// How a new interface's start differs from the default.
 fn start(start: InterfaceStart) -> Vec<String> {
-    let (held, first) = (start.held.then(|| "held".to_owned()), start.first_sequence);
+    let held = start.held.then(|| "held".to_owned());
+    let first = start.first_sequence;
     let first = (first != Sequence::first()).then(|| format!("first sequence {first}"));
     let pending = start
         .first_sequence_pending
@@ -310,7 +316,8 @@ fn update(interface: Option<&Interface>, command: &UpdateInterface) -> &'static 
     let Some(interface) = interface else {
         return "update";
     };
-    let (old, new) = (&interface.config, &command.config);
+    let old = &interface.config;
+    let new = &command.config;
     match (new.paused, new.draining) {
         (true, _) if !old.paused => "pause",
         (_, true) if !old.draining => "drain",

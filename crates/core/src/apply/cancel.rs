@@ -40,7 +40,8 @@ impl InterfaceContext<'_> {
 
     /// Resolves the dead letter in which a message waits for its key.
     fn cancel_kept(&mut self, at: DeadLetterKey) {
-        let (sequence, scope) = (at.sequence, at.destination);
+        let sequence = at.sequence;
+        let scope = at.destination;
         self.cancelled(at);
         let Ok(dead_letter) = self.dead_letter(at) else {
             return self.broken(COUNTED);
@@ -77,7 +78,9 @@ impl InterfaceContext<'_> {
             self.broken(UNFINISHED);
             return Ok(());
         };
-        let (status, stage, turn) = (slot.status, slot.stage, slot.turn);
+        let status = slot.status;
+        let stage = slot.stage;
+        let turn = slot.turn;
         match status {
             Status::Cancelled => return Ok(()),
             Status::Filtered | Status::Parked => return Err(Refusal::SkipMarker(sequence)),

@@ -28,7 +28,8 @@ impl InterfaceContext<'_> {
         outcome: &mut Outcome,
         chain: &mut [ChainedOutcome],
     ) -> Result<Reply, Refusal> {
-        let (now, first_mutation) = (self.clock.wall_time, self.mutations.len());
+        let now = self.clock.wall_time;
+        let first_mutation = self.mutations.len();
         let in_chain = |later_ms: u64| InChain {
             ended: WallTime(now.0.saturating_sub(later_ms)),
             first_mutation,

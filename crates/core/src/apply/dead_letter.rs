@@ -82,7 +82,8 @@ impl DeadLetter {
 impl InterfaceContext<'_> {
     /// The whole of a dead letter. It is read from the store once, if it is not in memory.
     pub(super) fn dead_letter(&mut self, key: DeadLetterKey) -> Result<DeadLetter, Refusal> {
-        let (id, unknown) = (self.interface.id, Refusal::UnknownDeadLetter(key));
+        let id = self.interface.id;
+        let unknown = Refusal::UnknownDeadLetter(key);
         if self.interface.dead_letters.get(key).is_none() {
             return Err(unknown);
         }
@@ -253,8 +254,10 @@ impl InterfaceContext<'_> {
         if level >= FeatureLevel::V2 {
             slot.details_mut().failed_at_ms = time_ms;
         }
-        let (attempts, losses) = (u32::from(slot.attempts), u32::from(slot.losses));
-        let (key, cause) = (DeadLetterKey::of(sequence), failure.cause);
+        let attempts = u32::from(slot.attempts);
+        let losses = u32::from(slot.losses);
+        let key = DeadLetterKey::of(sequence);
+        let cause = failure.cause;
         self.keep_dead_letter(key, failure, attempts, losses);
         self.interface.touch_slot(sequence);
         self.tell_failed(sequence, cause);

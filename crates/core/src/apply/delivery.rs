@@ -18,7 +18,8 @@ use crate::reply::{Refusal, Reply};
 impl CommandContext<'_> {
     pub(super) fn skip_delivery(&mut self, command: &SkipDelivery) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
-        let (number, sequence) = (command.destination, command.sequence);
+        let number = command.destination;
+        let sequence = command.sequence;
         context.check_turn(number, Some(command.turn))?;
         context.check_released(sequence)?;
         context.check_message_at_head(number, sequence)?;
@@ -47,9 +48,11 @@ impl CommandContext<'_> {
     /// Adds a note. Only the store knows how many a message has, and the leader looks there before it proposes.
     pub(super) fn note_delivery(&mut self, command: NoteDelivery) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
-        let (number, sequence) = (command.destination, command.sequence);
+        let number = command.destination;
+        let sequence = command.sequence;
         let destination = context.known_destination(number)?;
-        let (checkpoint, current) = (destination.checkpoint, destination.epoch);
+        let checkpoint = destination.checkpoint;
+        let current = destination.epoch;
         if command.epoch > current || context.interface.is_lost_delivery(command.epoch, sequence) {
             let given = command.epoch;
             return Err(Refusal::WrongEpoch { given, current });

@@ -73,7 +73,8 @@ impl InterfaceContext<'_> {
         let before = self.interface.sendable_through(number);
         let ahead = Sequence(self.destination(number).reported_through().0 + SCREENED_AHEAD);
         let last = ahead.min(self.interface.watermark);
-        let (mut through, mut any) = (before, false);
+        let mut through = before;
+        let mut any = false;
         while through < last && self.take_steps(1) == 1 {
             match self.screen_one(number, through.next()) {
                 Screened::Passes => {}
@@ -90,7 +91,8 @@ impl InterfaceContext<'_> {
     }
 
     fn screen_one(&mut self, number: DestinationNumber, sequence: Sequence) -> Screened {
-        let (interface, scope) = (&*self.interface, Some(number));
+        let interface = &*self.interface;
+        let scope = Some(number);
         let Some(slot) = interface.slot(sequence) else {
             self.broken(UNFINISHED);
             return Screened::Blocks;

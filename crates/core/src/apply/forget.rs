@@ -30,7 +30,8 @@ impl CommandContext<'_> {
         if context.interface.repairs.keep_messages(context.level) {
             return Ok(Reply::Done);
         }
-        let (interface, now) = (&*context.interface, context.clock.cluster_time);
+        let interface = &*context.interface;
+        let now = context.clock.cluster_time;
         let old = interface.bodies_over_through(now);
         context.forget_bodies(old);
         let interface = &*context.interface;

@@ -113,7 +113,8 @@ impl InterfaceContext<'_> {
         let losses = destination.extension.losses.saturating_add(1);
         destination.change_details(|details| details.extension.losses = losses);
         if max_losses > 0 && losses >= max_losses {
-            let (failure, attempts) = ((FailCause::DeliveryLosses, reason), destination.attempts);
+            let failure = (FailCause::DeliveryLosses, reason);
+            let attempts = destination.attempts;
             // At the dead letters' cap it stays the head, and the next loss tries again.
             let _ = self.refuse_delivery(number, head, failure, attempts);
         }

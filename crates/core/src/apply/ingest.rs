@@ -266,7 +266,8 @@ impl InterfaceContext<'_> {
         if self.level >= FeatureLevel::V3 {
             self.interface.activity.accepted_at = self.clock.wall_time;
         }
-        let (count, bytes) = (command.headers.len(), header_bytes(&command.headers));
+        let count = command.headers.len();
+        let bytes = header_bytes(&command.headers);
         let payload_bytes = command.payload.len();
         let payload = PayloadRow {
             row: 0,

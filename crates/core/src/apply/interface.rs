@@ -74,7 +74,8 @@ impl CommandContext<'_> {
             self.check_level(FeatureLevel::V6, "a live change of stages")?;
         }
         let mut context = self.interface(command.interface)?;
-        let (level, now) = (context.level, context.clock.cluster_time);
+        let level = context.level;
+        let now = context.clock.cluster_time;
         context.interface.check_update(&command, level, now)?;
         if context.interface.discards_for(&command, level) {
             let left = context.discard_dead_letters_of_removed()?;

@@ -48,7 +48,8 @@ impl CommandContext<'_> {
         let scope = command.destination;
         let held = context.interface.holds(scope).get(&command.key).cloned();
         let held = held.ok_or(Refusal::KeyNotHeld)?;
-        let (given, current) = (command.generation, held.generation);
+        let given = command.generation;
+        let current = held.generation;
         if !context.rules.is_current_hold(current, given) {
             return Err(Refusal::StaleHold { given, current });
         }
@@ -357,7 +358,8 @@ impl InterfaceContext<'_> {
 
     /// Refuses to append this many messages if they would exceed the backlog limit. The window limit does not apply.
     pub(super) fn check_capacity(&self, messages: usize) -> Result<(), Refusal> {
-        let (count, backlog) = (messages as u64, self.interface.config.backlog);
+        let count = messages as u64;
+        let backlog = self.interface.config.backlog;
         if self.interface.backlog() + count <= backlog {
             Ok(())
         } else {
@@ -402,7 +404,8 @@ impl InterfaceContext<'_> {
         let Some(slot) = self.interface.slot_mut(sequence).filter(|_| !is_released) else {
             return;
         };
-        let (stage, turn) = (slot.stage, slot.turn);
+        let stage = slot.stage;
+        let turn = slot.turn;
         slot.status = Status::Parked;
         slot.turn = turn.next();
         self.interface.touch_slot(sequence);

@@ -19,11 +19,10 @@ impl CommandContext<'_> {
     ) -> Result<Reply, Refusal> {
         self.check_level(FeatureLevel::V4, "first_sequence")?;
         let mut context = self.interface(command.interface)?;
-        let (interface, first) = (command.interface, command.first_sequence);
-        let (moves, was_pending) = (
-            first != context.interface.first_sequence,
-            context.interface.first_sequence_pending,
-        );
+        let interface = command.interface;
+        let first = command.first_sequence;
+        let moves = first != context.interface.first_sequence;
+        let was_pending = context.interface.first_sequence_pending;
         if moves {
             context.interface.check_first_sequence(first)?;
             context.start_at(first);
@@ -42,7 +41,8 @@ impl CommandContext<'_> {
 
     pub(super) fn set_forwarding(&mut self, command: SetForwarding) -> Result<Reply, Refusal> {
         self.check_level(FeatureLevel::V4, "switching an interface back or over")?;
-        let (interface, reason) = (command.interface, self.hold_reason("switched over"));
+        let interface = command.interface;
+        let reason = self.hold_reason("switched over");
         let mut context = self.interface(interface)?;
         if context.interface.forwarding == command.forwarding {
             return Ok(Reply::Changed { changed: false });
@@ -83,7 +83,8 @@ impl InterfaceContext<'_> {
 
     /// Moves all counters of an interface that has never had a message to just before `first`.
     fn start_at(&mut self, first: Sequence) {
-        let (interface, before) = (&mut *self.interface, first.previous());
+        let interface = &mut *self.interface;
+        let before = first.previous();
         interface.first_sequence = first;
         interface.last_sequence = before;
         interface.watermark = before;

@@ -97,7 +97,8 @@ impl InterfaceContext<'_> {
         reason: Option<&str>,
     ) -> Reply {
         let is_meant = |hold: &OperatorHold| reason.is_none_or(|it| it == hold.reason);
-        let (mut destinations, mut ended) = (Vec::new(), Vec::new());
+        let mut destinations = Vec::new();
+        let mut ended = Vec::new();
         for number in self.one_or_all(only) {
             let holds = &self.destination(number).extension.operator_holds;
             let (over, left): (Vec<_>, Vec<_>) = holds.iter().cloned().partition(is_meant);

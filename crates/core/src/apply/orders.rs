@@ -113,7 +113,8 @@ impl CommandContext<'_> {
             return Ok(Reply::Ordered { sequence });
         }
         let order = context.open_order(id, command.by_hand)?;
-        let (given, there) = (command.items, order.items.len() as u64);
+        let given = command.items;
+        let there = order.items.len() as u64;
         if !context.rules.is_whole(given, there) {
             return Err(Refusal::OrderItems { given, there });
         }
@@ -176,7 +177,9 @@ impl CommandContext<'_> {
     /// Keeps an order that was left open for too long for an operator.
     pub(super) fn expire_order(&mut self, command: &ExpireOrder) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
-        let (id, clock, now) = (command.order, context.clock, context.order_time());
+        let id = command.order;
+        let clock = context.clock;
+        let now = context.order_time();
         let order = context.interface.rare.orders.get_mut(&id);
         let order = order.filter(|order| order.row.expired_at.is_none());
         let Some(order) = order.filter(|order| order.row.expires <= now) else {

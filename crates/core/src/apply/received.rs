@@ -14,7 +14,8 @@ impl CommandContext<'_> {
     pub(super) fn mark_received(&mut self, command: MarkReceived) -> Result<Reply, Refusal> {
         self.check_level(FeatureLevel::V3, "marking messages as received")?;
         let mut context = self.interface(command.interface)?;
-        let (number, through) = (command.destination, command.through);
+        let number = command.destination;
+        let through = command.through;
         let destination = context.known_destination(number)?;
         let last = context.interface.last_sequence;
         if through > last {

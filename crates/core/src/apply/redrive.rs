@@ -90,8 +90,8 @@ impl CommandContext<'_> {
     pub(super) fn reprocess(&mut self, command: &mut Reprocess) -> Result<Reply, Refusal> {
         self.check_level(FeatureLevel::V5, "reprocessing")?;
         let mut context = self.interface(command.interface)?;
-        let (destinations, mut block) =
-            (command.destinations, std::mem::take(&mut command.messages));
+        let destinations = command.destinations;
+        let mut block = std::mem::take(&mut command.messages);
         block.sort_by_key(|(message, _)| message.body.origin());
         block.dedup_by_key(|(message, _)| message.body.origin());
         let messages = || block.iter().map(|(message, _)| message);
@@ -104,7 +104,8 @@ impl CommandContext<'_> {
         }
         let ids = context.ids_of_copies(messages())?;
         context.close_rejections_at_once(destinations, messages());
-        let (first, messages) = (context.interface.last_sequence.next(), block.len() as u64);
+        let first = context.interface.last_sequence.next();
+        let messages = block.len() as u64;
         context.as_one_block(|context| {
             block
                 .into_iter()
@@ -219,8 +220,8 @@ impl InterfaceContext<'_> {
         number: DestinationNumber,
         messages: impl Iterator<Item = &'a ResendMessage>,
     ) -> Result<(), Refusal> {
-        let (checkpoint, interface) =
-            (self.known_destination(number)?.checkpoint, &*self.interface);
+        let checkpoint = self.known_destination(number)?.checkpoint;
+        let interface = &*self.interface;
         interface.check_takes_messages()?;
         for message in messages {
             if message.sequence > checkpoint {

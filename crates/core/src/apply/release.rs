@@ -98,7 +98,8 @@ impl InterfaceContext<'_> {
         let Some(slot) = interface.slot(sequence) else {
             return;
         };
-        let (status, given_up) = (slot.status, slot.given_up());
+        let status = slot.status;
+        let given_up = slot.given_up();
         interface.failures_in_a_row = match (status, given_up) {
             _ if self.level == FeatureLevel::V1 => 0,
             (Status::Failed(_), None | Some(GivenUp::ByTime)) => interface.failures_in_a_row + 1,

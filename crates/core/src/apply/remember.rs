@@ -82,7 +82,8 @@ impl InterfaceContext<'_> {
             interface.dirty.hours = true;
         }
         let derived = slot.origin() != sequence;
-        let (id, digest) = (slot.message_id, slot.digest);
+        let id = slot.message_id;
+        let digest = slot.digest;
         let finished = interface.finished_as(sequence, id, digest, (slot.session, derived));
         let kept_max = self.kept_max();
         // Before the message is added, since there may be no capacity for one more.

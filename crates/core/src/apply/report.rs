@@ -120,7 +120,8 @@ impl InterfaceContext<'_> {
             stage,
             turn,
         } = assigned;
-        let (rules, interface) = (self.rules, &mut *self.interface);
+        let rules = self.rules;
+        let interface = &mut *self.interface;
         if sequence == Sequence::ZERO || sequence > interface.last_sequence {
             return Err(Refusal::UnknownSequence(sequence, interface.last_sequence));
         }
@@ -151,7 +152,9 @@ impl InterfaceContext<'_> {
         key: Option<MessageKey>,
         in_chain: Option<InChain>,
     ) -> Result<(), Refusal> {
-        let (sequence, rules, now) = (assigned.sequence, self.rules, self.clock.wall_time);
+        let sequence = assigned.sequence;
+        let rules = self.rules;
+        let now = self.clock.wall_time;
         let id = self.interface.id;
         let end = self.interface.end_of_stages();
         let next = self
@@ -188,7 +191,8 @@ impl InterfaceContext<'_> {
             }
             None => (slot, Vec::new()),
         };
-        let (body, row) = (slot.body, slot.stages_passed() + 1);
+        let body = slot.body;
+        let row = slot.stages_passed() + 1;
         if !headers.is_empty() {
             slot.header_count = u8::try_from(count).expect("checked against the limit");
             slot.header_bytes = u16::try_from(bytes).expect("checked against the limit");
@@ -322,7 +326,8 @@ impl InterfaceContext<'_> {
     ) -> Result<(), Refusal> {
         let slot = self.current_mut(assigned)?;
         slot.turn = slot.turn.next();
-        let (sequence, stage) = (assigned.sequence, self.stage_name(assigned.stage));
+        let sequence = assigned.sequence;
+        let stage = self.stage_name(assigned.stage);
         self.event(sequence, kind, stage, reason);
         self.interface.touch_slot(sequence);
         self.work(sequence);

@@ -88,7 +88,8 @@ impl InterfaceContext<'_> {
             self.broken(UNFINISHED);
             return Err(Refusal::NotFailed(sequence));
         };
-        let (current, status) = (slot.turn, slot.status);
+        let current = slot.turn;
+        let status = slot.status;
         let given = given.unwrap_or(current);
         if self.rules.decides(current, given) {
             Ok((current, status))

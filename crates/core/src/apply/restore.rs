@@ -28,7 +28,8 @@ impl CommandContext<'_> {
         if !command.forked.is_empty() {
             self.check_level(FeatureLevel::V6, "a restore after a revert or clone")?;
         }
-        let (given, current) = (command.incarnation, self.state.incarnation());
+        let given = command.incarnation;
+        let current = self.state.incarnation();
         if given <= current {
             return Err(Refusal::OldIncarnation { given, current });
         }
@@ -145,7 +146,8 @@ impl ReleaseInterfaces {
 impl InterfaceContext<'_> {
     /// Ends the interface's incarnation, and holds the new one.
     fn branch(&mut self, incarnation: Incarnation, before_tail: Option<&SharedInterface>) {
-        let (interface, now) = (&mut *self.interface, self.clock.cluster_time);
+        let interface = &mut *self.interface;
+        let now = self.clock.cluster_time;
         let mut branch = Branch {
             incarnation: std::mem::replace(&mut interface.incarnation, incarnation),
             watermark: interface.watermark,
@@ -200,7 +202,8 @@ impl InterfaceContext<'_> {
     /// Moves the edits that the tail made of shared messages to the new incarnation. The old cluster may have used
     /// their numbers for other contents.
     fn adopt_edits(&mut self, shared: &SharedInterface) {
-        let (id, incarnation) = (self.interface.id, self.interface.incarnation);
+        let id = self.interface.id;
+        let incarnation = self.interface.incarnation;
         let edited = self.interface.edits.range(..=shared.last_sequence);
         let edited = edited.filter_map(|(origin, edits)| {
             let before = shared.edits.get(origin).copied().unwrap_or(0);

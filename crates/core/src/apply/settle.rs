@@ -25,7 +25,8 @@ impl CommandContext<'_> {
         let mut context = self.interface(command.interface)?;
         let number = command.destination;
         let replies = &context.known_destination(number)?.extension.replies;
-        let (before, all) = (replies.late_rejections(), command.sequences.is_empty());
+        let before = replies.late_rejections();
+        let all = command.sequences.is_empty();
         let named = BTreeSet::from_iter(command.sequences.iter().copied());
         if all {
             context.note_dismissal_of_all(number);
@@ -82,7 +83,8 @@ impl InterfaceContext<'_> {
     /// Stores a message's settlement for one destination. Does nothing if the message already has one for that
     /// destination, or if the destination does not get the message.
     pub(super) fn settle(&mut self, sequence: Sequence, settlement: Settlement) {
-        let (level, number) = (self.level, settlement.destination);
+        let level = self.level;
+        let number = settlement.destination;
         let slot = self.interface.slot_mut(sequence);
         let Some(slot) = slot.filter(|it| level >= FeatureLevel::V5 && it.is_message_for(number))
         else {
@@ -123,7 +125,8 @@ impl InterfaceContext<'_> {
         reply: Option<&ReceiverReply>,
     ) {
         let destination = self.destination(number);
-        let (head, before) = (destination.checkpoint.next(), destination.head_attempts());
+        let head = destination.checkpoint.next();
+        let before = destination.head_attempts();
         let plain = Settlement::at_once(number, by, self.clock.wall_time);
         let is_sent_again =
             !reply.is_some_and(|it| it.is_late && through == head && before.sent > 0);
@@ -181,7 +184,8 @@ impl InterfaceContext<'_> {
         if self.level < FeatureLevel::V5 || newest.is_none() && earlier.is_empty() {
             return;
         }
-        let (mut next, mut left) = (from.next(), Vec::new());
+        let mut next = from.next();
+        let mut left = Vec::new();
         for (last, by, at) in earlier.iter().copied().chain(newest) {
             while next <= last.min(through) {
                 self.settle(next, Settlement::at_once(number, by, at));

@@ -29,14 +29,17 @@ impl CommandContext<'_> {
     /// assignment cannot be mistaken for the probe's result.
     pub(super) fn probe_stage(&mut self, command: &ProbeStage) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
-        let (stage, sequence, rules) = (command.stage, command.sequence, context.rules);
+        let stage = command.stage;
+        let sequence = command.sequence;
+        let rules = context.rules;
         let now = context.clock.cluster_time;
         let slot = context.interface.slot(sequence);
         let Some(turn) = slot
             .filter(|slot| rules.in_stage(slot, stage))
             .map(|s| s.turn)
         else {
-            let (given, stage) = (Turn::default(), stage.0);
+            let given = Turn::default();
+            let stage = stage.0;
             return Err(Refusal::Stale { given, stage });
         };
         let state = context.interface.rare.stages.get_mut(&stage);
@@ -44,7 +47,8 @@ impl CommandContext<'_> {
         let outage = state.and_then(|state| state.outage.as_mut());
         let may_try = |outage: &&mut Outage| outage.probe.is_none() && outage.until <= now;
         let Some(outage) = outage.filter(may_try) else {
-            let (given, stage) = (turn, stage.0);
+            let given = turn;
+            let stage = stage.0;
             return Err(Refusal::Stale { given, stage });
         };
         outage.probe = Some((sequence, turn.next()));
@@ -59,7 +63,8 @@ impl CommandContext<'_> {
 
     pub(super) fn expire_deadline(&mut self, command: &ExpireDeadline) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
-        let (sequence, stage) = (command.sequence, command.stage);
+        let sequence = command.sequence;
+        let stage = command.stage;
         let time_ms = context
             .interface
             .stage_time_ms(stage, context.clock.cluster_time);
@@ -183,7 +188,8 @@ impl InterfaceContext<'_> {
         if self.level >= FeatureLevel::V7 {
             self.note_suspect(assigned, is_first_try, &reason);
         }
-        let (stage, rules) = (assigned.stage, self.rules);
+        let stage = assigned.stage;
+        let rules = self.rules;
         let state = self.interface.stages.get(&stage);
         let current = state.map_or(0, |state| state.generation);
         let is_open = state.is_none_or(|state| state.outage.is_none());
@@ -325,7 +331,8 @@ impl InterfaceContext<'_> {
         let now = self.clock.cluster_time;
         let time_ms = self.interface.time_ms(now);
         let pause_ms = self.pause_ms(stage, after_ms);
-        let (since, rules) = (self.clock.wall_time, self.rules);
+        let since = self.clock.wall_time;
+        let rules = self.rules;
         let state = self.interface.rare.stages.entry(stage).or_default();
         state.generation += 1;
         if rules.stops_deadlines() {

@@ -91,7 +91,8 @@ impl InterfaceContext<'_> {
     /// Notes a finished message in its block. The last one adds the terms of what the whole block lacks, so ordinary
     /// traffic writes none.
     fn note_in_block(&mut self, sequence: Sequence, record: &Record, terms: &mut Vec<IndexKey>) {
-        let (block, destinations) = (&mut self.interface.block, &self.interface.destinations);
+        let block = &mut self.interface.block;
+        let destinations = &self.interface.destinations;
         let numbers = || (0..destinations.len()).map(destination_number);
         // A message that was released before a destination got its number names the destinations by their old numbers.
         if sequence.0 % INDEX_BLOCK == 1 && destinations.iter().all(|it| it.since < sequence) {
@@ -157,7 +158,8 @@ impl InterfaceContext<'_> {
     /// Removes the terms of the hours before which every message is forgotten.
     pub(super) fn forget_terms(&mut self, through: Sequence) {
         let interface = &mut *self.interface;
-        let (id, last) = (interface.id, interface.last_sequence);
+        let id = interface.id;
+        let last = interface.last_sequence;
         let now = self.clock.cluster_time;
         let together = hours_together(&interface.config);
         let hours = &mut interface.term_hours;

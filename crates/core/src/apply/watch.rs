@@ -20,7 +20,8 @@ impl State {
         if self.watched.is_empty() {
             return;
         }
-        let (at, now) = (Sequence(index), self.clock.cluster_time);
+        let at = Sequence(index);
+        let now = self.clock.cluster_time;
         // Nothing is missing before the first event of all.
         let from = self.watch_hours.from().map_or(Sequence(1), |_| at);
         if self.watch_hours.finished(from, now) {

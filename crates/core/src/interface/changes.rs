@@ -64,7 +64,8 @@ impl Interface {
         now: ClusterTime,
     ) -> Result<(), Refusal> {
         self.check_not_quarantined()?;
-        let (given, current) = (command.config_version, self.config_version);
+        let given = command.config_version;
+        let current = self.config_version;
         if given != current {
             return Err(Refusal::ConfigVersion { given, current });
         }
@@ -129,7 +130,8 @@ impl Interface {
     }
 
     pub(super) fn check_drained(&self, change: &str) -> Result<(), Refusal> {
-        let (undelivered, dead_letters) = (self.undelivered(), self.dead_letters.len() as u64);
+        let undelivered = self.undelivered();
+        let dead_letters = self.dead_letters.len() as u64;
         match undelivered + dead_letters {
             0 => Ok(()),
             _ => Err(Refusal::NotDrained {

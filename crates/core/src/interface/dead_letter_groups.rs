@@ -161,7 +161,8 @@ impl DeadLetterGroups {
     }
 
     pub(super) fn add(&mut self, dead_letter: &DeadLetterSummary, failed_at: WallTime) {
-        let (key, sequence) = (dead_letter.group(), dead_letter.sequence);
+        let key = dead_letter.group();
+        let sequence = dead_letter.sequence;
         let tally = self.tallies.entry(key).or_insert(Tally {
             count: 0,
             cause: dead_letter.cause,
@@ -260,7 +261,8 @@ fn widened<T: Ord + Copy>((low, high): (T, T), value: T) -> (T, T) {
 pub fn normalize(reason: &str, mut emit: impl FnMut(&[u8])) {
     let is_word = u8::is_ascii_alphanumeric;
     let parts = reason.as_bytes().chunk_by(|a, b| is_word(a) == is_word(b));
-    let (mut follows_id, mut joint) = (false, &[][..]);
+    let mut follows_id = false;
+    let mut joint = &[][..];
     for part in parts {
         if follows_id && matches!(part, b"-" | b"." | b":" | b"/" | b"," | b"_") {
             joint = part;

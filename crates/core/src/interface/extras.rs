@@ -169,7 +169,8 @@ mod tests {
 
     #[test]
     fn a_message_that_is_delivered_needs_none_of_them() {
-        let (interface, sequence) = (InterfaceId(Uuid::from_u128(1)), Sequence(1));
+        let interface = InterfaceId(Uuid::from_u128(1));
+        let sequence = Sequence(1);
         let destination = DestinationNumber(0);
         let commands = vec![
             Command::CreateInterface(Box::new(CreateInterface {

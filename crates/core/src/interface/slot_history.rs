@@ -72,7 +72,8 @@ impl Long {
 
     /// The same in the short form, if that can hold it.
     fn short(&self) -> Option<SlotHistory> {
-        let (mut times, stages) = ([0; SHORT], self.stage_times.len());
+        let mut times = [0; SHORT];
+        let stages = self.stage_times.len();
         times.get_mut(..stages)?.copy_from_slice(&self.stage_times);
         let short = SlotHistory::Short {
             stages: stages as u8,
@@ -213,7 +214,8 @@ mod tests {
             assert_eq!(past.stage_times(), Vec::from_iter(0..stages));
             assert_eq!(past.turn_entered(), Turn(stages + 1));
             for change in changes {
-                let (mut changed, mut expected) = (past.clone(), past.to_long());
+                let mut changed = past.clone();
+                let mut expected = past.to_long();
                 changed.change(change);
                 change(&mut expected);
                 assert_eq!(changed.to_long(), expected);

@@ -101,7 +101,8 @@ impl Interface {
             .iter()
             .enumerate()
             .filter_map(|(number, there)| {
-                let (number, refused) = (destination_number(number), there.refused?);
+                let number = destination_number(number);
+                let refused = there.refused?;
                 let holds = |config| {
                     let until_ms = self.held_until_ms_under(config, number, refused);
                     until_ms.is_none_or(|until_ms| time_ms < until_ms)

@@ -30,7 +30,8 @@ impl Cluster {
 
     /// The days of the stored rows. Verifies the chain as it is after a restart.
     fn kept_days(&self) -> Vec<u64> {
-        let (state, rows) = (self.bench.store.load(), self.bench.store.audit());
+        let state = self.bench.store.load();
+        let rows = self.bench.store.audit();
         let (mut last, mut hash) = state.audit().anchor();
         for (number, row) in &rows {
             assert_eq!(

@@ -69,7 +69,8 @@ impl Cluster {
 
     /// Also checks that there is a new pointer and an audit row if and only if something changed.
     fn change(&mut self, change: AccessChange) -> Result<bool, Refusal> {
-        let (before, rows) = (Arc::clone(self.access()), self.bench.state.audit().last);
+        let before = Arc::clone(self.access());
+        let rows = self.bench.state.audit().last;
         let result = result_of(self.operate(change));
         let changed = result == Ok(true);
         assert_eq!(!Arc::ptr_eq(&before, self.access()), changed);

@@ -138,7 +138,8 @@ fn change() -> impl Strategy<Value = AccessChange> {
 proptest! {
     #[test]
     fn access_changes_as_in_the_naive_model(steps in prop::collection::vec((0..4u64, change()), 1..60)) {
-        let (mut cluster, mut model) = (Cluster::new(), Model::default());
+        let mut cluster = Cluster::new();
+let mut model = Model::default();
         for (passed_ms, mut change) in steps {
             cluster.now += passed_ms;
             if let AccessChange::CreateToken { expires, .. } | AccessChange::Recover { expires, .. } = &mut change {

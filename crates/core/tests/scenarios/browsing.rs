@@ -9,7 +9,8 @@ use ordo_test_support::state_machine::bench::Replica;
 use ordo_test_support::state_machine::scenario::{Scenario, Words, play, play_on, run};
 
 fn at_level_3() -> Scenario {
-    let (mut scenario, level) = (Scenario::default(), FeatureLevel::V3);
+    let mut scenario = Scenario::default();
+    let level = FeatureLevel::V3;
     let entry = Entry {
         cluster_time: ClusterTime(0),
         wall_time: WallTime(0),
@@ -158,7 +159,8 @@ fn the_message_that_gets_an_edit_is_found_by_its_headers() {
 
 #[test]
 fn a_long_value_is_cut_between_characters() {
-    let (long, cut) = ("ü".repeat(200), "ü".repeat(127));
+    let long = "ü".repeat(200);
+    let cut = "ü".repeat(127);
     run(&format!(
         "
         raise                           -> done
@@ -386,7 +388,8 @@ fn a_block_has_terms_for_what_none_of_its_messages_had() {
     ",
     );
     let terms = scenario.bench.store.terms(scenario.interface().id);
-    let (his, ris) = (DestinationNumber(0), DestinationNumber(1));
+    let his = DestinationNumber(0);
+    let ris = DestinationNumber(1);
     for (term, expected) in [
         (IndexKey::none_delivered(None), &[256][..]),
         (IndexKey::none_delivered(Some(his)), &[256]),

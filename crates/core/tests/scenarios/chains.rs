@@ -84,7 +84,8 @@ fn a_chain_stores_one_payload_and_asks_for_work_once() {
     let mut scenario = chained("");
     let line = "complete 1 check payload=first then complete 1 enrich payload=second";
     let command: Command = scenario.command(&Words::of(line));
-    let (interface, bench) = (command.interface(), &mut scenario.bench);
+    let interface = command.interface();
+    let bench = &mut scenario.bench;
     let entry = Entry {
         cluster_time: bench.state.cluster_time(),
         wall_time: WallTime(0),

@@ -14,7 +14,8 @@ fn holds(scenario: &Scenario) -> Vec<Option<&str>> {
 
 /// Whether the leader would send to each destination.
 fn sends(scenario: &Scenario) -> Vec<bool> {
-    let (interface, now) = (scenario.interface(), scenario.bench.state.cluster_time());
+    let interface = scenario.interface();
+    let now = scenario.bench.state.cluster_time();
     let destinations = interface.destinations.iter();
     destinations.map(|it| interface.sends_to(it, now)).collect()
 }
@@ -201,7 +202,8 @@ fn an_interface_lives_from_the_highest_first_sequence() {
 #[test]
 fn the_first_sequence_is_lowered_only_while_nobody_can_hold_a_position() {
     let lowered = |first: u64| {
-        let (given, first) = (Sequence(9), Sequence(first));
+        let given = Sequence(9);
+        let first = Sequence(first);
         format!(
             "refused: {}",
             Refusal::FirstSequenceLowered { given, first }

@@ -273,7 +273,9 @@ fn what_messages_are_found_by_goes_where_later_ones_have_nothing_to_be_found_by(
 fn did(scenario: &Scenario, expected: &[[&str; 4]]) {
     let rows = scenario.bench.store.audit();
     let seen = rows.iter().map(|(_, row)| {
-        let (actor, action, interface) = (&row.actor, &row.action, &row.interface);
+        let actor = &row.actor;
+        let action = &row.action;
+        let interface = &row.interface;
         [actor.as_str(), action.as_str(), interface.as_str()]
     });
     let actions = expected
@@ -385,7 +387,8 @@ fn delivered(messages: u64, level: ordo_core::FeatureLevel) -> Store {
     commands.push(ack(interface, messages));
     let mut entry = entry(1, 0, commands);
     entry.level = level;
-    let (mut state, mut store) = (State::default(), Store::default());
+    let mut state = State::default();
+    let mut store = Store::default();
     let replies = state.apply(&Production, 1, entry, &mut Vec::new());
     let checkpoint = Sequence(messages);
     assert_eq!(replies.last(), Some(&Reply::Answered { checkpoint }));

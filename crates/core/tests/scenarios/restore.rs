@@ -64,7 +64,8 @@ fn a_restore_branches_and_holds_every_interface_and_ends_its_grants() {
         "ack his 2 epoch=1          -> refused: the answer has epoch 1, but the grant's epoch is 33554432
          restore 2                  -> refused: incarnation 2 is not above the cluster's, which is 2",
     );
-    let (state, lab) = (&scenario.bench.state, scenario.interface());
+    let state = &scenario.bench.state;
+    let lab = scenario.interface();
     assert_eq!((state.incarnation().0, lab.incarnation.0), (2, 2));
     let branches = lab.branches().iter();
     let branches = branches.map(|it| (it.incarnation.0, it.watermark.0, it.last_sequence.0));
@@ -326,7 +327,8 @@ fn rules_can_move_the_branch_point() {
     let entry = entry(&scenario, 0, grant);
     let state = &mut scenario.bench.state;
     let replies = state.apply(&Trusting, 99, entry, &mut Vec::new());
-    let (epoch, checkpoint) = (Epoch(33_554_433), Sequence(4));
+    let epoch = Epoch(33_554_433);
+    let checkpoint = Sequence(4);
     assert_eq!(replies, [Reply::Granted { epoch, checkpoint }]);
     assert_eq!(ahead(&scenario), None);
 }
@@ -463,7 +465,8 @@ fn what_was_known_at_the_restore_is_known_for_a_day_after_ingest_is_released() {
         week = 7 * 24 * HOUR_MS,
         almost_a_day = 24 * HOUR_MS - 1,
     ));
-    let (state, lab) = (&scenario.bench.state, scenario.interface());
+    let state = &scenario.bench.state;
+    let lab = scenario.interface();
     let now = state.cluster_time();
     assert_eq!(state.forgettable(lab, now), None);
     assert_eq!(state.forgettable(lab, now.after_ms(1)), Some(Sequence(4)));
@@ -503,7 +506,8 @@ fn payloads_are_kept_while_an_interface_is_held() {
 #[test]
 fn an_order_does_not_age_while_ingest_is_held() {
     let mut scenario = play("raise -> done\n interface lab -> version 1");
-    let (interface, order) = (scenario.interface().id, MessageId(Uuid::max()));
+    let interface = scenario.interface().id;
+    let order = MessageId(Uuid::max());
     let begin = |order| {
         Command::BeginOrder(BeginOrder {
             interface,

@@ -144,7 +144,8 @@ impl FaultScript<'_> {
     /// Closes the second laboratory for a while. The first one goes on.
     async fn close_a_lab(&self, lab: &mut [Lab]) -> Result<LabOutage> {
         self.wait_for((2 * self.total).div_ceil(3)).await?;
-        let (name, start) = (LABS[1], Instant::now());
+        let name = LABS[1];
+        let start = Instant::now();
         for address in lab.iter_mut() {
             address.down().await;
         }
@@ -153,13 +154,16 @@ impl FaultScript<'_> {
         sleep(LAB_DOWN * 3 / 4).await;
         self.explain(INTERFACES[0].0).await?;
         sleep(LAB_DOWN.saturating_sub(start.elapsed())).await;
-        let (all, before) = (interfaces(self.admin).await?, filed(lab));
+        let all = interfaces(self.admin).await?;
+        let before = filed(lab);
         for address in lab.iter_mut() {
             let opened = address.up().await;
             opened.with_context(|| format!("restarting {name}"))?;
         }
-        let (up, lab_down_ms) = (Instant::now(), milliseconds(start.elapsed()));
-        let (missed, other) = (behind(&all, name), behind(&all, LABS[0]));
+        let up = Instant::now();
+        let lab_down_ms = milliseconds(start.elapsed());
+        let missed = behind(&all, name);
+        let other = behind(&all, LABS[0]);
         self.screen.note(&format!(
             "{name} is back, {missed} sequences behind; {} kept receiving and is {other} behind",
             LABS[0]

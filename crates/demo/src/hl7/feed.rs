@@ -77,7 +77,8 @@ pub async fn run(
             connection: None,
         };
         async move {
-            let (mut fed, mut known) = (Fed::default(), HashSet::new());
+            let mut fed = Fed::default();
+            let mut known = HashSet::new();
             for (place, message) in messages[index].iter().enumerate() {
                 pace.tick().await;
                 tell(
@@ -208,7 +209,8 @@ mod tests {
 
     #[test]
     fn a_repeated_message_is_not_accepted_twice() {
-        let (mut fed, mut known) = (Fed::default(), HashSet::new());
+        let mut fed = Fed::default();
+        let mut known = HashSet::new();
         let refused = Reply::Refused {
             code: "AE".into(),
             text: String::new(),

@@ -239,7 +239,8 @@ impl<'a> Follower<'a> {
         let track = &mut interface.tracks[place];
         if track.arrived[lab].is_some() {
             let text = format!("sent again; {} discards the duplicate", LABS[lab]);
-            let (message, result) = (&interface.messages[place], ("REPEATED", Tone::Faint));
+            let message = &interface.messages[place];
+            let result = ("REPEATED", Tone::Faint);
             interface.print(self.screen, message, None, result, &text);
             return;
         }
@@ -265,10 +266,8 @@ impl<'a> Follower<'a> {
         let Some((index, lab)) = index.zip(lab) else {
             return Ok(());
         };
-        let (id, sequence) = (
-            Uuid::from_slice(&event.message_id).unwrap_or_default(),
-            event.sequence,
-        );
+        let id = Uuid::from_slice(&event.message_id).unwrap_or_default();
+        let sequence = event.sequence;
         let fate = Fate {
             id,
             origin: event.origin,
@@ -316,7 +315,8 @@ impl<'a> Follower<'a> {
         let selector = MessageSelector::Sequence(event.sequence);
         let message = self.admin.get_message(&event.interface, selector).await;
         let message = message.with_context(|| {
-            let (sequence, interface) = (event.sequence, &event.interface);
+            let sequence = event.sequence;
+            let interface = &event.interface;
             format!("asking why #{sequence} of {interface} was skipped")
         })?;
         let mut events = message.events.iter().rev();

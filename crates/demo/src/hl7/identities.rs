@@ -110,7 +110,8 @@ impl MllpTls {
         };
         let directory = security.ca().parent();
         let directory = directory.expect("the CA's file is in the nodes' directory");
-        let (mut send, mut labs) = (Vec::new(), Vec::new());
+        let mut send = Vec::new();
+        let mut labs = Vec::new();
         for lab in LABS {
             let subject = Subject {
                 name: lab.to_owned(),

@@ -129,7 +129,8 @@ impl Messages {
             .collect();
         let mut by_interface = <[Vec<DemoMessage>; INTERFACES.len()]>::default();
         for number in 0..count {
-            let (place, index) = (number / INTERFACES.len(), number % INTERFACES.len());
+            let place = number / INTERFACES.len();
+            let index = number % INTERFACES.len();
             let is_incomplete = is_incomplete(index, place, story);
             let is_patients =
                 index == WARDS && story.is_some_and(|story| story.patient.contains(&place));

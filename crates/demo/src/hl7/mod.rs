@@ -173,7 +173,8 @@ fn leave(nodes: Nodes, console: Option<&Console>, output: Output) -> Result<()> 
         .map(u32::to_string)
         .collect::<Vec<_>>()
         .join(" ");
-    let (one, two) = (INTERFACES[0].0, INTERFACES[1].0);
+    let one = INTERFACES[0].0;
+    let two = INTERFACES[1].0;
     let directory = directory.display();
     let console = console.map_or_else(String::new, |console| {
         let login = console.token_file.as_ref();

@@ -58,7 +58,8 @@ impl Participants {
         messages: &Messages,
         events: &UnboundedSender<Event>,
     ) -> Result<Self> {
-        let (has_story, mllp) = (messages.have_story(), identities.mllp.as_ref());
+        let has_story = messages.have_story();
+        let mllp = identities.mllp.as_ref();
         let mut labs = <[Vec<Lab>; LABS.len()]>::default();
         for (lab, addresses) in labs.iter_mut().enumerate() {
             for index in 0..INTERFACES.len() {
@@ -70,7 +71,8 @@ impl Participants {
         let gateway = Gateway::start(gateway_config(&labs, has_story, mllp), &identities.gateway)
             .await
             .context("starting the gateway")?;
-        let (mut workers, stop_workers) = (JoinSet::new(), CancellationToken::new());
+        let mut workers = JoinSet::new();
+        let stop_workers = CancellationToken::new();
         for (stage, name) in DEMO_STAGES.iter().enumerate() {
             for (cluster, number) in identities.workers[stage].iter().zip(1..) {
                 let post = Post {

@@ -252,7 +252,8 @@ fn differences(place: &str, counts: &[(&str, u64, &str, u64)]) -> Vec<String> {
 
 impl Account {
     fn of(evidence: &Evidence<'_>, lab: usize, books: &Lab) -> Self {
-        let (state, fates) = (evidence.state, &evidence.seen.fates[lab]);
+        let state = evidence.state;
+        let fates = &evidence.seen.fates[lab];
         let mut skipped: BTreeMap<String, u64> = BTreeMap::new();
         for reason in fates.values().filter_map(|fate| fate.skipped) {
             let reason = reason.as_str_name().trim_start_matches("SKIP_REASON_");
@@ -358,7 +359,8 @@ fn disorder(filed: &[String], evidence: &Evidence<'_>) -> u64 {
     let places: HashMap<&str, usize> = places
         .map(|(place, message)| (message.control_id.as_str(), place))
         .collect();
-    let (mut late, mut furthest) = (0, HashMap::<Vec<u8>, usize>::new());
+    let mut late = 0;
+    let mut furthest = HashMap::<Vec<u8>, usize>::new();
     for place in filed.iter().filter_map(|id| places.get(id.as_str())) {
         let patient = if evidence.by_patient {
             messages[*place].patient()

@@ -46,7 +46,8 @@ pub async fn play(
     let identities = Identities::create(nodes, &cluster, &admin).await;
     let identities = identities.context("creating identities and granting their roles")?;
     let anonymous_refusal = introduce_security(nodes, screen).await?;
-    let (viewer, on_call) = (admin_of(&identities.viewer), admin_of(&identities.operator));
+    let viewer = admin_of(&identities.viewer);
+    let on_call = admin_of(&identities.operator);
     let hospital = identities.mllp.as_ref().map(|mllp| mllp.hospital.clone());
     let hospital = hospital.map(|settings| Connector::new(settings, Protocol::Mllp));
     let hospital = hospital.transpose()?;
@@ -199,7 +200,8 @@ async fn pass_on(mut watch: ordo_client::Watch, events: &UnboundedSender<Event>)
 
 /// Waits until every laboratory is done with everything; returns the interfaces as they are then.
 async fn settle(admin: &Admin) -> Result<Vec<Interface>> {
-    let (mut before, mut since) = (0, Instant::now());
+    let mut before = 0;
+    let mut since = Instant::now();
     loop {
         let interfaces = interfaces(admin).await?;
         let left: u64 = LABS.iter().map(|lab| behind(&interfaces, lab)).sum();

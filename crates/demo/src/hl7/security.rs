@@ -79,10 +79,8 @@ pub async fn revoke_a_worker(
     workers: &mut JoinSet<Result<()>>,
     screen: &Screen,
 ) -> Result<Revocation> {
-    let (name, start) = (
-        worker_name(REVOKED_STAGE, WORKERS_PER_STAGE),
-        Instant::now(),
-    );
+    let name = worker_name(REVOKED_STAGE, WORKERS_PER_STAGE);
+    let start = Instant::now();
     screen.note(&format!("$ ordo token revoke {name}"));
     let revoked = admin.revoke_token(&name).await;
     revoked.with_context(|| format!("revoking the token {name}"))?;
@@ -122,7 +120,8 @@ pub async fn read_a_dead_letter(
             let read = admin.get_dead_letter(interface, sequence, &dead_letter.destination);
             read.await.map(|dead_letter| dead_letter.payload.len())
         };
-        let (viewed, read) = (payload_bytes(viewer).await?, payload_bytes(reader).await?);
+        let viewed = payload_bytes(viewer).await?;
+        let read = payload_bytes(reader).await?;
         ensure!(
             viewed == 0 && read > 0,
             "of dead letter {interface} #{sequence}, the viewer got {viewed} payload bytes and the reader {read}"
@@ -147,7 +146,8 @@ pub async fn show_audit(
     read: Option<&Read>,
     screen: &Screen,
 ) -> Result<Vec<AuditLine>> {
-    let (mut lines, mut request) = (Vec::new(), ListAuditRowsRequest::default());
+    let mut lines = Vec::new();
+    let mut request = ListAuditRowsRequest::default();
     loop {
         let page = reader.audit_rows(request).await?;
         request.after_number = page.through_number;

@@ -61,7 +61,8 @@ impl Post {
             sleep(think(seed, self.stage, assignment)).await;
         }
         let stage_name = DEMO_STAGES[self.stage];
-        let (id, sequence) = (assignment.message_id(), assignment.sequence());
+        let id = assignment.message_id();
+        let sequence = assignment.sequence();
         let index = INTERFACES
             .iter()
             .position(|(name, _)| *name == assignment.interface());
@@ -103,10 +104,12 @@ impl Post {
 }
 
 fn start(post: &Arc<Post>, crash: &CancellationToken) -> Result<Worker> {
-    let (working, crash) = (Arc::clone(post), crash.clone());
+    let working = Arc::clone(post);
+    let crash = crash.clone();
     let builder = post.cluster.worker().name(&post.name);
     let builder = builder.stage(DEMO_STAGES[post.stage], move |assignment: Assignment| {
-        let (post, crash) = (Arc::clone(&working), crash.clone());
+        let post = Arc::clone(&working);
+        let crash = crash.clone();
         async move { post.process(&assignment, &crash).await }
     });
     builder

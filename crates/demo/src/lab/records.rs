@@ -219,8 +219,10 @@ impl Records {
         let nothing = Record::default();
         let record = self.interfaces.get(interface).unwrap_or(&nothing);
         let place: BTreeMap<&str, usize> = expected.iter().map(String::as_str).zip(0..).collect();
-        let (mut seen, mut unexpected, mut out_of_order, mut furthest) =
-            (BTreeSet::new(), Vec::new(), 0, None);
+        let mut seen = BTreeSet::new();
+        let mut unexpected = Vec::new();
+        let mut out_of_order = 0;
+        let mut furthest = None;
         for control_id in &record.filed {
             if !seen.insert(control_id.as_str()) {
                 continue;

@@ -83,13 +83,15 @@ async fn place(shop: &JsonClient, number: u64, order: &NewOrder) -> Result<()> {
                 "after its first item the order is {basket:?}"
             );
         }
-        let (path, count) = (format!("{path}/items/{article}"), json!(count));
+        let path = format!("{path}/items/{article}");
+        let count = json!(count);
         for _ in 0..times {
             let add = shop.insist::<()>(Method::PUT, &path, Some(&count));
             add.await?;
         }
     }
-    let (path, articles) = (format!("{path}/finish"), json!(order.items.len()));
+    let path = format!("{path}/finish");
+    let articles = json!(order.items.len());
     let mut sequences = Vec::new();
     for _ in 0..times {
         let finish = shop.insist::<u64>(Method::POST, &path, Some(&articles));

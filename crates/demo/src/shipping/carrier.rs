@@ -228,7 +228,8 @@ mod tests {
             day: Duration::from_secs(1),
             desk: Mutex::default(),
         };
-        let (first, second) = (Uuid::from_u128(1), Uuid::from_u128(2));
+        let first = Uuid::from_u128(1);
+        let second = Uuid::from_u128(2);
         assert!(office.book(first, first).is_err(), "the first one fails");
         assert_eq!(office.book(second, second).unwrap().0.number, 1);
         assert_eq!(office.book(first, first).unwrap().0.number, 2);

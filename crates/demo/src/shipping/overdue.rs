@@ -63,7 +63,8 @@ impl<'a> Staff<'a> {
     }
 
     async fn look_after(&self, dead_letter: DeadLetter) -> Result<()> {
-        let (sequence, origin) = (dead_letter.sequence, dead_letter.origin);
+        let sequence = dead_letter.sequence;
+        let origin = dead_letter.origin;
         let reason = dead_letter.reason.clone();
         let is_late = dead_letter.cause() == DeadLetterCause::Deadline;
         {

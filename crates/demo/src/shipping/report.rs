@@ -153,7 +153,8 @@ impl Findings {
 impl Report {
     /// Judges what was found.
     pub fn new(findings: Findings) -> Self {
-        let (mut rows, mut problems) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut problems = Vec::new();
         for order in &findings.orders {
             let row = findings.row(order);
             let wrong = findings.problems(order, &row).into_iter();
@@ -228,7 +229,8 @@ mod tests {
 
     /// What there is to find after a story with one order, which went well.
     fn findings() -> Findings {
-        let (order, notice) = (Uuid::from_u128(1), Uuid::from_u128(2));
+        let order = Uuid::from_u128(1);
+        let notice = Uuid::from_u128(2);
         let customer = Customer {
             name: "Ada Byron".to_owned(),
             email: "ada@example.com".to_owned(),

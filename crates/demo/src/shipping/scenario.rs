@@ -41,7 +41,8 @@ struct Story<'a> {
 
 /// Tells the story on nodes that are configured and not started. With `--serve` it has no end.
 pub async fn play(args: &Args, screen: &Arc<Screen>, nodes: &mut Nodes) -> Result<Report> {
-    let (day, addresses) = (args.day, nodes.addresses().join(","));
+    let day = args.day;
+    let addresses = nodes.addresses().join(",");
     let cluster = Cluster::connect(nodes.addresses())?;
     let leader = nodes.start_all(&cluster).await?;
     screen.note(&format!(
@@ -59,7 +60,8 @@ pub async fn play(args: &Args, screen: &Arc<Screen>, nodes: &mut Nodes) -> Resul
         Some(server) => server.clone(),
         None => mail::start_server().await?,
     };
-    let (mailer, consumer) = (Mailer::new(mail_server), cluster.consumer().start()?);
+    let mailer = Mailer::new(mail_server);
+    let consumer = cluster.consumer().start()?;
     let staff = Staff::new(admin(&cluster), &carrier, day, screen);
     let listener = TcpListener::bind(args.http).await;
     let listener = listener.with_context(|| format!("listening at {}", args.http))?;

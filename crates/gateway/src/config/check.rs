@@ -63,7 +63,8 @@ impl GatewayConfig {
             )
         }));
         for (i, send) in self.send.iter().enumerate() {
-            let (mut seen, mut open) = (std::collections::BTreeSet::new(), next[i].clone());
+            let mut seen = std::collections::BTreeSet::new();
+            let mut open = next[i].clone();
             while let Some(at) = open.pop() {
                 if seen.insert(at) {
                     open.extend(&next[at]);
@@ -193,7 +194,8 @@ impl GatewayConfig {
                 problems.push(Problem::new(key, found.to_string(), range));
             }
         };
-        let (inbound, outbound) = (&self.inbound, &self.outbound);
+        let inbound = &self.inbound;
+        let outbound = &self.outbound;
         number("inbound.connections", inbound.connections, &CONNECTIONS);
         for (i, send) in self.send.iter().enumerate() {
             number(

@@ -234,7 +234,8 @@ fn durations_and_sizes_may_have_units() {
         "#,
     )
     .unwrap();
-    let (inbound, outbound) = (config.inbound, config.outbound);
+    let inbound = config.inbound;
+    let outbound = config.outbound;
     assert_eq!(inbound.payload_bytes, 2 << 20);
     let times = [
         config.shutdown,

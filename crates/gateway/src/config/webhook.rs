@@ -339,10 +339,8 @@ impl GatewayConfig {
         }
         let content_type = &webhook.content_type;
         if !content_type.contains('/') || HeaderValue::from_str(content_type).is_err() {
-            let (found, allowed) = (
-                format!("{content_type:?}"),
-                "a media type, such as \"application/json\"",
-            );
+            let found = format!("{content_type:?}");
+            let allowed = "a media type, such as \"application/json\"";
             problems.push(Problem::new(key("content_type"), found, allowed));
         }
         const MS: &str = "a number of milliseconds";

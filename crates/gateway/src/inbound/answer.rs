@@ -244,7 +244,8 @@ impl<K: Sink> Inbound<K> {
         outcome: &Outcome,
         expected: Option<i64>,
     ) -> Option<Bytes> {
-        let (time, id) = (Hl7Time::now(), self.reply_ids.next());
+        let time = Hl7Time::now();
+        let id = self.reply_ids.next();
         let codes = self.messages.reply_codes;
         match self.addressed(payload) {
             Ok(message) if is_final(&message) && !asks_commit(&message, outcome.verdict()) => None,

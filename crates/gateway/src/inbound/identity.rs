@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn fields_that_may_differ_are_left_out_and_nothing_else() {
-        let (one, two) = (order("1", "x"), order("2345", "y"));
+        let one = order("1", "x");
+        let two = order("2345", "y");
         assert_eq!(known_by(&one, &[]), one.as_bytes());
         assert_ne!(known_by(&one, &["MSH-7"]), known_by(&two, &["MSH-7"]));
         let both = ["NTE-3", "MSH-7"];
@@ -126,7 +127,9 @@ mod tests {
             let known_by = canonical(text.as_bytes(), &message, &[]);
             message_id(identity, &message.msh(), &known_by).unwrap()
         };
-        let (one, later, other) = (order("1", "x"), order("2", "x"), order("1", "y"));
+        let one = order("1", "x");
+        let later = order("2", "x");
+        let other = order("1", "y");
         let of = Msh::scan(one.as_bytes()).unwrap().message_id().unwrap();
         assert_eq!(id(Identity::ControlId, &one), of);
         assert_eq!(id(Identity::ControlId, &later), of);

@@ -193,7 +193,8 @@ impl<K: Sink> Intake<K> {
             }
             vacant
         };
-        let (all, abort) = (Arc::clone(&self.in_flight), self.abort.clone());
+        let all = Arc::clone(&self.in_flight);
+        let abort = self.abort.clone();
         self.tasks.spawn(async move {
             let answered = tokio::select! {
                 biased;

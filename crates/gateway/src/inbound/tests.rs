@@ -113,7 +113,8 @@ impl Bench {
             requests: sender,
             capacity: Arc::clone(&capacity),
         };
-        let (tasks, abort) = (TaskTracker::new(), CancellationToken::new());
+        let tasks = TaskTracker::new();
+        let abort = CancellationToken::new();
         let inbound = Inbound {
             tls: None,
             denials: Denials::default(),

@@ -23,7 +23,8 @@ fn decode_pieces<'a>(
     pieces: impl IntoIterator<Item = &'a [u8]>,
 ) -> (Found, usize) {
     let mut buffer = BytesMut::new();
-    let (mut found, mut buffered_max) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut buffered_max = 0;
     for piece in pieces {
         buffer.extend_from_slice(piece);
         while let Some(next) = codec.decode(&mut buffer).map_err(frame_error).transpose() {
@@ -121,7 +122,8 @@ fn silence_ends_a_frame_whose_end_no_carriage_return_follows_and_no_other() {
         (b"", false),
         (b"\xef\xbb", false),
     ] {
-        let (mut codec, mut buffer) = (MllpCodec::new(LIMIT), BytesMut::from(bytes));
+        let mut codec = MllpCodec::new(LIMIT);
+        let mut buffer = BytesMut::from(bytes);
         assert_eq!(codec.decode(&mut buffer).unwrap(), None);
         assert_eq!(codec.awaits_silence(), ends, "{bytes:?}");
         let found = codec.after_silence(&mut buffer).unwrap();
@@ -137,7 +139,8 @@ fn silence_ends_a_frame_whose_end_no_carriage_return_follows_and_no_other() {
 
 #[test]
 fn silence_ends_text_that_no_frame_follows() {
-    let (mut codec, mut buffer) = (MllpCodec::new(LIMIT), BytesMut::from(&b"MSH|1\r"[..]));
+    let mut codec = MllpCodec::new(LIMIT);
+    let mut buffer = BytesMut::from(&b"MSH|1\r"[..]);
     assert_eq!(codec.decode(&mut buffer).unwrap(), None);
     assert!(codec.awaits_silence());
     let error = frame_error(codec.after_silence(&mut buffer).unwrap_err());
@@ -259,7 +262,8 @@ fn a_broken_frame_is_one_error_and_those_around_it_are_not_affected() {
 #[test]
 fn a_frame_within_a_frame_ends_the_first_one_and_is_read() {
     for (first, second) in [("", ""), ("\u{feff}", "\u{feff}")] {
-        let (mut codec, text) = (MllpCodec::new(LIMIT), format!("{second}MSH|two"));
+        let mut codec = MllpCodec::new(LIMIT);
+        let text = format!("{second}MSH|two");
         let bytes = format!("\x0b{first}MSH|one\r\x0b{text}\x1c\r\x0bthree\x1c\r");
         let (found, _) = decode_pieces(&mut codec, [bytes.as_bytes()]);
         let inside = FrameError::StartInsideFrame {
@@ -371,7 +375,8 @@ fn hostile() -> impl Strategy<Value = Vec<u8>> {
 }
 
 fn cut<'a>(bytes: &'a [u8], sizes: &[usize]) -> Vec<&'a [u8]> {
-    let (mut pieces, mut rest) = (Vec::new(), bytes);
+    let mut pieces = Vec::new();
+    let mut rest = bytes;
     for size in sizes {
         let (head, tail) = rest.split_at((*size).min(rest.len()));
         pieces.push(head);

@@ -33,7 +33,9 @@ fn messages() -> BTreeMap<String, Vec<u8>> {
 #[ignore = "needs the public HL7 samples in ORDO_TEST_DATA"]
 fn every_header_is_read_and_21_messages_are_new() {
     let messages = messages();
-    let (mut ids, mut conflicts, mut refused) = (BTreeSet::new(), 0, Vec::new());
+    let mut ids = BTreeSet::new();
+    let mut conflicts = 0;
+    let mut refused = Vec::new();
     for (name, bytes) in &messages {
         let msh = Msh::scan(bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
         let message_type = msh.message_type().to_string();
@@ -63,7 +65,8 @@ fn every_header_is_read_and_21_messages_are_new() {
 #[ignore = "needs the public HL7 samples in ORDO_TEST_DATA"]
 fn every_message_goes_through_a_frame_unchanged() {
     let messages = messages();
-    let (mut codec, mut wire) = (MllpCodec::default(), BytesMut::new());
+    let mut codec = MllpCodec::default();
+    let mut wire = BytesMut::new();
     for bytes in messages.values() {
         codec.encode(bytes, &mut wire).unwrap();
     }

@@ -168,7 +168,8 @@ impl Endpoint {
 
     /// Describes a response for the cluster. Of the endpoint's own text, only `ordo-reason` is included.
     pub(super) fn reason(&self, response: &Response) -> String {
-        let (address, status) = (self.address(), response.status);
+        let address = self.address();
+        let status = response.status;
         let name = status.canonical_reason().unwrap_or("(unknown status)");
         let reason = format!(
             "{address}: the endpoint responded {} {name}",
@@ -202,7 +203,8 @@ impl Endpoint {
     }
 
     fn request(&self, post: Post) -> Request<Full<Bytes>> {
-        let (keys, id) = (self.files.secrets.keys(), post.id.to_string());
+        let keys = self.files.secrets.keys();
+        let id = post.id.to_string();
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let timestamp = now.unwrap_or_default().as_secs();
         let mut map = post.headers;
@@ -249,7 +251,8 @@ impl Slot<'_> {
         may_begin: impl FnOnce() -> bool,
         give_up: impl Future<Output = &'static str>,
     ) -> Result<Response, Failure> {
-        let (endpoint, begin) = (self.endpoint, Instant::now());
+        let endpoint = self.endpoint;
+        let begin = Instant::now();
         // `give_up` comes first, so that a process that wakes after its deadline writes nothing more.
         let result = tokio::select! {
             biased;
@@ -269,7 +272,8 @@ impl Slot<'_> {
         post: Post,
         may_begin: impl FnOnce() -> bool,
     ) -> Result<Response, String> {
-        let (endpoint, wants_body) = (self.endpoint, post.wants_body);
+        let endpoint = self.endpoint;
+        let wants_body = post.wants_body;
         let mut connection = endpoint.connection().await?;
         if !may_begin() {
             endpoint.idle().push(connection);

@@ -254,7 +254,8 @@ impl Sender {
 
     async fn responded(&mut self, delivery: &Delivery, response: &Response) -> Answer {
         let endpoint = &self.to.endpoint;
-        let (address, status) = (endpoint.address(), response.status.as_u16());
+        let address = endpoint.address();
+        let status = response.status.as_u16();
         let meaning = endpoint.answer(response);
         if meaning != OnStatus::Unavailable && self.backoff.reset() {
             tracing::info!(
@@ -264,7 +265,8 @@ impl Sender {
             );
         }
         if meaning != OnStatus::Ack {
-            let (interface, destination) = (delivery.interface(), delivery.destination());
+            let interface = delivery.interface();
+            let destination = delivery.destination();
             tracing::warn!(
                 interface,
                 destination,
@@ -283,7 +285,8 @@ impl Sender {
         self.reply = (meaning != OnStatus::Ack).then(|| reply.clone());
         match meaning {
             OnStatus::Ack => {
-                let (status, reason) = (response.status, response.own_reason());
+                let status = response.status;
+                let reason = response.own_reason();
                 if reason.is_some() || !status.is_success() {
                     let text = reason.or(status.canonical_reason());
                     delivery.ack_with_reply(text.unwrap_or_default(), reply);
@@ -333,8 +336,10 @@ impl Sender {
     }
 
     fn failed(&mut self, delivery: &Delivery, Failure { reason, sent }: Failure) -> Answer {
-        let (interface, destination) = (delivery.interface(), delivery.destination());
-        let (sequence, after) = (delivery.sequence(), self.backoff.next());
+        let interface = delivery.interface();
+        let destination = delivery.destination();
+        let sequence = delivery.sequence();
+        let after = self.backoff.next();
         tracing::warn!(
             interface,
             destination,
@@ -405,7 +410,8 @@ impl Sender {
 }
 
 fn hold(delivery: &Delivery, reason: String) -> Answer {
-    let (interface, destination) = (delivery.interface(), delivery.destination());
+    let interface = delivery.interface();
+    let destination = delivery.destination();
     tracing::error!(
         interface,
         destination,

@@ -106,7 +106,8 @@ impl Stage {
         cluster: &Cluster,
         stop: &CancellationToken,
     ) -> Result<(), WorkError> {
-        let (stage, config) = (Arc::clone(self), &self.endpoint.config);
+        let stage = Arc::clone(self);
+        let config = &self.endpoint.config;
         let worker = cluster
             .worker()
             .name(NAME)
@@ -147,8 +148,10 @@ impl Stage {
 
     fn responded(&self, assignment: &Assignment, response: Response) -> Outcome {
         let endpoint = &self.endpoint;
-        let (meaning, reason) = (endpoint.meaning(&response), endpoint.reason(&response));
-        let (address, status) = (endpoint.address(), response.status.as_u16());
+        let meaning = endpoint.meaning(&response);
+        let reason = endpoint.reason(&response);
+        let address = endpoint.address();
+        let status = response.status.as_u16();
         if meaning != OnStatus::Ack {
             tracing::warn!(
                 ?assignment,

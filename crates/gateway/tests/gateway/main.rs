@@ -219,7 +219,8 @@ async fn a_repetition_that_may_differ_is_the_same_for_the_cluster() {
             .collect();
         let gateway = start(config, &node).await;
         let mut sender = connect(&gateway).await;
-        let (mut stream, mut known_by) = (None, Vec::new());
+        let mut stream = None;
+        let mut known_by = Vec::new();
         for order in &sent {
             sender.send(order.clone()).await.unwrap();
             let stream = match &mut stream {

@@ -67,7 +67,8 @@ impl Site {
         if !is_pinned {
             return (self.signed("gateway"), self.signed("partner"));
         }
-        let (gateway, partner) = (self.self_signed("gateway"), self.self_signed("partner"));
+        let gateway = self.self_signed("gateway");
+        let partner = self.self_signed("partner");
         (pinning(&gateway, &partner), pinning(&partner, &gateway))
     }
 }
@@ -186,7 +187,8 @@ async fn acknowledge_next(receiver: &mut Mllp) -> Bytes {
 #[tokio::test]
 async fn a_sender_is_verified_by_a_ca_or_a_fingerprint_and_others_are_refused_with_their_cause() {
     for (is_pinned, unknown) in [(false, "unknown_ca"), (true, "not_pinned")] {
-        let (site, mut node) = (Site::new(), Node::start().await);
+        let site = Site::new();
+        let mut node = Node::start().await;
         let (own, partner) = site.pair(is_pinned);
         let gateway = start(listening_with(own.clone()), &node).await;
         let mut sender = connect_tls(&gateway, &partner).await;
@@ -213,7 +215,9 @@ async fn a_sender_is_verified_by_a_ca_or_a_fingerprint_and_others_are_refused_wi
 
 #[tokio::test]
 async fn optional_mode_serves_and_counts_both_transports() {
-    let (site, mut node, mut stream) = (Site::new(), Node::start().await, None);
+    let site = Site::new();
+    let mut node = Node::start().await;
+    let mut stream = None;
     let (mut own, partner) = site.pair(false);
     own.mode = Mode::Optional;
     let gateway = start(listening_with(own), &node).await;
@@ -233,7 +237,8 @@ async fn optional_mode_serves_and_counts_both_transports() {
 
 #[tokio::test]
 async fn a_stalled_handshake_holds_a_slot_but_delays_nobody() {
-    let (site, mut node) = (Site::new(), Node::start().await);
+    let site = Site::new();
+    let mut node = Node::start().await;
     let (own, partner) = site.pair(false);
     let gateway = start(listening_with(own), &node).await;
     let mut stalled = TcpStream::connect(gateway.listening()[0]).await.unwrap();
@@ -248,7 +253,8 @@ async fn a_stalled_handshake_holds_a_slot_but_delays_nobody() {
 
 #[tokio::test]
 async fn new_files_are_used_and_bad_ones_are_reported_while_a_connection_stays_open() {
-    let (site, mut node) = (Site::new(), Node::start().await);
+    let site = Site::new();
+    let mut node = Node::start().await;
     let (own, partner) = site.pair(false);
     let gateway = start(listening_with(own), &node).await;
     let mut sender = connect_tls(&gateway, &partner).await;
@@ -270,7 +276,8 @@ async fn new_files_are_used_and_bad_ones_are_reported_while_a_connection_stays_o
 
 #[tokio::test]
 async fn the_pages_are_served_over_tls_and_the_state_directory_is_private() {
-    let (site, node) = (Site::new(), Node::start().await);
+    let site = Site::new();
+    let node = Node::start().await;
     let (own, partner) = site.pair(false);
     let config = GatewayConfig {
         http: Some(FREE),
@@ -288,7 +295,8 @@ async fn the_pages_are_served_over_tls_and_the_state_directory_is_private() {
 
 #[tokio::test]
 async fn an_expired_certificate_keeps_the_gateway_from_starting() {
-    let (site, node) = (Site::new(), Node::start().await);
+    let site = Site::new();
+    let node = Node::start().await;
     let past = SystemTime::now() - 2 * DAY..SystemTime::now() - DAY;
     let expired = site.authority.issue(&subject("old"), past).unwrap();
     let config = listening_with(site.presenting("old", &expired));
@@ -306,7 +314,8 @@ async fn an_expired_certificate_keeps_the_gateway_from_starting() {
 #[tokio::test]
 async fn a_receiver_is_verified_by_a_ca_or_a_fingerprint_and_may_close_without_close_notify() {
     for is_pinned in [false, true] {
-        let (site, mut node) = (Site::new(), Node::start().await);
+        let site = Site::new();
+        let mut node = Node::start().await;
         let (own, partner) = site.pair(is_pinned);
         let listener = TcpListener::bind(FREE).await.unwrap();
         let gateway = start(sending_with(&listener, own, None), &node).await;
@@ -393,7 +402,9 @@ async fn a_denied_message_waits_until_the_role_is_granted() {
 
 #[tokio::test]
 async fn both_directions_recover_when_a_revoked_token_is_replaced() {
-    let (site, mut node, lab) = (Site::new(), Node::start().await, lab().await);
+    let site = Site::new();
+    let mut node = Node::start().await;
+    let lab = lab().await;
     let [old, new] = [1, 2].map(|byte| Secret::from_random([byte; 32]));
     std::fs::write(site.path("token"), old.expose()).unwrap();
     let revoked = Failure::new(Reason::CredentialsRevoked, "the token was revoked");

@@ -68,10 +68,8 @@ fn versions_before_2_5_get_the_reason_in_msa_3_alone() {
 
 #[test]
 fn msh_15_decides_mode_and_condition() {
-    let (error, reject) = (
-        Outcome::Failed(refused("x")),
-        Outcome::Rejected(refused("x")),
-    );
+    let error = Outcome::Failed(refused("x"));
+    let reject = Outcome::Rejected(refused("x"));
     let table: [(&str, [Option<&str>; 3]); 7] = [
         ("", [Some("AA"), Some("AE"), Some("AR")]),
         ("\"\"", [Some("AA"), Some("AE"), Some("AR")]),

@@ -142,7 +142,8 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
         problems.push(no_quorum(&down));
     }
     for reported in &status.typed_problems {
-        let (kind, text) = (reported.kind(), &reported.text);
+        let kind = reported.kind();
+        let text = &reported.text;
         let is_about = |node: &&Member| node.node_id == reported.unreachable_node_id;
         // The leader reports a hold for the interfaces, with their number.
         if kind == Kind::RestoreHold || down.iter().any(is_about) {
@@ -317,10 +318,8 @@ fn too_few_voters(status: &Status) -> Option<Problem> {
         .to_owned();
     for learner in status.nodes.iter().filter(|it| !it.is_voter()) {
         let id = learner.node_id;
-        let (purpose, command) = (
-            format!("Make node {id} a voter"),
-            format!("ordo cluster promote {id}"),
-        );
+        let purpose = format!("Make node {id} a voter");
+        let command = format!("ordo cluster promote {id}");
         problem.commands.push(Remedy::new(&purpose, command));
     }
     Some(problem)

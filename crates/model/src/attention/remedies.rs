@@ -414,7 +414,8 @@ impl Commands<'_> {
 
     /// `ordo resolve` cannot take a name that looks like an option.
     fn retry(&self) -> Option<Remedy> {
-        let (sequence, turn) = (self.first.sequence, self.first.turn);
+        let sequence = self.first.sequence;
+        let turn = self.first.turn;
         let instance = instance::option(&self.first.instance);
         let rest = format!(" {sequence} retry --turn {turn}{instance}");
         (self.is_single && !self.first.interface.starts_with('-'))

@@ -61,7 +61,8 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
             ms => format!(" for {}", span(ms)),
         },
     };
-    let (stage, destination) = (&problem.stage, &problem.destination);
+    let stage = &problem.stage;
+    let destination = &problem.destination;
     let at_destination =
         |state: &str| format!("{who} {wait} for destination {destination}, {state}{lasting}");
     let in_stage = |state: &str| format!("{who} {wait} in stage {stage}, {state}{lasting}");

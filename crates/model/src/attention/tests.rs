@@ -281,7 +281,8 @@ fn a_reason_cannot_add_lines_or_performance_data() {
     let reason = format!("MSA|AE|1\nCRITICAL\x1b[2J{}", "é".repeat(500));
     let problem = found(ProblemKind::DestinationHeld, 1, &reason);
     let attention = attention(status(3, |_| {}), vec![problem]);
-    let (text, line) = (attention.text(), Check::from(&attention).line);
+    let text = attention.text();
+    let line = Check::from(&attention).line;
     assert!(
         !text.contains("\nCRITICAL") && !text.contains('\x1b'),
         "{text}"

@@ -223,7 +223,8 @@ fn remarks(message: &proto::Message, copy_of: u64, edited_for: &[String]) -> Str
             MessageStatus::Pending | MessageStatus::Ready => "waiting",
             _ => "not delivered",
         };
-        let (name, sequence) = (&resend.destination, resend.sequence);
+        let name = &resend.destination;
+        let sequence = resend.sequence;
         text += &format!(" (resent to {name} as #{sequence}: {result})");
     }
     text

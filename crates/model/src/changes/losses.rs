@@ -59,7 +59,8 @@ pub fn losses(interface: &Interface, new: &InterfaceConfig, options: &Options) -
         );
         add("keep_id_hours", true, text);
     }
-    let (from, to) = (old.dedup_messages, new.dedup_messages);
+    let from = old.dedup_messages;
+    let to = new.dedup_messages;
     if u64::from(to) < messages(interface).min(from.into()) {
         let text = format!(
             "dedup_messages {from} → {to} deletes the ids of all but the last {to} finished messages, so repeats of \

@@ -267,7 +267,8 @@ fn below_level_3_kept_payloads_go_when_destinations_move() {
 
 #[test]
 fn records_that_followed_the_payloads_are_shortened_with_them() {
-    let (file, options) = ("name,keep_payload\na,10d", Options::default());
+    let file = "name,keep_payload\na,10d";
+    let options = Options::default();
     let followed = report("name,keep_payload\na,30d", 5, file, &options);
     assert_eq!((followed.updated, followed.warnings.len()), (1, 2));
     let own = report(

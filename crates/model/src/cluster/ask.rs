@@ -23,7 +23,8 @@ pub async fn status(admin: &Admin, named: &[String], hash: bool) -> Result<Statu
 /// For each member that has not answered, waits until another node has had a response from it since, or has had none
 /// for some time. It may have stopped a moment ago, or only this machine may be unable to reach it.
 pub(super) async fn await_news_of_absent(admin: &Admin, answers: &mut Answers, hash: bool) {
-    let (began, mut waited_ms) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut waited_ms = 0;
     while waited_ms <= HEARD_MS_MAX {
         let nodes = answers.values().flatten().flat_map(|it| &it.nodes);
         let absent = nodes.filter(|it| !matches!(answers.get(&it.public_address), Some(Ok(_))));

@@ -60,7 +60,8 @@ pub struct CanStop {
 pub async fn can_stop(admin: &Admin, named: &[String], node_id: u64) -> Result<CanStop, CallError> {
     let began = Instant::now();
     let mut answers = ask::answers(admin, named, false).await?;
-    let (until, mut index) = (Instant::now() + CATCH_UP_WITHIN, None);
+    let until = Instant::now() + CATCH_UP_WITHIN;
+    let mut index = None;
     let mut asked = began;
     loop {
         let status = Status::new(named, answers.clone());
@@ -131,7 +132,9 @@ fn judge(status: &Status, answers: &Answers, node_id: u64, proof: Proof) -> CanS
     }
     let assessed = assess(leader, &own, Some(Change::Stop(node_id)), Some(proof));
     let votes = |id| entry(leader, id).is_some_and(|it| it.role() != NodeRole::Learner);
-    let (voters, quorum, healthy) = (assessed.voters, assessed.quorum(), assessed.healthy);
+    let voters = assessed.voters;
+    let quorum = assessed.quorum();
+    let healthy = assessed.healthy;
     let flaws = assessed.flaws.iter().filter(|it| votes(it.node_id));
     let problems = flaws.map(|it| one_line(&it.text).into_owned()).collect();
     // A leader of an older version does not say so, but its followers may.
@@ -155,7 +158,8 @@ fn judge(status: &Status, answers: &Answers, node_id: u64, proof: Proof) -> CanS
         );
         (StopVerdict::NotNow, why)
     } else {
-        let (nodes, index) = (nodes(healthy.iter().copied()), proof.index);
+        let nodes = nodes(healthy.iter().copied());
+        let index = proof.index;
         let why = format!(
             "a quorum ({nodes}) is healthy and has stored and applied the log through {index}"
         );

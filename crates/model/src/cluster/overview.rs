@@ -58,7 +58,8 @@ async fn ask<F: Future<Output = Answer>>(
     named: &[String],
     ask_one: impl Fn(String) -> F,
 ) -> Answers {
-    let (mut answers, mut pending) = (Answers::new(), BTreeSet::new());
+    let mut answers = Answers::new();
+    let mut pending = BTreeSet::new();
     let mut calls = FuturesUnordered::new();
     let mut wanted = named.to_vec();
     loop {

@@ -171,7 +171,8 @@ impl ClusterSecurity {
 
     /// The paragraphs below the table of nodes.
     pub fn paragraphs(&self, members: &[Member]) -> Vec<String> {
-        let (nodes, mut paragraphs) = (reports(members), Vec::new());
+        let nodes = reports(members);
+        let mut paragraphs = Vec::new();
         if !nodes.is_empty() {
             paragraphs.push(table(&nodes));
         }

@@ -130,7 +130,8 @@ impl Plan {
 
     /// Identifies the action, the instances, and the dead letters by their counts and bounds.
     pub fn id(&self) -> String {
-        let (action, group) = (self.action, &self.selection.filter.group);
+        let action = self.action;
+        let group = &self.selection.filter.group;
         instance::plan_id(self.summary.interfaces.iter().map(|it| {
             let bounds = (it.dead_letters, it.last_failed_at_ms);
             (
@@ -168,7 +169,8 @@ impl Plan {
     ) -> Outcome {
         // The keys are not needed, and each list of them would leave an audit row.
         let admin = &admin.clone().without_contents();
-        let (targets, is_unreachable) = (&self.summary.interfaces, &AtomicBool::new(false));
+        let targets = &self.summary.interfaces;
+        let is_unreachable = &AtomicBool::new(false);
         let mut results = stream::iter(0..targets.len().min(interfaces_max))
             .map(|at| self.run_on(admin, &targets[at], dry_run, is_unreachable))
             .buffered(INTERFACES_AT_ONCE);
@@ -209,7 +211,9 @@ impl Plan {
         dry_run: bool,
         is_unreachable: &AtomicBool,
     ) -> InterfaceOutcome {
-        let (mut effect, mut error, mut unknown) = (Effect::default(), String::new(), false);
+        let mut effect = Effect::default();
+        let mut error = String::new();
+        let mut unknown = false;
         let mut stages = Vec::new();
         loop {
             if is_unreachable.load(Ordering::Relaxed) {

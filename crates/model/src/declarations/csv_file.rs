@@ -79,11 +79,14 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) -> Vec<String> {
     let titles: Vec<_> = titles.map(|(offset, row)| (line_at(offset), row)).collect();
     let (offset, headings) = rows.next().expect("the header was found in these rows");
     let first = Header::new(headings, line_at(offset), reader);
-    let (mut sheet, mut later) = (Sheet::default(), None);
+    let mut sheet = Sheet::default();
+    let mut later = None;
     // The line after the previous row, if that is under the current header.
-    let (mut next_line, mut is_apart) = (None, false);
+    let mut next_line = None;
+    let mut is_apart = false;
     while let Some((offset, row)) = rows.next().filter(|_| !reader.is_finished()) {
-        let (line, header) = (line_at(offset), later.as_ref().unwrap_or(&first));
+        let line = line_at(offset);
+        let header = later.as_ref().unwrap_or(&first);
         let end = rows.peek().map_or(body.len(), |(next, _)| *next);
         let follows_gap = next_line.is_some_and(|next| line > next);
         next_line = Some(line + 1 + row.as_slice().matches('\n').count());
@@ -380,7 +383,8 @@ impl Header {
             reader.errors.add(line, &place, &text);
             return None;
         }
-        let (mut name, mut own) = ("", Vec::new());
+        let mut name = "";
+        let mut own = Vec::new();
         for (number, column, cell) in self.cells(row) {
             let text = cell.strip_prefix('\'').unwrap_or(cell);
             match column {

@@ -20,7 +20,8 @@ pub struct FileErrors(BTreeSet<(usize, String)>);
 impl FileErrors {
     /// Adds an error. `line` is 0 for the whole file; `place` names a column or a key, or is empty.
     pub(crate) fn add(&mut self, line: usize, place: &str, text: &str) {
-        let (place, text) = (cut(place, PLACE_CHARS_MAX), cut(text, TEXT_CHARS_MAX));
+        let place = cut(place, PLACE_CHARS_MAX);
+        let text = cut(text, TEXT_CHARS_MAX);
         let sentence = match (line, place.as_str()) {
             (0, _) => text,
             (_, "") => format!("line {line}: {text}"),

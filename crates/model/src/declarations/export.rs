@@ -146,7 +146,8 @@ fn body(config: &InterfaceConfig) -> String {
 
 fn parts<T: Part>(parts: &[T], settings: fn(&T) -> Vec<(&'static str, String)>) -> String {
     let items = parts.iter().map(|part| {
-        let (name, settings) = (literal(part.name()), settings(part));
+        let name = literal(part.name());
+        let settings = settings(part);
         let pairs = settings
             .iter()
             .map(|(key, text)| format!("{key} = {}", scalar(text)));

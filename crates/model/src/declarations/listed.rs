@@ -83,7 +83,8 @@ pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> Listed {
     let found = first
         .bytes()
         .find(|it| !table.has_header && SEPARATORS.contains(it));
-    let (named, lines) = (separator_in(first), Lines::of(&text));
+    let named = separator_in(first);
+    let lines = Lines::of(&text);
     let all = rows(&text, named.or(found).unwrap_or(b','));
     let all = all.skip(usize::from(named.is_some()));
     let all = all.map(|(offset, cells)| ListedRow {

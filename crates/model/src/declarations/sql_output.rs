@@ -104,7 +104,8 @@ fn without_header(lines: &[&str]) -> Vec<String> {
 }
 
 fn under_header(lines: &[&str], at: usize, errors: &mut FileErrors) -> Vec<String> {
-    let (header, rule) = (lines[at], lines[at + 1].trim_end());
+    let header = lines[at];
+    let rule = lines[at + 1].trim_end();
     let separator = rule
         .replace('+', "|")
         .chars()

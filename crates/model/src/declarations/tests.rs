@@ -160,7 +160,8 @@ fn an_interface_overrides_its_template() {
     let all = read(text.as_bytes(), Format::Toml, "lab/")
         .unwrap()
         .interfaces;
-    let (a, b) = (&all[0].config, &all[1].config);
+    let a = &all[0].config;
+    let b = &all[1].config;
     assert_eq!(
         (a.window, b.window, b.silence_ms),
         (20, 10, Some(1_800_000))
@@ -350,7 +351,8 @@ fn headings_may_have_any_case_and_columns_for_people_are_ignored() {
 fn an_omitted_setting_follows_one_that_it_may_not_be_below() {
     let text = "name,keep_payload,stages\na,30d,\"s,backoff_ms=2m\"\nb,1d,";
     let all = configs(text, Format::Csv);
-    let (a, b) = (&all[0].1, &all[1].1);
+    let a = &all[0].1;
+    let b = &all[1].1;
     assert_eq!(
         (
             a.keep_record_hours,

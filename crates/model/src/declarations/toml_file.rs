@@ -122,7 +122,9 @@ impl File<'_, '_> {
         &mut self,
         table: impl Iterator<Item = &'t (Spanned<String>, Node)>,
     ) -> Vec<Rc<Entry>> {
-        let (mut entries, mut own, mut line) = (Vec::new(), Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut own = Vec::new();
+        let mut line = 0;
         for (key, node) in table {
             line = self.line(key);
             match (key.get_ref().as_str(), node) {

@@ -116,7 +116,8 @@ impl HoldAction {
 impl HoldSelection {
     /// Reads the holds for a plan, without their keys. It fails if there are none, and changes nothing.
     pub async fn decidable(&self, admin: &Admin) -> Result<Holds, PlanError> {
-        let (id, admin) = (&self.problem_id, admin.clone().without_contents());
+        let id = &self.problem_id;
+        let admin = admin.clone().without_contents();
         let mut holds = self.read(&admin, HOLDS_MAX).await?;
         if !is_decidable(holds.problem.kind()) {
             return Err(PlanError::WrongKind(format!(
@@ -166,7 +167,8 @@ impl HoldPlan {
     /// The plan for what [`HoldSelection::decidable`] has read.
     pub fn new(holds: Holds, decision: HoldAction) -> Self {
         let by_interface = holds.held.chunk_by(|a, b| a.interface == b.interface);
-        let (interfaces, reasons) = (by_interface.count() as u64, holds.reasons());
+        let interfaces = by_interface.count() as u64;
+        let reasons = holds.reasons();
         let behind = holds.held.iter().map(|held| held.behind).sum();
         let plan_id = instance::plan_id(holds.held.iter().map(|it| {
             let hold = (it.sequence, &it.destination, it.turn, it.generation);
@@ -263,7 +265,8 @@ const fn effects(kind: ProblemKind, action: HoldAction) -> [&'static str; 3] {
 }
 
 async fn decide(admin: &Admin, hold: &PlannedHold, action: HoldAction) -> Result<(), CallError> {
-    let (interface, destination) = (hold.interface.clone(), hold.destination.clone());
+    let interface = hold.interface.clone();
+    let destination = hold.destination.clone();
     let admin = admin.clone().for_instance(&interface, &hold.instance);
     let decision = match action {
         HoldAction::Retry => Decision::Retry,

@@ -72,7 +72,8 @@ fn a_problem_selects_its_kind_at_its_place_and_only_the_turn_that_was_surveyed()
         (ProblemKind::KeysHeld, "", 2),
         (ProblemKind::KeysHeld, "lab", 3),
     ] {
-        let (selection, problem) = (HoldSelection::default(), problem(kind, destination));
+        let selection = HoldSelection::default();
+        let problem = problem(kind, destination);
         let is_selected = |place: &usize| selection.selects(&problem, &heads, &all[*place]);
         let selected: Vec<_> = (0..all.len()).filter(is_selected).collect();
         assert_eq!(selected, [expected], "{kind:?} {destination}");
@@ -131,7 +132,9 @@ fn a_command_selects_the_same_holds() {
 
 #[tokio::test]
 async fn a_stale_hold_is_named_and_the_rest_is_done_with_bounded_concurrency() {
-    let (open, most, done) = (&Cell::new(0), &Cell::new(0), AtomicU64::new(0));
+    let open = &Cell::new(0);
+    let most = &Cell::new(0);
+    let done = AtomicU64::new(0);
     let decide = |place| {
         open.set(open.get() + 1);
         most.set(most.get().max(open.get()));

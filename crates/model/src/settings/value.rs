@@ -105,7 +105,8 @@ pub(super) fn names_text(names: &[String]) -> String {
 pub(super) fn parts<T: Part>(text: &str) -> Result<Vec<T>, String> {
     let mut parts: Vec<T> = Vec::new();
     for group in text.split([';', '\n']) {
-        let (mut keys, mut ends_in_digit) = (Vec::new(), false);
+        let mut keys = Vec::new();
+        let mut ends_in_digit = false;
         let known = parts.len();
         for item in group.split(',') {
             if ends_in_digit && item.starts_with(|c: char| c.is_ascii_digit()) {

@@ -178,7 +178,8 @@ impl Gate {
 
     /// Finds the identity of a credential that is valid now.
     pub(super) fn authenticate(&self, credential: &Credential) -> Result<Identified, Failure> {
-        let (access, now) = (self.access(), self.now());
+        let access = self.access();
+        let now = self.now();
         let first_admins = if access.has_admin() {
             &[]
         } else {
@@ -331,7 +332,8 @@ impl Gate {
 
     /// Counts a refusal, or one that is only logged, and returns the response for the caller.
     pub(super) fn refuse(&self, caller: &Caller, failure: Failure, is_enforced: bool) -> Failure {
-        let (name, rpc) = (caller.name(), caller.rpc.name());
+        let name = caller.name();
+        let rpc = caller.rpc.name();
         self.metrics.access.refused(failure.reason, is_enforced);
         // The rows of the log-only mode are otherwise about calls that were served.
         let mark = if is_enforced && self.mode == AccessMode::Log {

@@ -76,7 +76,8 @@ impl Verifier {
             Verdict::Invalid => return Err(invalid("its signature is wrong")),
             Verdict::UnknownKey => return Err(invalid("no key of the provider has signed it")),
         }
-        let (claims, mut verified) = (Arc::new(claims), self.verified_by(&keys));
+        let claims = Arc::new(claims);
+        let mut verified = self.verified_by(&keys);
         if verified.tokens.len() >= VERIFIED_MAX {
             verified.tokens.clear();
         }

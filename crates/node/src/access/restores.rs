@@ -29,7 +29,8 @@ impl Restores {
 
     /// Takes both over from the state. Runs on the machine thread.
     pub(crate) fn follow(&self, state: &State) {
-        let (incarnation, held) = (state.incarnation().0, state.held_interfaces().any);
+        let incarnation = state.incarnation().0;
+        let held = state.held_interfaces().any;
         self.incarnation.store(incarnation, Ordering::Release);
         self.held_interfaces.store(held, Ordering::Release);
         self.metrics.incarnation.set(incarnation.into());

@@ -129,7 +129,8 @@ mod tests {
             streams_per_identity: 3,
             ..AccessConfig::default()
         });
-        let (a, b) = ("token:a".into(), "token:b".into());
+        let a = "token:a".into();
+        let b = "token:b".into();
         let refusal = |connection| usage.begin(&a, connection).err().map(|it| it.text);
         let mut open = vec![usage.begin(&a, 1), usage.begin(&a, 2)];
         assert!(refusal(3).is_some_and(|text| text.contains("2 connections")));

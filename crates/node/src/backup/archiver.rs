@@ -203,7 +203,8 @@ impl<'a> Archiver<'a> {
         else {
             return Ok(None);
         };
-        let (next, committed) = (end.next, self.log.committed().unwrap_or(0));
+        let next = end.next;
+        let committed = self.log.committed().unwrap_or(0);
         self.status.archived(next, end.gap);
         if self.preceded_at != Some(next) {
             self.succeeded();
@@ -229,7 +230,9 @@ impl<'a> Archiver<'a> {
             cursor.asked_after != asked_after,
         )
         .await?;
-        let (began, log, next) = (Instant::now(), self.log.clone(), cursor.next);
+        let began = Instant::now();
+        let log = self.log.clone();
+        let next = cursor.next;
         let end = (committed + 1).min(next + SEGMENT_ENTRIES_MAX);
         let bytes_max = self.status.config.archive_bytes.max(SEGMENT_BYTES);
         let upload = move |writer: Writer| async move {
@@ -386,7 +389,8 @@ pub(super) const fn gap_to_proto(gap: &Gap) -> ArchiveGap {
 }
 
 pub(super) fn entry_of(record: Record) -> Result<Entry, BackupError> {
-    let (index, data) = (record.index, record.into_payload());
+    let index = record.index;
+    let data = record.into_payload();
     let wall_time_ms = match decode_record(index, data.clone())?.payload {
         EntryPayload::Normal(entry) => ordo_wire::entry::wall_time_of(&entry.0).0,
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,

@@ -82,7 +82,8 @@ impl<'a> Checker<'a> {
         }
         loop {
             self.context.tick(TICK).await;
-            let (checks, backup) = (status.checks(), status.last_backup());
+            let checks = status.checks();
+            let backup = status.last_backup();
             let is_rare = Instant::now() >= rare_at;
             let mut has_succeeded = if checks {
                 self.check(is_rare).await
@@ -106,7 +107,8 @@ impl<'a> Checker<'a> {
             } else {
                 every.min(2 * backoff)
             };
-            let (until, knows_backup) = (Instant::now() + pause, status.checked_backup().is_some());
+            let until = Instant::now() + pause;
+            let knows_backup = status.checked_backup().is_some();
             // Another backup changes the result, so it is checked at once.
             while Instant::now() < until
                 && status.checks() == checks
@@ -120,12 +122,14 @@ impl<'a> Checker<'a> {
 
     /// Returns false if the repository could not be read.
     async fn check(&mut self, looks_for_fork: bool) -> bool {
-        let (began, now_ms) = (Instant::now(), (self.context.wall)());
+        let began = Instant::now();
+        let now_ms = (self.context.wall)();
         let (expected, before) = self.status.take_expected();
         let mut known = std::mem::take(&mut self.known);
         let check = move |writer: Writer| async move {
             let checked = known.check(writer.directory(), &expected, now_ms).await?;
-            let (directory, history) = (writer.directory(), writer.directory().history());
+            let directory = writer.directory();
+            let history = writer.directory().history();
             let fork = if looks_for_fork || history > 1 {
                 directory.last_fork().await?
             } else {
@@ -166,10 +170,8 @@ impl<'a> Checker<'a> {
 
     /// Says that the oldest restorable time is later than `backup.keep_for_ms` promises.
     fn unmet_retention(&self, checked: &Checked) -> Option<String> {
-        let (oldest, keep_for_ms) = (
-            checked.oldest.as_ref()?,
-            self.status.config.retention.keep_for_ms?,
-        );
+        let oldest = checked.oldest.as_ref()?;
+        let keep_for_ms = self.status.config.retention.keep_for_ms?;
         let promised_ms = (self.context.wall)().saturating_sub(keep_for_ms);
         (oldest.had_earlier && oldest.time_ms > promised_ms).then(|| {
             format!(

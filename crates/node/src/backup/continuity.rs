@@ -35,7 +35,8 @@ pub(super) async fn find(
         status.enter_history(&fork);
     }
     let history = status.history();
-    let (log, first) = (&context.cluster.log, context.cluster.log.bounds().first);
+    let log = &context.cluster.log;
+    let first = context.cluster.log.bounds().first;
     let find = move |writer| find_end(writer, first);
     let end = uploader.run(OPERATION_WITHIN, find).await?;
     let continuity = match end.reached.filter(|it| Some(*it) > log.committed()) {
@@ -47,7 +48,9 @@ pub(super) async fn find(
             _ => return Ok(None),
         },
         None => {
-            let (log, segment, backup) = (log.clone(), end.segment, end.backup);
+            let log = log.clone();
+            let segment = end.segment;
+            let backup = end.backup;
             let compare =
                 move |writer| async move { compare(&writer, &log, segment, backup).await };
             uploader.run(OPERATION_WITHIN, compare).await?

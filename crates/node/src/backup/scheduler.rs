@@ -115,7 +115,8 @@ impl<'a> Scheduler<'a> {
     }
 
     async fn back_up(&mut self) -> Result<(), BackupError> {
-        let (context, began) = (self.context, Instant::now());
+        let context = self.context;
+        let began = Instant::now();
         // The backup must reach past any gap, so this node first catches up with the leader.
         let index = context.forwarder().forward(Vec::new()).await;
         let index = index.map_err(|status| BackupError::not_forwarded(&status))?;
@@ -129,7 +130,8 @@ impl<'a> Scheduler<'a> {
             rate: NonZeroU64::new(self.status.config.rate_bytes),
             ..BackupOptions::default()
         };
-        let (progress, now_ms) = (options.progress.clone(), (context.wall)());
+        let progress = options.progress.clone();
+        let now_ms = (context.wall)();
         let upload = move |writer: Writer| async move {
             let info = snapshot.info();
             Ok(writer.backup(&mut snapshot, info, now_ms, &options).await?)
@@ -155,7 +157,8 @@ impl<'a> Scheduler<'a> {
     }
 
     async fn prune(&mut self) {
-        let (retention, now_ms) = (self.status.config.retention, (self.context.wall)());
+        let retention = self.status.config.retention;
+        let now_ms = (self.context.wall)();
         if retention == Retention::default() {
             return;
         }
@@ -168,7 +171,8 @@ impl<'a> Scheduler<'a> {
         };
         match self.uploader.run(PRUNE_WITHIN, prune).await {
             Ok(pruned) => {
-                let (backups, bytes) = (pruned.backups.len(), pruned.bytes);
+                let backups = pruned.backups.len();
+                let bytes = pruned.bytes;
                 tracing::info!(backups, bytes, "the repository was pruned");
             }
             Err(error) => {

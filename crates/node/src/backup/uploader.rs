@@ -84,7 +84,8 @@ impl Uploader {
             .writer
             .take()
             .filter(|it| it.directory().history() == history);
-        let (given, config) = (self.given.clone(), self.status.config.clone());
+        let given = self.given.clone();
+        let config = self.status.config.clone();
         let lasting = self.lasting.clone();
         let work = async move {
             let writer = match opened {
@@ -129,7 +130,8 @@ fn spawn_runtime(name: &str, niceness: i32) -> io::Result<(Handle, DropGuard)> {
     // The runtime is built on its thread: one cannot be dropped on an async thread, as it would be after an error.
     let (built, handle) = std::sync::mpsc::channel();
     let stop = CancellationToken::new();
-    let (stopped, thread_name) = (stop.clone().cancelled_owned(), name.to_owned());
+    let stopped = stop.clone().cancelled_owned();
+    let thread_name = name.to_owned();
     let run = move || {
         let runtime = Builder::new_current_thread()
             .enable_all()

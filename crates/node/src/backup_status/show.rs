@@ -112,7 +112,8 @@ impl BackupStatus {
     }
 
     pub(super) fn update_metrics(&self, state: &State) {
-        let (status, gauges) = (self.status(state), &self.metrics.backup);
+        let status = self.status(state);
+        let gauges = &self.metrics.backup;
         let age_seconds = match status.last_backup {
             Some(last) => last.age_ms / 1_000,
             None => self.started.elapsed().as_secs(),

@@ -30,7 +30,9 @@ pub(crate) struct Circumstances {
 
 /// The settings of a running node. It reads files.
 pub(crate) fn of(config: &Config, circumstances: &Circumstances) -> Vec<SharedSetting> {
-    let (limits, raft, access) = (&config.limits, &config.raft, &config.access);
+    let limits = &config.limits;
+    let raft = &config.raft;
+    let access = &config.access;
     let mut all = vec![
         setting("limits.connections", limits.connections),
         setting(
@@ -174,9 +176,8 @@ fn add_oidc(oidc: Option<&OidcConfig>, all: &mut Vec<SharedSetting>) {
 
 fn add_tls(config: &Config, members: &[u64], all: &mut Vec<SharedSetting>) {
     for port in Port::ALL {
-        let (tls, key) = (config.tls.of(port), |it| {
-            format!("tls.{}.{it}", port.name())
-        });
+        let tls = config.tls.of(port);
+        let key = |it| format!("tls.{}.{it}", port.name());
         all.push(setting(&key("mode"), tls.mode));
         if tls.mode == Mode::Off {
             continue;

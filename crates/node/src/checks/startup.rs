@@ -75,7 +75,8 @@ impl Running<'_> {
         }
         reasons.extend((more > 0).then(|| format!("{more} more")));
         let with = file.map_or_else(|| "its configuration".to_owned(), |it| format!("{it:?}"));
-        let (node_id, reasons) = (config.node_id, reasons.join("; "));
+        let node_id = config.node_id;
+        let reasons = reasons.join("; ");
         format!("node {node_id} would not come back after a restart with {with}: {reasons}")
     }
 
@@ -108,7 +109,8 @@ impl Running<'_> {
     }
 
     fn data_directory(&self, next: &Config) -> Option<String> {
-        let (directory, node_id) = (&next.data_dir, next.node_id);
+        let directory = &next.data_dir;
+        let node_id = next.node_id;
         match identity::read(directory) {
             Err(error) => Some(format!("data_dir is unusable: {error}")),
             Ok(Some((owner, ..))) if owner != node_id => Some(format!(
@@ -123,7 +125,8 @@ impl Running<'_> {
     }
 
     fn addresses(&self, next: &Config) -> impl Iterator<Item = String> {
-        let (now, member) = (self.config, self.member);
+        let now = self.config;
+        let member = self.member;
         let own_ports = [now.public.port(), now.peer.port(), now.http.port()];
         let ports = [
             (

@@ -83,7 +83,8 @@ impl AccessConfig {
             });
         let connections = table.number("connections_per_identity", 1..=1_000_000);
         let streams = table.number("streams_per_identity", 1..=2_000_000);
-        let (has_oidc, oidc) = (table.has("oidc"), table.table("oidc"));
+        let has_oidc = table.has("oidc");
+        let oidc = table.table("oidc");
         table.finish();
         let narrow = |number: u64| u32::try_from(number).expect("at most 2,000,000");
         let default = Self::default();

@@ -119,7 +119,8 @@ impl BackupConfig {
             problems.push(Problem::new("backup.archive_bytes", found, allowed));
         }
         if self.recipients_file.is_some() && !self.recipients.is_empty() {
-            let (found, allowed) = ("set together with backup.recipients", "one of the two");
+            let found = "set together with backup.recipients";
+            let allowed = "one of the two";
             problems.push(Problem::new("backup.recipients_file", found, allowed));
         }
         if self.unencrypted && self.has_keys() {

@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn the_smallest_limit_of_a_group_and_its_ancestors_counts() {
-        let (v1, v2) = ("cgroup cgroup rw,memory", "cgroup2 cgroup2 rw");
+        let v1 = "cgroup cgroup rw,memory";
+        let v2 = "cgroup2 cgroup2 rw";
         let files = [
             ("a/memory.max", "700"),
             ("a/b/memory.max", "max"),

@@ -382,7 +382,8 @@ impl Config {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for port in Port::ALL {
-            let (name, address) = (port.name(), self.address(port));
+            let name = port.name();
+            let address = self.address(port);
             if self.exposes_plaintext(port) {
                 warnings.push(format!(
                     "allow_plaintext is set, and the {name} port {address} accepts unencrypted connections from other \
@@ -490,7 +491,8 @@ impl Config {
 
 impl RaftTiming {
     fn check(&self, problems: &mut Vec<Problem>) {
-        let (min, max) = (self.election_ms_min, self.election_ms_max);
+        let min = self.election_ms_min;
+        let max = self.election_ms_max;
         if min < 3 * self.heartbeat_ms {
             let allowed = format!("at least 3 times raft.heartbeat_ms ({})", self.heartbeat_ms);
             problems.push(Problem::new(

@@ -74,7 +74,8 @@ impl PeerTable {
 fn peers(root: &mut Table<'_>) -> (Vec<PeerConfig>, BTreeMap<u64, String>) {
     let allowed = "tables with node_id (at least 1), peer (host:port) and public (host:port), and optionally \
                    certificate_name (a DNS name)";
-    let (mut peers, mut names) = (Vec::new(), BTreeMap::new());
+    let mut peers = Vec::new();
+    let mut names = BTreeMap::new();
     let Some(found) = root.value("peers") else {
         return (peers, names);
     };

@@ -56,7 +56,8 @@ impl Rebuilding {
     /// Removes the record once the node has applied a membership in which its new storage has the former role, or has
     /// joined another cluster.
     pub(crate) fn finish(&self, applied: &Membership) -> Result<(), IdentityError> {
-        let (node_id, storage_id) = (self.identity.node_id(), self.identity.storage_id());
+        let node_id = self.identity.node_id();
+        let storage_id = self.identity.storage_id();
         let mut record = self.lock();
         let (Some(begun), Some(cluster_id)) = (&*record, self.identity.cluster_id()) else {
             return Ok(());

@@ -174,7 +174,9 @@ impl Dispatcher {
         let Some((_, _, stage)) = staged(state, isolated.message) else {
             return false;
         };
-        let (mut count, mut busy, mut reserved) = (0, 0, false);
+        let mut count = 0;
+        let mut busy = 0;
+        let mut reserved = false;
         let mut best: Option<Candidate> = None;
         let serving = self.queues[queue].pools.serving(&isolated.interface);
         for (prefix, pool) in serving {

@@ -192,7 +192,8 @@ impl Loops {
         for interface in state.interfaces() {
             self.admission.learn(interface);
         }
-        let (dispatcher, releaser) = (Dispatcher::new(state, now), Releaser::new(state, now));
+        let dispatcher = Dispatcher::new(state, now);
+        let releaser = Releaser::new(state, now);
         self.leading = Some(Leading {
             dispatcher,
             releaser,

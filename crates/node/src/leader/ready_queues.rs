@@ -137,7 +137,8 @@ impl ReadyQueues {
     /// Adds a worker. With the first one that has its prefix comes a new line, in which interfaces have the places that
     /// they have in the others. Returns the number of interfaces looked at for that.
     pub(crate) fn join(&mut self, state: &State, prefix: &Arc<str>, session: SessionId) -> u64 {
-        let (queues, mut steps) = (&self.queues, 0);
+        let queues = &self.queues;
+        let mut steps = 0;
         self.pools.join(prefix, session, |prefix| {
             let served = state.interface_named(prefix).into_iter();
             let served = served.chain(state.interfaces_by_name(prefix));
@@ -332,7 +333,8 @@ impl ReadyQueues {
         interface: &Interface,
         mut after: Sequence,
     ) -> Taken {
-        let (id, mut taken) = (interface.id, Taken::default());
+        let id = interface.id;
+        let mut taken = Taken::default();
         let Some(queue) = self.queues.get_mut(&id) else {
             return taken;
         };

@@ -124,7 +124,8 @@ impl Releaser {
         let name = interface.destination_name(key.destination);
         let destination = interface.destination(key.destination);
         let counted = destination.map_or((0, 0), |there| (there.delivered, there.skipped));
-        let (queue, sent) = (self.queues.entry(key), &mut self.sent);
+        let queue = self.queues.entry(key);
+        let sent = &mut self.sent;
         queue.or_insert_with(|| {
             let sent_before = sent.remove(&key).unwrap_or_default();
             DeliveryQueue::new(key, name, counted, sent_before, now.instant)

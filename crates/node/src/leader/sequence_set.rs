@@ -116,7 +116,8 @@ mod tests {
 
     #[test]
     fn it_has_what_an_ordinary_set_has() {
-        let (mut set, mut ordinary) = (SequenceSet::default(), BTreeSet::new());
+        let mut set = SequenceSet::default();
+        let mut ordinary = BTreeSet::new();
         let mut number: u64 = 1;
         for _ in 0..10_000 {
             number = number

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn it_has_what_an_ordered_map_has_and_little_more() {
-        let (mut line, mut ordinary) = (ServiceOrder::default(), BTreeMap::new());
+        let mut line = ServiceOrder::default();
+        let mut ordinary = BTreeMap::new();
         let mut number: u64 = 1;
         for place in 1..9_400_u64 {
             let id = InterfaceId(Uuid::from_u128(place.into()));

@@ -162,7 +162,8 @@ impl World {
             instant: Instant::now(),
             cluster: ClusterTime(0),
         };
-        let (dispatcher, releaser) = (Dispatcher::new(&state, now), Releaser::new(&state, now));
+        let dispatcher = Dispatcher::new(&state, now);
+        let releaser = Releaser::new(&state, now);
         let mut world = Self {
             state,
             index: 0,
@@ -231,7 +232,8 @@ impl World {
         let replies = self
             .state
             .apply(&Production, self.index, entry, &mut effects);
-        let (dispatcher, releaser) = (&mut self.dispatcher, &mut self.releaser);
+        let dispatcher = &mut self.dispatcher;
+        let releaser = &mut self.releaser;
         for effect in &effects {
             follow_effect(dispatcher, releaser, &self.state, effect, self.now);
         }

@@ -274,11 +274,10 @@ impl Dispatcher {
         };
         worker.push = None;
         worker.frame.clear();
-        let (draining, holds_nothing) = (worker.draining, worker.holds.is_empty());
-        let (stages, prefix) = (
-            std::mem::take(&mut worker.stages),
-            Arc::clone(&worker.prefix),
-        );
+        let draining = worker.draining;
+        let holds_nothing = worker.holds.is_empty();
+        let stages = std::mem::take(&mut worker.stages);
+        let prefix = Arc::clone(&worker.prefix);
         self.unserve(session, stages, &prefix);
         if draining || holds_nothing {
             let held = self.held_by(session);

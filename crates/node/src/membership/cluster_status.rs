@@ -47,7 +47,8 @@ impl Membership {
         is_confirmed: bool,
         hash: Option<(u64, Vec<u8>)>,
     ) -> v1::GetClusterStatusResponse {
-        let (metrics, liveness) = (self.metrics(), &self.peers.liveness);
+        let metrics = self.metrics();
+        let liveness = &self.peers.liveness;
         let leads = self.leads(&metrics);
         let leader_confirmed = leads && is_confirmed;
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();

@@ -14,7 +14,8 @@ impl Membership {
     /// Identifies the node at each configured address. Returns them with the cluster's id: the one that an earlier
     /// attempt gave to some of them, or a new one for the highest feature level that all of them support.
     pub(super) async fn find_members(&self) -> Result<(BTreeMap<u64, Member>, Uuid), Failure> {
-        let (mut members, mut cluster_id) = (BTreeMap::new(), self.identity.cluster_id());
+        let mut members = BTreeMap::new();
+        let mut cluster_id = self.identity.cluster_id();
         // The lowest of the nodes' highest levels, and whose it is.
         let mut lowest = (SUPPORTED, self.own_id());
         for peer in &self.config.peers {

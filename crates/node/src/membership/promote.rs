@@ -43,10 +43,8 @@ impl Membership {
         }
         self.peers.levels.check(node_id).map_err(unsupported)?;
         self.peers.divergence.check(node_id).map_err(refused)?;
-        let (has, last) = (
-            matched(&metrics, node_id).unwrap_or(0),
-            metrics.last_log_index.unwrap_or(0),
-        );
+        let has = matched(&metrics, node_id).unwrap_or(0);
+        let last = metrics.last_log_index.unwrap_or(0);
         if has + CAUGHT_UP_ENTRIES < last {
             return Err(refused(format!(
                 "node {node_id} has not caught up: it has {has} of {last} log entries"

@@ -29,7 +29,8 @@ impl Membership {
         let answers = join_all(answers).await.into_iter();
         let obstacles: Vec<String> = answers.filter_map(Result::err).collect();
         if !obstacles.is_empty() {
-            let (previous, obstacles) = (previous.0, obstacles.join("; "));
+            let previous = previous.0;
+            let obstacles = obstacles.join("; ");
             return Err(refused(format!(
                 "the feature level stays {previous}: {obstacles}"
             )));

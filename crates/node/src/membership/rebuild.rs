@@ -33,7 +33,8 @@ impl Membership {
         request: &RebuildNodeRequest,
     ) -> Result<RebuildNodeResponse, Failure> {
         let alone = self.changing.lock().await;
-        let (metrics, node_id) = (self.settled().await?, request.node_id);
+        let metrics = self.settled().await?;
+        let node_id = request.node_id;
         let node = self.locate(&metrics, request).await?;
         let member = metrics.membership_config.get_node(&node_id);
         let (storage_id, record) = if node_id == self.own_id() {

@@ -40,7 +40,8 @@ impl ProblemMetrics {
                 ("kind", value(count.kind.as_str_name(), "PROBLEM_KIND_")),
                 ("severity", value(count.severity.as_str_name(), "SEVERITY_")),
             ];
-            let (problems, interfaces) = (gauge_of(count.problems), gauge_of(count.interfaces));
+            let problems = gauge_of(count.problems);
+            let interfaces = gauge_of(count.interfaces);
             self.problems.get_or_create(&labels).set(problems);
             self.interfaces.get_or_create(&labels).set(interfaces);
         }

@@ -81,7 +81,8 @@ fn encode(durations: &Durations, mut encoder: MetricEncoder<'_>) -> fmt::Result 
     let bounds = BUCKET_BOUNDS_MS.into_iter().map(seconds);
     let bounds = bounds.chain([f64::INFINITY]);
     let buckets: Vec<_> = bounds.zip(durations.buckets).collect();
-    let (sum, count) = (seconds(durations.sum_ms), durations.count());
+    let sum = seconds(durations.sum_ms);
+    let count = durations.count();
     encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
 }
 
@@ -96,7 +97,8 @@ mod tests {
 
     #[test]
     fn only_what_is_applied_after_the_lead_began_is_counted_and_only_once() {
-        let (metrics, mut state) = (Metrics::default(), Timings::default());
+        let metrics = Metrics::default();
+        let mut state = Timings::default();
         let record = |state: &mut Timings, ms| {
             state.delivery.record(ms);
             state.change_stage("check", |it| it.record(ms));

@@ -101,7 +101,8 @@ fn quantile_ms(durations: &Durations, quantile: f64) -> Option<f64> {
     }
     let mut lower = 0.0;
     for (upper, count) in BUCKET_BOUNDS_MS.into_iter().zip(durations.buckets) {
-        let (upper, count) = (upper as f64, count as f64);
+        let upper = upper as f64;
+        let count = count as f64;
         if rank <= count {
             return Some(lower + (upper - lower) * rank / count);
         }
@@ -124,7 +125,8 @@ mod tests {
 
     #[test]
     fn a_sample_has_the_rates_and_latencies_of_its_interval_alone() {
-        let (history, mut earlier) = (History::default(), at(1_000));
+        let history = History::default();
+        let mut earlier = at(1_000);
         earlier.accepted = 50;
         earlier.latency.record(60_000);
         let mut later = earlier;

@@ -227,7 +227,8 @@ impl Examination<'_> {
     }
 
     fn head_in_stage(&self, sequence: Sequence, slot: &Slot) -> Option<Finding> {
-        let (interface, view) = (self.interface, self.view);
+        let interface = self.interface;
+        let view = self.view;
         let since_ms = view.time_ms(slot.last_progress());
         let is_explained = interface.is_work_stopped() || interface.outage(slot.stage).is_some();
         if is_explained || self.ms_since(since_ms) < GRACE_MS {
@@ -308,7 +309,8 @@ impl Examination<'_> {
     }
 
     fn suspended_stages(&self) -> impl Iterator<Item = Finding> {
-        let (interface, waiting) = (self.interface, self.interface.window());
+        let interface = self.interface;
+        let waiting = self.interface.window();
         let is_blocking = waiting > 0 && !interface.is_work_stopped();
         let outages = interface.suspended_stages().filter_map(move |number| {
             let outage = interface.outage(number).filter(|_| is_blocking)?;
@@ -328,7 +330,8 @@ impl Examination<'_> {
         number: DestinationNumber,
         destination: &Destination,
     ) -> impl Iterator<Item = Finding> {
-        let (watermark, checkpoint) = (self.interface.watermark, destination.checkpoint);
+        let watermark = self.interface.watermark;
+        let checkpoint = destination.checkpoint;
         let waiting = watermark.0.saturating_sub(checkpoint.0);
         self.interface
             .holds_of_operators(destination)
@@ -445,7 +448,8 @@ impl Examination<'_> {
         destination: &Destination,
         waiting: u64,
     ) -> Option<Finding> {
-        let (interface, view) = (self.interface, self.view);
+        let interface = self.interface;
+        let view = self.view;
         let head = destination.checkpoint.next();
         let place = DeadLetterPlace::Destination(number);
         let due_ms = Head {
@@ -487,7 +491,8 @@ impl Examination<'_> {
     /// A full window or backlog. It has been full since the last message was accepted, so back-pressure that lets
     /// messages through is not a problem.
     fn full(&self) -> Option<Finding> {
-        let (interface, config) = (self.interface, &self.interface.config);
+        let interface = self.interface;
+        let config = &self.interface.config;
         let (kind, waiting) = if interface.backlog() >= config.backlog {
             (ProblemKind::BacklogFull, interface.backlog())
         } else if interface.window() >= u64::from(config.window) {
@@ -502,7 +507,8 @@ impl Examination<'_> {
 
     /// A sender that waits for a reason that has no kind of its own.
     fn refused_sender(&self) -> Option<Finding> {
-        let (interface, config) = (self.interface, &self.interface.config);
+        let interface = self.interface;
+        let config = &self.interface.config;
         let (reason, lasting) = self.view.admission?.of(interface.id)?.refusing()?;
         let is_halted = interface.dead_letters.len() as u64 > self.dead_letters_allowed;
         let state = match reason {
@@ -523,7 +529,8 @@ impl Examination<'_> {
     /// Adds held keys and the groups of dead letters. Parked messages count as waiting for their keys, and the
     /// dead letters that hold them are in no group, because only a decision about the key resolves them.
     fn add_dead_letters(&self, found: &mut Vec<Finding>) {
-        let (interface, first) = (self.interface, found.len());
+        let interface = self.interface;
+        let first = found.len();
         found.extend(interface.hold_scopes().map(|scope| {
             let holds = interface.holds(scope);
             let times = holds

@@ -39,7 +39,8 @@ impl Query {
 
     /// The matches among interfaces, which must be in order of their names, in the requested order.
     pub(crate) fn select<'a>(&self, rows: impl Iterator<Item = &'a Row>) -> Vec<&'a Row> {
-        let (sort, descending) = (self.request.sort(), self.request.descending);
+        let sort = self.request.sort();
+        let descending = self.request.descending;
         let matches = rows.filter(|row| self.matches(row)).zip(0..=u64::MAX);
         let keyed = matches.map(|(row, by_name)| {
             let key = match sort {
@@ -60,7 +61,8 @@ impl Query {
     }
 
     fn matches(&self, row: &Row) -> bool {
-        let (request, config) = (&self.request, &row.config);
+        let request = &self.request;
+        let config = &row.config;
         let part = request.contains.as_bytes();
         let has_part = || {
             let mut parts = row.name.as_bytes().windows(part.len());

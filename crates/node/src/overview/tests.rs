@@ -37,7 +37,8 @@ fn create_consumed(cluster: &mut TestState, name: &str, config: InterfaceConfig)
 fn answer(cluster: &mut TestState, name: &str, kind: AnswerKind) {
     let interface = cluster.state.interface(id(name)).expect("it was created");
     let destination = &interface.destinations[0];
-    let (epoch, sequence) = (destination.epoch, destination.checkpoint.next());
+    let epoch = destination.epoch;
+    let sequence = destination.checkpoint.next();
     cluster.done(Command::Answer(Answer {
         interface: id(name),
         destination: DESTINATION,
@@ -176,7 +177,8 @@ fn each_condition_has_its_kind() {
     cluster.create("idle", plain());
     create_consumed(&mut cluster, "in-flight", plain());
     create_consumed(&mut cluster, "retrying", plain());
-    let (after_ms, reason) = (60_000, "busy".to_owned());
+    let after_ms = 60_000;
+    let reason = "busy".to_owned();
     answer(
         &mut cluster,
         "retrying",
@@ -305,7 +307,8 @@ fn interfaces_are_filtered_and_sorted_with_equal_ones_by_name() {
         cluster.now_ms += 10_000;
     }
     cluster.create("x-ray", one_stage());
-    let (survey, problem_id) = (survey(&cluster), problems(&cluster).remove(0).id);
+    let survey = survey(&cluster);
+    let problem_id = problems(&cluster).remove(0).id;
     let names = |change: &dyn Fn(&mut v1::QueryInterfacesRequest)| {
         let mut request = v1::QueryInterfacesRequest::default();
         change(&mut request);

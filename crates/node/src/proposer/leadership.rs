@@ -224,11 +224,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_was_acknowledged_before_the_machine_was_suspended_is_worth_nothing_after() {
-        let (suspended_s, acked) = (
-            Arc::new(AtomicU64::new(7)),
-            Arc::new(Mutex::new(Instant::now())),
-        );
-        let (reported, at) = (Arc::clone(&suspended_s), Arc::clone(&acked));
+        let suspended_s = Arc::new(AtomicU64::new(7));
+        let acked = Arc::new(Mutex::new(Instant::now()));
+        let reported = Arc::clone(&suspended_s);
+        let at = Arc::clone(&acked);
         let clock = BootClock::new(move || Duration::from_secs(reported.load(Ordering::Relaxed)));
         let quorum = QuorumLease::new(clock);
         let age = move || Some(at.lock().unwrap_or_else(PoisonError::into_inner).elapsed());

@@ -471,7 +471,8 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             .commands
             .inc_by(entry.commands.len() as u64);
         let span = span_of(&entry);
-        let (data, commands) = (ordo_wire::entry::encode(&entry), entry.commands.len());
+        let data = ordo_wire::entry::encode(&entry);
+        let commands = entry.commands.len();
         drop(entry);
         let submitted = self.raft.submit(data, leader).await;
         self.in_flight_bytes += bytes;
@@ -490,7 +491,8 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
     }
 
     async fn complete(&mut self, sent: InFlightEntry, result: Result<Vec<Reply>, SubmitError>) {
-        let (run, failed) = (sent.run, result.is_err());
+        let run = sent.run;
+        let failed = result.is_err();
         self.answer(sent, result);
         if failed {
             self.begin_run(run);

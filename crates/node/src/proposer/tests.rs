@@ -147,7 +147,8 @@ async fn started() -> Node {
         Arc::default(),
         Arc::default(),
     );
-    let (raft, stop) = (Fake::default(), CancellationToken::new());
+    let raft = Fake::default();
+    let stop = CancellationToken::new();
     tokio::spawn(task.run(raft.clone(), raft.clone(), Driver::Tasks, stop.clone()));
     let leader = openraft::vote::RaftLeaderId::new(3, 1);
     Node {
@@ -242,7 +243,8 @@ async fn what_is_on_its_way_takes_capacity_whether_or_not_anybody_waits_for_it()
             .propose_ingest(vec![command(n)], permits, run)
             .unwrap()
     };
-    let (left, stays) = (propose(1), propose(2));
+    let left = propose(1);
+    let stays = propose(2);
     drop(left);
     assert_eq!(admission.bytes(), 20, "while it waits");
     let (entry, sender) = node.raft.next().await;

@@ -42,7 +42,8 @@ pub(crate) struct WallTimes {
 impl WallSteps {
     /// Reads the clock. Every time that goes into an entry must be read here.
     pub(super) fn read(&mut self, clock: impl FnOnce() -> u64) -> u64 {
-        let (wall_ms, at) = (clock(), Instant::now());
+        let wall_ms = clock();
+        let at = Instant::now();
         self.began.get_or_insert(at);
         match self.stretches.last_mut() {
             Some(last) if last.shift_ms(wall_ms, at).unsigned_abs() <= CLOCK_TOLERANCE_MS => {
@@ -126,7 +127,8 @@ mod tests {
 
     impl Leader {
         fn new(offset: i64) -> Self {
-            let (mut steps, wall_ms) = (WallSteps::default(), at(offset).0);
+            let mut steps = WallSteps::default();
+            let wall_ms = at(offset).0;
             steps.read(|| wall_ms);
             Self { steps, wall_ms }
         }

@@ -192,7 +192,8 @@ impl Peers {
 
     /// Storage id of the node that serves clients at `address`, in plaintext and without credentials.
     pub(crate) async fn storage_at(&self, address: &str) -> Result<Uuid, Status> {
-        let (plain, there) = (Arc::clone(&self.dialer.plain), address.to_owned());
+        let plain = Arc::clone(&self.dialer.plain);
+        let there = address.to_owned();
         let mut client = AdminServiceClient::new(lazy(address, move |_| plain.dial(&there))?);
         let call = client.get_cluster_status(Request::new(GetClusterStatusRequest::default()));
         let response = within(CALL_TIMEOUT, call).await?.into_inner();
@@ -241,9 +242,13 @@ fn channel(
     address: &str,
     elsewhere: Option<&String>,
 ) -> Result<Channel, Status> {
-    let (dialer, first, elsewhere) = (Arc::clone(dialer), address.to_owned(), elsewhere.cloned());
+    let dialer = Arc::clone(dialer);
+    let first = address.to_owned();
+    let elsewhere = elsewhere.cloned();
     lazy(address, move |limit| {
-        let (dialer, first, elsewhere) = (Arc::clone(&dialer), first.clone(), elsewhere.clone());
+        let dialer = Arc::clone(&dialer);
+        let first = first.clone();
+        let elsewhere = elsewhere.clone();
         Box::pin(async move {
             let place = match elsewhere {
                 Some(there) => find(&dialer, node_id, [first, there], limit * 2 / 5).await?,

@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn only_requests_of_this_leader_that_were_sent_late_enough_count_in_every_set_of_voters() {
-        let (leader, earlier_leader) = (LeaderId::new(5, 1), LeaderId::new(4, 1));
+        let leader = LeaderId::new(5, 1);
+        let earlier_leader = LeaderId::new(4, 1);
         let before = Instant::now();
         let at = before + Duration::from_millis(1);
         let old = [BTreeSet::from([1, 2, 3])];

@@ -27,7 +27,8 @@ impl RaftConsensus {
     /// Wraps a running Raft.
     #[must_use]
     pub fn new(raft: Raft) -> Self {
-        let (server, data) = (raft.server_metrics(), raft.data_metrics());
+        let server = raft.server_metrics();
+        let data = raft.data_metrics();
         Self { raft, server, data }
     }
 }
@@ -73,7 +74,8 @@ impl Replicate for RaftConsensus {
     }
 
     fn quorum_lease(&self) -> (Duration, QuorumAge) {
-        let (data, server) = (self.data.clone(), self.server.clone());
+        let data = self.data.clone();
+        let server = self.server.clone();
         // openraft accepts proposals for the longest election time-out after a quorum's acknowledgement.
         let lease = Duration::from_millis(self.raft.config().election_timeout_max);
         let age = move || {

@@ -119,7 +119,8 @@ impl From<LogPosition> for RecallResponse {
 
 impl fmt::Display for LogPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (index, LeaderId { term, node_id }) = (self.index, self.vote);
+        let index = self.index;
+        let LeaderId { term, node_id } = self.vote;
         match index {
             0 => write!(f, "a vote for node {node_id} in term {term}"),
             _ => write!(

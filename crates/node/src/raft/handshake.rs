@@ -138,7 +138,9 @@ pub(crate) fn check(metadata: &MetadataMap, identity: &Identity) -> Result<NodeN
             || Status::unauthenticated(format!("the metadata {key} is not node/storage id"));
         text(key)?.parse::<NodeName>().map_err(|()| malformed())
     };
-    let (from, to, own) = (name(FROM)?, name(TO)?, NodeName::of(identity));
+    let from = name(FROM)?;
+    let to = name(TO)?;
+    let own = NodeName::of(identity);
     let Some(cluster) = identity.cluster_id() else {
         return Err(refused(format!(
             "node {own} is not a member of a cluster yet"
@@ -336,7 +338,8 @@ mod tests {
         };
         let check =
             |from, request: &Request<()>| check_candidate(from, request.metadata(), &membership);
-        let (stranger, member) = (Request::new(()), as_member(Request::new(())));
+        let stranger = Request::new(());
+        let member = as_member(Request::new(()));
         assert!(check(name(1, 11), &stranger).is_ok());
         assert!(check(name(1, 12), &stranger).is_err());
         assert!(

@@ -187,7 +187,8 @@ mod tests {
     fn a_node_that_was_rolled_back_gets_neither_the_raise_nor_heartbeats_of_the_leader_that_has_it()
     {
         let levels = Levels::new(Arc::default());
-        let (leader, later) = (LeaderId::new(5, 1), LeaderId::new(7, 1));
+        let leader = LeaderId::new(5, 1);
+        let later = LeaderId::new(7, 1);
         levels.learn(2, 2);
         assert_eq!(levels.check_entries(2, 2, &request(5, 2)), Ok(()));
         assert_eq!(levels.check_follower(2, leader), Ok(()));

@@ -167,13 +167,15 @@ impl Liveness {
 
     /// Records an observation, and updates the stall timers of replication, commits and apply.
     pub(crate) fn observe(&self, mut seen: Observation) {
-        let (state, now) = (&mut *self.lock(), Instant::now());
+        let state = &mut *self.lock();
+        let now = Instant::now();
         // A leader whose disk hangs cannot save its successor's vote, so openraft keeps reporting it as the leader.
         // That report is ignored once a probe shows that a peer follows a later leader.
         seen.leads &= state.later_leader(seen.vote).is_none();
         let continues = seen.leads && state.own.leads && seen.vote == state.own.vote;
         let last = seen.last_log_id.map_or(0, |id| id.index);
-        let (committed, applied) = (seen.committed_index, seen.applied_index);
+        let committed = seen.committed_index;
+        let applied = seen.applied_index;
         state.links.retain(|id, _| seen.others.contains_key(id));
         for (node_id, stored) in &seen.others {
             let link = state.links.entry(*node_id).or_default();

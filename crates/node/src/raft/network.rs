@@ -275,7 +275,8 @@ impl PeerLink {
         // All requests of one stream are of one leader in one term.
         let vote = first.vote.leader_id;
         let mut client = self.client(self.purpose)?;
-        let (node_id, levels) = (self.to.node_id, self.peers.levels.clone());
+        let node_id = self.to.node_id;
+        let levels = self.peers.levels.clone();
         let supported = match self.purpose {
             Purpose::Heartbeat => levels.check_follower(node_id, vote).map(|()| SUPPORTED),
             _ => Ok(self.ask_level(&mut client).await?),
@@ -287,7 +288,8 @@ impl PeerLink {
         let follower = batching.follower(node_id);
         let requests = {
             let batches = Box::pin(Arc::clone(&follower).batches(input));
-            let (log, cut) = (self.log.clone(), self.peers.cut.clone());
+            let log = self.log.clone();
+            let cut = self.peers.cut.clone();
             stream::once(async { first })
                 .chain(LateCommits::stream(
                     batches,
@@ -389,7 +391,8 @@ where
                 None => self.input.next().await,
                 Some((_, due)) => timeout_at(*due, self.input.next()).await.ok().flatten(),
             };
-            let (now, later) = (Instant::now(), self.later.take());
+            let now = Instant::now();
+            let later = self.later.take();
             let due = later.as_ref().map_or(now + COMMIT_WAIT, |(_, due)| *due);
             match next {
                 Some(request) if request.entries.is_empty() => self.later = Some((request, due)),
@@ -573,10 +576,8 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.peers.liveness.election_begins(rpc.vote.leader_id);
-        let (mut client, request) = (
-            self.client(Purpose::Heartbeat)?,
-            self.candidacy(convert::vote_request_to_proto(&rpc))?,
-        );
+        let mut client = self.client(Purpose::Heartbeat)?;
+        let request = self.candidacy(convert::vote_request_to_proto(&rpc))?;
         let answer = self
             .deadline(Call::Vote)
             .run(client.vote(request))
@@ -601,7 +602,8 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             vote: Some(convert::vote_to_proto(&rpc.vote)),
             last_log_id: rpc.last_log_id.as_ref().map(convert::log_id_to_proto),
         };
-        let (mut client, request) = (self.client(Purpose::Heartbeat)?, self.candidacy(request)?);
+        let mut client = self.client(Purpose::Heartbeat)?;
+        let request = self.candidacy(request)?;
         let answer = self
             .deadline(Call::PreVote)
             .run(client.pre_vote(request))
@@ -635,7 +637,8 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         if self.peers.liveness.commit_wait() >= STALLED_AFTER / 2 {
             request.last_log_id = None;
         }
-        let (mut client, request) = (self.client(Purpose::Heartbeat)?, self.request(request)?);
+        let mut client = self.client(Purpose::Heartbeat)?;
+        let request = self.request(request)?;
         let call = client.transfer_leader(request);
         let answer = self
             .deadline(Call::Vote)
@@ -671,7 +674,8 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             let opened = opened
                 .await
                 .map_err(|_| snapshot::silent("receiver", silence));
-            let (liveness, node_id) = (&self.peers.liveness, self.to.node_id);
+            let liveness = &self.peers.liveness;
+            let node_id = self.to.node_id;
             let opened = opened??;
             process_id = process_of(opened.metadata());
             let answers = opened.into_inner().inspect(|answer| {
@@ -720,7 +724,8 @@ mod tests {
         let context = node.context();
         let metrics = context.raft.metrics().borrow_watched().clone();
         let member = metrics.membership_config.get_node(&(3 - leader)).unwrap();
-        let (peers, store) = (context.peers.clone(), context.store.clone());
+        let peers = context.peers.clone();
+        let store = context.store.clone();
         let network = PeerNetwork::new(peers, node.log.clone(), store, &context.config.raft);
         let link = network.link(3 - leader, member, Purpose::Log);
 

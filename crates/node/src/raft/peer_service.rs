@@ -79,7 +79,8 @@ impl PeerService {
         resources: Arc<ClusterResources>,
         hand_over: HandOver,
     ) -> PeerServiceServer<Self> {
-        let (raft, peers) = (forwarder.raft.clone(), forwarder.peers.clone());
+        let raft = forwarder.raft.clone();
+        let peers = forwarder.peers.clone();
         PeerServiceServer::new(Self {
             forwarder,
             succession: Succession::new(raft.clone(), Arc::clone(&peers.liveness)),

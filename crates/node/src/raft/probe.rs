@@ -11,7 +11,9 @@ use tonic::{Code, Status};
 
 /// Not zeros, which a tunnel might compress into a small packet.
 static PADDING: [u8; LARGE_BYTES] = {
-    let (mut padding, mut at, mut state) = ([0; LARGE_BYTES], 0, 1_u32);
+    let mut padding = [0; LARGE_BYTES];
+    let mut at = 0;
+    let mut state = 1_u32;
     while at < LARGE_BYTES {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
         padding[at] = (state >> 24) as u8;

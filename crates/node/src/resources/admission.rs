@@ -309,7 +309,8 @@ impl Admission {
     /// Returns true if an interface would take one more message now. It reserves nothing.
     pub(crate) fn accepts(&self, id: InterfaceId) -> bool {
         self.of(id).is_some_and(|view| {
-            let (config, in_flight) = (view.config(), view.in_flight.load(Ordering::Acquire));
+            let config = view.config();
+            let in_flight = view.in_flight.load(Ordering::Acquire);
             view.quarantined().is_none()
                 && self.refusal(&view, &config).is_none()
                 && view.fits(1, &config, in_flight).1.is_none()
@@ -352,7 +353,8 @@ impl Admission {
 
     /// Refuses an interface before others when the node is near a limit and the interface holds too much.
     fn holds_most(&self, view: &InterfaceView) -> Option<Transient> {
-        let (held, held_max) = (view.held(), self.held_max.load(Ordering::Relaxed));
+        let held = view.held();
+        let held_max = self.held_max.load(Ordering::Relaxed);
         (held > held_max).then(|| {
             node_full(format!(
                 "interface {:?} has {held} undelivered messages; while the node is near its memory or disk limit, \
@@ -412,7 +414,8 @@ impl InterfaceView {
 
     /// Messages that some destination is not done with, including those still on their way into the log, and dead letters.
     fn held(&self) -> u64 {
-        let (last, finished) = (&self.last, &self.finished);
+        let last = &self.last;
+        let finished = &self.finished;
         let undelivered = last.load(Ordering::Acquire);
         let undelivered = undelivered.saturating_sub(finished.load(Ordering::Acquire));
         undelivered

@@ -65,7 +65,9 @@ pub(crate) async fn watch(
         let before = (written.len() > QUIET_INTERVALS).then(|| written.pop_front());
         let is_quiet =
             (before.flatten()).is_some_and(|then| log.written_bytes() - then < QUIET_BYTES);
-        let (config, store, log) = (Arc::clone(&config), store.clone(), log.clone());
+        let config = Arc::clone(&config);
+        let store = store.clone();
+        let log = log.clone();
         let space = spawn_blocking(move || measure(&config, &store, &log));
         let space = space.await.ok().and_then(Result::ok);
         if let Some(space) = space {
@@ -87,7 +89,8 @@ fn measure(config: &Config, store: &StateStore, log: &Log) -> std::io::Result<Sp
     if !space.is_short() || space.store.backup_bytes == 0 {
         return Ok(space);
     }
-    let (backups, bytes) = (store.release_pinned(), space.store.backup_bytes);
+    let backups = store.release_pinned();
+    let bytes = space.store.backup_bytes;
     tracing::warn!(
         backups,
         bytes,
@@ -135,7 +138,8 @@ mod tests {
     fn how_much_is_left_is_known_near_a_limit() {
         let config = Config::local(1, std::path::PathBuf::from("none"));
         let limits = &config.limits;
-        let (most, floor) = (limits.memory_bytes, limits.disk_free_bytes);
+        let most = limits.memory_bytes;
+        let floor = limits.disk_free_bytes;
         let left = |memory, free| left(limits, Some(memory), Some((free - floor, floor)));
         assert_eq!(left(near(most), floor * 2), None);
         let middle = near(most) + (most - near(most)) / 2;

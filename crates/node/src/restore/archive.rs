@@ -124,7 +124,8 @@ pub(super) async fn load(
     watch: &Watch,
 ) -> Result<(), RestoreError> {
     install_backup(replica, reader, plan, directory, watch).await?;
-    let (mut log, last) = (reader.log(plan), last_index(plan));
+    let mut log = reader.log(plan);
+    let last = last_index(plan);
     while let Some(archived) = watch.until_stopped(log.next()).await?? {
         let index = archived.last().map_or(0, |entry| entry.index);
         let entries = archived.into_iter();
@@ -145,7 +146,8 @@ async fn install_backup(
     directory: &Path,
     watch: &Watch,
 ) -> Result<(), RestoreError> {
-    let (manifest, progress) = (&plan.manifest, Progress::default());
+    let manifest = &plan.manifest;
+    let progress = Progress::default();
     let source = directory.join("download");
     watch.enter(Phase::Downloading(progress.clone()))?;
     std::fs::create_dir(&source).map_err(IdentityError::io("create", &source))?;

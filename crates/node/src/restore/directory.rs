@@ -117,7 +117,8 @@ impl Directory {
 
     /// Returns a warning if the node's user may be unable to use the new files.
     pub(super) fn owner_warning(&self) -> Result<Option<String>, RestoreError> {
-        let (path, user) = (&self.path, geteuid().as_raw());
+        let path = &self.path;
+        let user = geteuid().as_raw();
         let owner = fs::metadata(path).map_err(IdentityError::io("read", path))?;
         let is_doubtful = owner.uid() != user || (user == 0 && self.building == Some(RESTORING));
         Ok((is_doubtful && self.new_owner()?.is_none()).then(|| {

@@ -208,7 +208,8 @@ impl<'a> NewCluster<'a> {
         let known = restores.iter().map(|it| it.incarnation).collect();
         let incarnation = self.choose(known, origin.cluster_id, repository).await?;
 
-        let (now, node_id) = (self.now(), self.config.node_id);
+        let now = self.now();
+        let node_id = self.config.node_id;
         let term = old.leader_id.term.max(origin.voted_term) + 1;
         let level = FeatureLevel::LATEST;
         let restore = Restore {
@@ -344,7 +345,8 @@ impl<'a> NewCluster<'a> {
             }
         };
         Log::create_after(disk, options, branched.last).map_err(RestoreError::storage)?;
-        let (node_id, storage_id) = (self.config.node_id, self.member.storage_id);
+        let node_id = self.config.node_id;
+        let storage_id = self.member.storage_id;
         identity::write(building, node_id, storage_id, Some(self.cluster_id))?;
         self.wait_out(branched.incarnation).await;
         self.warn(directory.owner_warning()?);

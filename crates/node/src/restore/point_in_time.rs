@@ -74,7 +74,8 @@ async fn past_step(
     let Some(place) = entries.iter().position(|it| it.wall_time_ms > until_ms) else {
         return Ok(None);
     };
-    let (kept, late) = (&entries[..place], &entries[place]);
+    let kept = &entries[..place];
+    let late = &entries[place];
     let kept_ms = kept.iter().map(|it| it.wall_time_ms);
     let kept_ms = kept_ms.chain(before.iter().map(|it| it.latest_ms));
     let kept_ms = kept_ms.fold(plan.manifest.snapshot.wall_time_ms, u64::max);

@@ -14,7 +14,8 @@ pub(super) async fn check(
     dialer: &Arc<PeerDialer>,
     stopped: &Opened,
 ) -> Result<Vec<String>, RestoreError> {
-    let (own, membership) = (&stopped.node, &stopped.membership);
+    let own = &stopped.node;
+    let membership = &stopped.membership;
     let others = membership.nodes().filter(|(id, _)| **id != own.node_id);
     let asked = others.map(|(node_id, member)| async move {
         let found = identify(dialer, *node_id, &member.peer).await.ok()?;

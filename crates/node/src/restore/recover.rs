@@ -65,7 +65,8 @@ impl<'a> Recovery<'a> {
             ..config.clone()
         };
         let files = without_backup.load_files().map_err(RestoreError::Config)?;
-        let (dial, tls) = (Arc::clone(&seams.dial), config.tls.clone());
+        let dial = Arc::clone(&seams.dial);
+        let tls = config.tls.clone();
         let dialer = PeerDialer::new(dial, tls, files.connector, ConnectionMetrics::default());
         let mut cluster = NewCluster::new(config, options, seams)?;
         let directory = Directory::lock_used(path)?;
@@ -100,11 +101,13 @@ impl<'a> Recovery<'a> {
 
     /// Opens the repository of `[backup]`, if there is one, and warns if it reaches further than the node's log.
     async fn compare_with_repository(&mut self) -> Result<(), RestoreError> {
-        let (cluster, node) = (&mut self.cluster, self.stopped.node);
+        let cluster = &mut self.cluster;
+        let node = self.stopped.node;
         let Some(backup) = &cluster.config.backup else {
             return Ok(());
         };
-        let (location, last) = (&backup.to, node.last_index);
+        let location = &backup.to;
+        let last = node.last_index;
         let unknown = |why: &dyn Display| {
             format!(
                 "cannot tell whether {location} has more than this node ({why}); if `ordo backup list` shows log \
@@ -187,7 +190,8 @@ impl<'a> Recovery<'a> {
     /// The report of the restore or recovery that created the node's cluster, if the node is still its only voter.
     #[must_use]
     pub fn earlier(&self) -> Option<LossReport> {
-        let (node, voters) = (self.node(), self.stopped.membership.voter_ids());
+        let node = self.node();
+        let voters = self.stopped.membership.voter_ids();
         let is_alone = voters.eq([node.node_id]);
         let report = LossReport::read(&self.cluster.config.data_dir).ok();
         report.filter(|report| is_alone && report.cluster_id == node.cluster_id)
@@ -277,7 +281,8 @@ async fn replay(
     replica.catch_up_with_snapshot().await?;
     let last = storage.last_log_id().map_or(0, |last| last.index);
     let incarnation = replica.query(|view| view.state.incarnation()).await?;
-    let (committed, mut shared) = (storage.committed_index(), None);
+    let committed = storage.committed_index();
+    let mut shared = None;
     for entries in storage.unapplied() {
         let mut entries = entries.map_err(RestoreError::storage)?;
         let mut tail =

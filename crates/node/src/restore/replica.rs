@@ -32,7 +32,8 @@ impl Replica {
         engine: Option<Arc<dyn EngineFactory>>,
         options: MachineOptions,
     ) -> Result<Self, RestoreError> {
-        let (is_simulated, limits) = (engine.is_some(), StoreOptions::default());
+        let is_simulated = engine.is_some();
+        let limits = StoreOptions::default();
         let store = match engine {
             Some(engine) => StateStore::open_with(engine, &directory.join("snapshots"), limits),
             None => StateStore::open(directory, limits),

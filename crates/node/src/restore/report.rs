@@ -135,7 +135,8 @@ impl LossReport {
     }
 
     fn consequences(&self) -> Vec<String> {
-        let (last, time) = (self.restored_index, time_text(self.restored_time_ms));
+        let last = self.restored_index;
+        let time = time_text(self.restored_time_ms);
         let mut sentences = vec![match self.kind {
             Kind::Restore => format!(
                 "Everything that the old cluster did after log entry {last} ({time}) is lost, even if it was \
@@ -221,7 +222,9 @@ fn next_steps(config: &Config, serve_command: &str, report: &LossReport) -> Vec<
     ];
     let others = config.peers.iter();
     for other in others.filter(|it| it.node_id != config.node_id) {
-        let (node_id, peer, public) = (other.node_id, &other.peer, &other.public);
+        let node_id = other.node_id;
+        let peer = &other.peer;
+        let public = &other.public;
         steps.push(step(
             &format!("Start node {node_id} with an empty data directory, and add it"),
             &format!("ordo cluster add {node_id} --peer {peer} --public {public}"),

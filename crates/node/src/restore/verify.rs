@@ -116,7 +116,8 @@ impl Verification {
         store: &StateStore,
         watch: &Watch,
     ) -> Result<(), RestoreError> {
-        let (id, name) = (interface.id, &interface.name);
+        let id = interface.id;
+        let name = &interface.name;
         let has_body = |body, header_rows| -> Result<bool, StoreError> {
             Ok(store.with_body(id, body, header_rows, |_, _| ())?.is_some())
         };

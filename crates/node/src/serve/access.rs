@@ -59,7 +59,8 @@ async fn recheck(context: &Context) {
 /// without a quorum, and a node may be far behind.
 async fn confirm(context: &Context) {
     loop {
-        let (asked, mut pause) = (Instant::now(), Duration::ZERO);
+        let asked = Instant::now();
+        let mut pause = Duration::ZERO;
         if let Ok(index) = context.forwarder().forward(Vec::new()).await {
             let wait = context.raft.wait(Some(APPLIED_WITHIN));
             if wait
@@ -95,7 +96,8 @@ async fn flush(context: &Context) {
 
 /// Commits what this node has for the log: the first admins, summaries of denials, and a request for recovery.
 async fn submit(context: &Context) {
-    let (mut rows, mut throttle) = (Vec::new(), LogThrottle::default());
+    let mut rows = Vec::new();
+    let mut throttle = LogThrottle::default();
     loop {
         context.tick(TICK).await;
         if let (Some(_), Some(command)) = (context.proposer.run(), first_admins(context)) {
@@ -137,7 +139,8 @@ fn denial_row(context: &Context, (actor, detail): (String, String)) -> Command {
 }
 
 async fn recover(context: &Context) -> Result<(), String> {
-    let (data_dir, gate) = (&context.config.data_dir, &context.gate);
+    let data_dir = &context.config.data_dir;
+    let gate = &context.gate;
     let Some(request) = Request::read(data_dir).await.map_err(|it| it.to_string())? else {
         return Ok(());
     };

@@ -20,7 +20,8 @@ pub(super) async fn run(context: Arc<Context>, closing: CancellationToken) {
 /// A node that catches up applies old entries in a burst, so only an interval at both ends of which it was up to date gives
 /// a sample. Returns when the machine has stopped.
 async fn sample(context: &Context) -> Option<()> {
-    let (mut earlier, mut applied_before): (Option<Reading>, _) = (None, None);
+    let mut earlier: Option<Reading> = None;
+    let mut applied_before = None;
     let began = Instant::now();
     let mut sampled_ms = 0;
     loop {

@@ -62,7 +62,8 @@ async fn watch_files(context: &Arc<Context>) {
                 let reason = super::tls::objection_to_restart(context, next).await;
                 checked.problem = reason.map(|it| Running::sentence(&context.config, vec![it]));
             }
-            let (checks, next) = (&context.peers.checks, checked.next.as_ref());
+            let checks = &context.peers.checks;
+            let next = checked.next.as_ref();
             checks.set_configured_peers(
                 next.map(|it| it.peers.iter().map(|it| it.node_id).collect()),
             );
@@ -90,7 +91,8 @@ async fn watch_log_time(context: &Context) {
 impl Last {
     /// Checks again if anything has changed, or if that is due, and then returns this node's settings. It blocks.
     fn update(&mut self, context: &Context) -> Option<Vec<SharedSetting>> {
-        let (config, gate) = (&*context.config, &context.gate);
+        let config = &*context.config;
+        let gate = &context.gate;
         let members = super::resource_exchange::members(&context.raft);
         let circumstances = Circumstances {
             members: members.keys().copied().collect(),
@@ -116,7 +118,8 @@ impl Last {
             member: members.get(&config.node_id),
             has_peers: members.len() > 1,
         };
-        let (checked, own) = (running.check(), settings::of(config, &circumstances));
+        let checked = running.check();
+        let own = settings::of(config, &circumstances);
         *self = Self {
             at: Some(Instant::now()),
             members,

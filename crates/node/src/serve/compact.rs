@@ -27,9 +27,12 @@ const HELD_UP_MAX: u32 = 20;
 /// A leader does not cut what a follower still reads. One that is slower than the load would never get through, so in
 /// the end it gets a snapshot in place of the entries.
 pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationToken) {
-    let (raft, peers, store) = (&context.raft, &context.peers, &context.store);
+    let raft = &context.raft;
+    let peers = &context.peers;
+    let store = &context.store;
     let log_bytes = context.config.raft.log_bytes;
-    let (mut asked_at, mut held_up) = (None, 0);
+    let mut asked_at = None;
+    let mut held_up = 0;
     let mut routine_upto = None;
     loop {
         tokio::select! {

@@ -132,7 +132,8 @@ fn is_disk_short(context: &Context) -> bool {
 
 /// Compares the hashes that have arrived, and keeps the files DIVERGED and REBUILD up to date.
 async fn judge(context: &Context) {
-    let (divergence, rebuilding) = (&context.peers.divergence, &context.peers.rebuilding);
+    let divergence = &context.peers.divergence;
+    let rebuilding = &context.peers.rebuilding;
     let mut throttle = LogThrottle::default();
     loop {
         context.tick(TICK).await;

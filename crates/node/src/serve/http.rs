@@ -107,7 +107,8 @@ impl Pages {
         self.context.metrics.checks.show(checks, leader);
         self.context.security.update_metrics((self.context.wall)());
         // With many interfaces the rest takes some milliseconds, for which no stream should wait.
-        let (context, log) = (Arc::clone(&self.context), self.log.clone());
+        let context = Arc::clone(&self.context);
+        let log = self.log.clone();
         let write = move |store: &StateStore| {
             if let Some(survey) = survey {
                 let (now, times) = context.proposer.wall_times();
@@ -124,8 +125,10 @@ impl Pages {
     }
 
     fn look_at_liveness(&self) {
-        let (context, gauges) = (&self.context, &self.context.metrics.liveness);
-        let (liveness, writes) = (&context.peers.liveness, self.log.write_latency());
+        let context = &self.context;
+        let gauges = &self.context.metrics.liveness;
+        let liveness = &context.peers.liveness;
+        let writes = self.log.write_latency();
         gauges
             .commit_wait_seconds
             .set(liveness.commit_wait().as_secs_f64());
@@ -153,7 +156,8 @@ impl Pages {
         let leads = self.context.proposer.leadership().borrow().run().is_some();
         let is_apart = self.context.resources.is_apart(&self.context.raft);
         let raft = self.context.raft.metrics();
-        let (raft, gauges) = (raft.borrow_watched(), &self.context.metrics.raft);
+        let raft = raft.borrow_watched();
+        let gauges = &self.context.metrics.raft;
         let index = |id: &Option<LogId>| gauge_of(id.map_or(0, |id| id.index));
         gauges.term.set(gauge_of(raft.current_term));
         // Consensus goes on naming a leader that no quorum acknowledges.

@@ -23,7 +23,8 @@ const PREFERRED_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
 /// Runs until `stop` is canceled.
 pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
-    let (small, large) = (send_probes(&context, false), send_probes(&context, true));
+    let small = send_probes(&context, false);
+    let large = send_probes(&context, true);
     let all = join5(
         observe(&context),
         small,
@@ -35,7 +36,8 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
 }
 
 async fn observe(context: &Context) {
-    let (liveness, mut logged) = (&context.peers.liveness, Vec::new());
+    let liveness = &context.peers.liveness;
+    let mut logged = Vec::new();
     loop {
         liveness.observe(observation(context));
         context
@@ -181,7 +183,8 @@ async fn avoid_leadership(context: &Context) {
 }
 
 async fn give_way(context: &Context) {
-    let (liveness, mut throttle) = (&context.peers.liveness, LogThrottle::default());
+    let liveness = &context.peers.liveness;
+    let mut throttle = LogThrottle::default();
     loop {
         let successor = lasting(context, || {
             liveness.successor().filter(|_| context.rules.gives_way())

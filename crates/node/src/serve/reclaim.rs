@@ -144,7 +144,8 @@ impl Reclaimer {
             return Ok(());
         };
         let is_held_back = self.context.resources.disk.take_held_back();
-        let (is_urgent, began) = (space.is_short() || is_held_back, Instant::now());
+        let is_urgent = space.is_short() || is_held_back;
+        let began = Instant::now();
         if !is_urgent && began < self.rest_until {
             return Ok(());
         }
@@ -349,7 +350,8 @@ impl Reclaimer {
             let metrics = metrics.borrow_watched();
             [metrics.last_applied, metrics.snapshot, metrics.purged].map(|id| id.map(|id| id.index))
         };
-        let ([applied, ..], began) = (indexes(), Instant::now());
+        let [applied, ..] = indexes();
+        let began = Instant::now();
         while indexes()[1] < applied {
             if began.elapsed() >= SNAPSHOT_WITHIN {
                 let text = format!("no snapshot was taken within {SNAPSHOT_WITHIN:?}");
@@ -391,7 +393,8 @@ impl Reclaimer {
     }
 
     async fn space(&self) -> Result<Space, Failure> {
-        let (config, log) = (Arc::clone(&self.context.config), self.log.clone());
+        let config = Arc::clone(&self.context.config);
+        let log = self.log.clone();
         let space = self.context.read_store_as(&self.reader, move |store| {
             Space::measure(&config, store, &log)
         });
@@ -436,7 +439,9 @@ fn worth_compacting(
         // Under load RocksDB's own compactions do it.
         _ => return (Vec::new(), 0),
     };
-    let (mut joined, mut gain, mut gap) = (Vec::<KeyRange>::new(), 0, 0);
+    let mut joined = Vec::<KeyRange>::new();
+    let mut gain = 0;
+    let mut gap = 0;
     for range in ranges {
         let reclaimable = range.bytes.saturating_sub(kept(range));
         if reclaimable * 100 < range.bytes * percent_min {

@@ -54,7 +54,8 @@ pub(super) async fn ask_others(
         let own = resources.node_id();
         let others = members.iter().filter(|(node_id, _)| **node_id != own);
         let answers = others.map(|(node_id, member)| {
-            let (peers, wall) = (&peers, &wall);
+            let peers = &peers;
+            let wall = &wall;
             async move {
                 let before_ms = wall();
                 let answer = ask_resources(peers, *node_id, member).await;

@@ -39,7 +39,8 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
 
 /// Returns the first damage.
 async fn pass(context: &Context) -> Option<String> {
-    let (log, store) = (context.cluster.log.clone(), context.store.clone());
+    let log = context.cluster.log.clone();
+    let store = context.store.clone();
     let mut scrub = Scrub::new(log, context.identity.directory("log"), store);
     let mut suspected = None;
     loop {

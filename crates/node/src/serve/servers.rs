@@ -136,8 +136,10 @@ pub(super) struct Servers {
 
 /// Starts the servers; they stop when their token is cancelled and their calls have finished.
 pub(super) fn spawn(context: &Arc<Context>, listeners: Listeners, log: &Log) -> Servers {
-    let (mut tasks, mut peer_task) = (Tasks::default(), Tasks::default());
-    let (closing, peers_closing) = (CancellationToken::new(), CancellationToken::new());
+    let mut tasks = Tasks::default();
+    let mut peer_task = Tasks::default();
+    let closing = CancellationToken::new();
+    let peers_closing = CancellationToken::new();
     let Listeners { public, peer, http } = listeners;
     let readiness = Readiness {
         context: Arc::clone(context),

@@ -34,7 +34,8 @@ pub(super) fn spawn(
 ) {
     let Servers { tasks, closing, .. } = servers;
     let LoopTasks { proposing, timers } = loop_tasks;
-    let (machine, driver) = (&context.machine, context.store.driver());
+    let machine = &context.machine;
+    let driver = context.store.driver();
     tasks.spawn(
         proposing
             .run(consensus, machine.clone(), driver, closing.clone())
@@ -98,7 +99,8 @@ fn watch_resources(
     closing: &CancellationToken,
     tasks: &mut Tasks,
 ) {
-    let (resources, raft) = (Arc::clone(&context.resources), context.raft.clone());
+    let resources = Arc::clone(&context.resources);
+    let raft = context.raft.clone();
     match (measure, context.store.driver()) {
         (Some(measure), _) => {
             tasks.spawn(
@@ -121,9 +123,12 @@ fn watch_resources(
         (None, _) => return,
     }
     tasks.spawn(compare::run(Arc::clone(context), closing.clone()).map(Ok));
-    let (resources, raft) = (Arc::clone(&context.resources), context.raft.clone());
-    let (config, peers) = (Arc::clone(&context.config), context.peers.clone());
-    let (backups, wall) = (context.backups.clone(), Arc::clone(&context.wall));
+    let resources = Arc::clone(&context.resources);
+    let raft = context.raft.clone();
+    let config = Arc::clone(&context.config);
+    let peers = context.peers.clone();
+    let backups = context.backups.clone();
+    let wall = Arc::clone(&context.wall);
     tasks.spawn(
         resource_exchange::ask_others(
             config,
@@ -136,7 +141,8 @@ fn watch_resources(
         )
         .map(Ok),
     );
-    let (context, closing) = (Arc::clone(context), closing.clone());
+    let context = Arc::clone(context);
+    let closing = closing.clone();
     tasks.spawn(async move {
         tokio::select! {
             biased;

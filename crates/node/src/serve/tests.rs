@@ -319,10 +319,12 @@ async fn a_node_that_still_reads_what_is_to_be_cut_gets_a_snapshot() {
 async fn a_call_whose_answers_nobody_reads_any_more_sends_nothing_more() {
     let (cluster, leader) = Cluster::begin(2).await;
     let node = &cluster.nodes[&leader];
-    let (context, follower) = (node.context(), 3 - leader);
+    let context = node.context();
+    let follower = 3 - leader;
     let metrics = context.raft.metrics().borrow_watched().clone();
     let member = metrics.membership_config.get_node(&follower).unwrap();
-    let (peers, store) = (context.peers.clone(), context.store.clone());
+    let peers = context.peers.clone();
+    let store = context.store.clone();
     let mut network = PeerNetwork::new(peers, node.log.clone(), store, &context.config.raft);
     let mut link = network.new_client(follower, member).await;
     let (sender, requests) = mpsc::channel(1);

@@ -102,7 +102,8 @@ async fn try_members(context: &Context) {
     let Some(connector) = &dialer.connector else {
         return;
     };
-    let (mut failures, mut tried_at) = (BTreeMap::<u64, u32>::new(), Instant::now());
+    let mut failures = BTreeMap::<u64, u32>::new();
+    let mut tried_at = Instant::now();
     loop {
         sleep(RETRY_EVERY).await;
         let mut members = others(context);

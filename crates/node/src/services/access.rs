@@ -81,9 +81,11 @@ impl AccessControl {
 
     /// Counts the interfaces with a grant's prefix, and those of them that have its stage or destination.
     async fn count_matches(&self, grant: &RoleGrant) -> Result<(u64, u64), Failure> {
-        let (mut counts, mut next) = ((0, 0), Some(Arc::<str>::from("")));
+        let mut counts = (0, 0);
+        let mut next = Some(Arc::<str>::from(""));
         while let Some(from) = next {
-            let (scope, grant) = (Scope::with_prefix(&grant.prefix), grant.clone());
+            let scope = Scope::with_prefix(&grant.prefix);
+            let grant = grant.clone();
             let count = move |view: LeaderView<'_>| {
                 let mut interfaces = scope.interfaces_from(view.state, &from);
                 for interface in interfaces.by_ref().take(MATCHED_AT_ONCE) {
@@ -153,7 +155,8 @@ impl AccessControl {
         let rng = &self.reader.context.rng;
         let secret =
             Secret::from_random(rng.lock().unwrap_or_else(PoisonError::into_inner).random());
-        let (now, hash) = (self.now(), secret.hash());
+        let now = self.now();
+        let hash = secret.hash();
         let expires = WallTime(now.0.saturating_add(valid_for_ms));
         let token = Token {
             hash,
@@ -178,8 +181,10 @@ impl AccessControl {
         &self,
         request: Request<v1::ListTokensRequest>,
     ) -> Answer<v1::ListTokensResponse> {
-        let (request, access) = (request.into_inner(), self.access().await?);
-        let (after, now) = (format!("{TOKEN_PREFIX}{}", request.after_name), self.now());
+        let request = request.into_inner();
+        let access = self.access().await?;
+        let after = format!("{TOKEN_PREFIX}{}", request.after_name);
+        let now = self.now();
         let mut all = access.tokens_after(&after);
         let page = all.by_ref().take(limit_of(request.limit));
         let mut tokens: Vec<_> = page
@@ -240,7 +245,8 @@ impl AccessControl {
         &self,
         request: Request<v1::ListGrantsRequest>,
     ) -> Answer<v1::ListGrantsResponse> {
-        let (request, access) = (request.into_inner(), self.access().await?);
+        let request = request.into_inner();
+        let access = self.access().await?;
         let mut response = v1::ListGrantsResponse::default();
         if !request.identity.is_empty() {
             let identity = identity_of("identity", &request.identity)?;
@@ -253,7 +259,8 @@ impl AccessControl {
                 .collect();
             return Ok(Response::new(response));
         }
-        let (limit, mut size) = (limit_of(request.limit), ResponseSize::page());
+        let limit = limit_of(request.limit);
+        let mut size = ResponseSize::page();
         for (listed, (identity, grants)) in access.grants_after(&request.after_identity).enumerate()
         {
             if listed == limit || size.is_full() {
@@ -311,7 +318,8 @@ impl AccessControl {
         &self,
         request: Request<v1::SetCertificateDeniedRequest>,
     ) -> Answer<v1::SetCertificateDeniedResponse> {
-        let (given, denied) = (&request.get_ref().serial, request.get_ref().denied);
+        let given = &request.get_ref().serial;
+        let denied = request.get_ref().denied;
         let serial: Serial = given.parse().map_err(|allowed| {
             // Anything longer could be a secret that was pasted by mistake.
             let value = match given.len() {
@@ -328,7 +336,8 @@ impl AccessControl {
             );
             return Err(Failure::new(Reason::LastAdmin, text).into());
         }
-        let (admin, serial) = (self.admin(&request).await?, serial.to_string());
+        let admin = self.admin(&request).await?;
+        let serial = serial.to_string();
         let changed = self
             .change(&admin, AccessChange::SetDenied { serial, denied })
             .await?;

@@ -273,7 +273,8 @@ impl Admin {
         &self,
         request: Request<v1::NoteDeliveryRequest>,
     ) -> Answer<v1::NoteDeliveryResponse> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let caller = Caller::of(&request);
+        let request = request.into_inner();
         let destination = destination_or_default(&request.destination);
         caller.require(Role::Consumer, &request.interface, destination)?;
         respond(self.consumer.note(request).await)
@@ -326,7 +327,8 @@ impl Admin {
         &self,
         request: Request<v1::GetClusterStatusRequest>,
     ) -> Answer<v1::GetClusterStatusResponse> {
-        let (caller, with_state_hash) = (Caller::of(&request), request.get_ref().with_state_hash);
+        let caller = Caller::of(&request);
+        let with_state_hash = request.get_ref().with_state_hash;
         respond(self.reader.cluster_status(&caller, with_state_hash).await)
     }
 
@@ -342,7 +344,8 @@ impl Admin {
         &self,
         request: Request<v1::ReclaimDiskRequest>,
     ) -> Answer<v1::ReclaimDiskResponse> {
-        let (context, actor) = (&self.reader.context, Actor::if_audited(&request)?);
+        let context = &self.reader.context;
+        let actor = Actor::if_audited(&request)?;
         let reclaimed = context.resources.disk.reclaim_now().await?;
         // Afterward, since a full disk may take no row.
         if let Some(actor) = actor {

@@ -161,7 +161,8 @@ async fn admit(
     rpc: Rpc,
     has_credential: bool,
 ) -> Result<(), Failure> {
-    let (gate, arrived) = (&context.gate, Instant::now());
+    let gate = &context.gate;
+    let arrived = Instant::now();
     if has_credential && rpc.permission == Permission::AccessControl {
         lead(context).await?;
     }

@@ -19,7 +19,8 @@ pub(super) fn check<P: Copy + Ord, T: Display>(
     let current = state.incarnation();
     // Nothing is shared with an incarnation that has forked.
     let restore = state.restore_after(given).filter(|it| it.log_index > 0);
-    let (cursor, shared) = (text(given, place), shared(restore));
+    let cursor = text(given, place);
+    let shared = shared(restore);
     if given > current {
         let text = format!(
             "the cursor {cursor} is of incarnation {given}, and this node has {current}; use a node of the restored \

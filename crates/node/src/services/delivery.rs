@@ -430,7 +430,8 @@ impl Pump {
             let Some(next) = left.as_slice().first() else {
                 break;
             };
-            let (sequence, begin) = (next.sequence, to.0.len());
+            let sequence = next.sequence;
+            let begin = to.0.len();
             match write_delivery(&self.stream.context, granted.interface, next, size, to)? {
                 Written::Yes => {}
                 Written::NextFrame => break,
@@ -594,7 +595,8 @@ fn check_subscribe(
     last_seen: &Arc<LastSeen>,
     push: &mpsc::UnboundedSender<DeliverPush>,
 ) -> Result<SubscribeEvent, Failure> {
-    let (credits, credit_bytes) = (subscribe.credits, subscribe.credit_bytes);
+    let credits = subscribe.credits;
+    let credit_bytes = subscribe.credit_bytes;
     let is_relay = subscribe.is_relay;
     let wanted = subscription_of(subscribe)?;
     caller.require(Role::Consumer, &wanted.interface, &wanted.destination)?;

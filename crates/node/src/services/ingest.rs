@@ -102,7 +102,8 @@ impl Pump {
                 }
             }
             let ends_by = self.ends.as_ref().map(|(_, deadline)| *deadline);
-            let (ending, writes) = (ends_by.is_some(), !self.results.is_empty());
+            let ending = ends_by.is_some();
+            let writes = !self.results.is_empty();
             let read_by = self.stream.read_by(writes);
             let deadline = ends_by.unwrap_or(read_by);
             let waits = !ending && !self.pending.is_empty();

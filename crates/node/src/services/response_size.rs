@@ -101,7 +101,8 @@ impl ResponseSize {
 
     /// Drops the trailing items that do not fit. Returns true if there were any.
     pub(super) fn truncate<T: Message>(&mut self, items: &mut Vec<T>) -> bool {
-        let (before, count) = (items.len(), self.count(items.iter()));
+        let before = items.len();
+        let count = self.count(items.iter());
         items.truncate(count);
         count < before
     }
@@ -151,7 +152,8 @@ mod tests {
     #[test]
     fn frames_carry_every_item_once_and_in_order() {
         let all = events(1_000, 1_000);
-        let (mut waiting, mut sent) = (all.clone(), Vec::new());
+        let mut waiting = all.clone();
+        let mut sent = Vec::new();
         while !waiting.is_empty() {
             let mut size = ResponseSize::frame();
             let frame = size.take(&mut waiting);

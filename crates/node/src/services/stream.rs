@@ -101,7 +101,8 @@ impl Stream {
     /// Waits until this node no longer leads, or has begun to lead again: its loops do not know the stream then. Also
     /// returns when the caller's access ends, and follows its grants until then.
     pub(super) async fn lost(&mut self) -> Failure {
-        let (stop, first) = (self.context.stop.clone(), self.first_run);
+        let stop = self.context.stop.clone();
+        let first = self.first_run;
         tokio::select! {
             biased;
             () = stop.cancelled() => stopped(&self.context),

@@ -110,7 +110,8 @@ async fn bare_node() -> Node {
 async fn start_with(adjust: impl FnOnce(&mut Config, &mut Seams)) -> Node {
     let mut cluster = Cluster::new(1).await;
     cluster.raft = RaftTiming::default();
-    let (mut config, mut seams) = (cluster.config(1), cluster.seams(1));
+    let mut config = cluster.config(1);
+    let mut seams = cluster.seams(1);
     adjust(&mut config, &mut seams);
     cluster.nodes.insert(1, start(config, seams).await.unwrap());
     connect_to(cluster).await

@@ -77,9 +77,11 @@ pub(super) struct Limits {
 pub(super) fn add(routes: Routes, service: Arc<dyn Methods>, limits: Limits) -> Routes {
     let paths = format!("/{}/{{*method}}", service.name());
     let server = service_fn(move |request: axum::extract::Request| {
-        let (service, uri) = (Arc::clone(&service), request.uri().clone());
+        let service = Arc::clone(&service);
+        let uri = request.uri().clone();
         let method = service_fn(move |request: Request<Bytes>| {
-            let (service, uri) = (Arc::clone(&service), uri.clone());
+            let service = Arc::clone(&service);
+            let uri = uri.clone();
             async move { service.call(uri.path(), request)?.await }
         });
         let mut grpc =

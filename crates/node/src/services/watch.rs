@@ -73,7 +73,8 @@ impl Watch {
         let v1::WatchRequest { prefix, cursor } = request.into_inner();
         check_prefix(&caller, &prefix)?;
         let given = (!cursor.is_empty()).then(|| Cursor::read(&cursor));
-        let (given, context) = (given.transpose()?, &self.context);
+        let given = given.transpose()?;
+        let context = &self.context;
         let look = move |view: View<'_>| {
             let checked = given.map_or(Ok(()), |given| given.check(view.state));
             (checked, view.state.incarnation(), view.applied_index == 0)
@@ -334,7 +335,8 @@ impl Watcher {
     async fn read(&mut self) -> Result<(Vec<v1::WatchEvent>, bool), Failure> {
         let context = &self.context;
         let behind = Cursor::behind(context, self.place.next.incarnation);
-        let (next, row) = (self.place.next, self.place.row);
+        let next = self.place.next;
+        let row = self.place.row;
         let look = move |store: &StateStore| {
             let rows = store.watched((row.index, row.event), ROWS)?;
             // Asked afterwards, so that nothing can have gone between.
@@ -356,7 +358,8 @@ impl Watcher {
                 format!("events after cursor {next} are no longer kept; those from {from} on are");
             return Err(Failure::new(Reason::Trimmed, text));
         }
-        let (mut events, more) = (Vec::new(), rows.len() == ROWS);
+        let mut events = Vec::new();
+        let more = rows.len() == ROWS;
         let wants =
             |interface: &str| interface.starts_with(&self.prefix) && self.caller.sees(interface);
         for (index, first, row) in rows {

@@ -154,44 +154,45 @@ impl Pump {
             let writes = has_any && waits_for.is_none();
             let read_by = self.stream.read_by(writes);
             tokio::select! {
-                biased;
-                failure = self.stream.lost() => return Err(failure),
-                committed = self.row.committed(&context) => {
-                    committed?;
-                    let (session, credits) = (self.stream.session, self.withheld_credits);
-                    self.stream.tell(Event::WorkerCredits { session, credits }, 1).await?;
-                }
-                (reports, proposed) = self.pending.next() => self.reported(reports, proposed)?,
-                push = pushes.recv() => match push {
-                    Some(WorkPush::Welcome { mut unknown_stages }) => {
-                        unknown_stages.retain(|stage| hello::may_know_of(&self.stream.caller, stage));
-                        self.next.welcome = Some(v1::WorkWelcome { unknown_stages });
-                    }
-                    Some(WorkPush::Assignments(new)) if self.assignments.is_empty() => self.assignments = new.into(),
-                    Some(WorkPush::Assignments(new)) => self.assignments.extend(new),
-                    Some(WorkPush::Replaced) => {
-                        let text = "this stream was replaced by a newer stream with the same worker_id";
-                        return Err(Failure::new(Reason::Replaced, text));
-                    }
-                    // The loops drop their streams when this node no longer leads.
-                    None => return Err(not_leader(&self.stream.context)),
-                },
-                permit = responses.reserve(), if writes => {
-                    let Ok(permit) = permit else { return Ok(()) };
-                    self.stream.renew_patience();
-                    self.read_ahead().await;
-                    let response = self.response()?;
-                    permit.send(Ok(response));
-                }
-                frame = incoming.message(), if reads => {
-                    let Some(mut frame) = received(frame, responses).await else { return Ok(()) };
-                    self.turns.subtract_from(&mut frame);
-                    self.frame(frame, responses).await?;
-                    others_turn().await;
-                }
-                () = tokio::time::sleep_until(read_by), if writes => return Err(self.stream.unread()),
-                () = tokio::time::sleep_until(waits_for.unwrap_or(now)), if waits_for.is_some() => {}
-            }
+                            biased;
+                            failure = self.stream.lost() => return Err(failure),
+                            committed = self.row.committed(&context) => {
+                                committed?;
+                                let session = self.stream.session;
+            let credits = self.withheld_credits;
+                                self.stream.tell(Event::WorkerCredits { session, credits }, 1).await?;
+                            }
+                            (reports, proposed) = self.pending.next() => self.reported(reports, proposed)?,
+                            push = pushes.recv() => match push {
+                                Some(WorkPush::Welcome { mut unknown_stages }) => {
+                                    unknown_stages.retain(|stage| hello::may_know_of(&self.stream.caller, stage));
+                                    self.next.welcome = Some(v1::WorkWelcome { unknown_stages });
+                                }
+                                Some(WorkPush::Assignments(new)) if self.assignments.is_empty() => self.assignments = new.into(),
+                                Some(WorkPush::Assignments(new)) => self.assignments.extend(new),
+                                Some(WorkPush::Replaced) => {
+                                    let text = "this stream was replaced by a newer stream with the same worker_id";
+                                    return Err(Failure::new(Reason::Replaced, text));
+                                }
+                                // The loops drop their streams when this node no longer leads.
+                                None => return Err(not_leader(&self.stream.context)),
+                            },
+                            permit = responses.reserve(), if writes => {
+                                let Ok(permit) = permit else { return Ok(()) };
+                                self.stream.renew_patience();
+                                self.read_ahead().await;
+                                let response = self.response()?;
+                                permit.send(Ok(response));
+                            }
+                            frame = incoming.message(), if reads => {
+                                let Some(mut frame) = received(frame, responses).await else { return Ok(()) };
+                                self.turns.subtract_from(&mut frame);
+                                self.frame(frame, responses).await?;
+                                others_turn().await;
+                            }
+                            () = tokio::time::sleep_until(read_by), if writes => return Err(self.stream.unread()),
+                            () = tokio::time::sleep_until(waits_for.unwrap_or(now)), if waits_for.is_some() => {}
+                        }
         }
     }
 
@@ -388,7 +389,8 @@ impl Pump {
             heartbeat: std::mem::take(&mut self.next.heartbeat),
             assignments: Vec::new(),
         };
-        let (mut assigned, mut gone) = (0, Vec::new());
+        let mut assigned = 0;
+        let mut gone = Vec::new();
         let is_checked = self.stream.caller.is_audited();
         let turns = self.turns;
         while !size.is_full() && assigned < FRAME_ITEMS {
@@ -561,10 +563,8 @@ mod tests {
             value: "ward".to_owned(),
         };
         let mut frame = Encoded::default();
-        let (body, turns) = (
-            (&b"payload"[..], &[header][..]),
-            TurnOffset::of(Incarnation::FIRST),
-        );
+        let body = (&b"payload"[..], &[header][..]);
+        let turns = TurnOffset::of(Incarnation::FIRST);
         assign(&mut frame, &assignment, Sequence(8), body, turns);
         let key = Uuid::new_v5(&Uuid::from_u128(1), b"3/8/parse/9");
         let chained_key = Uuid::new_v5(&Uuid::from_u128(1), b"3/8/route/9");

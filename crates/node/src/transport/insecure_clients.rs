@@ -164,7 +164,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_is_listed_by_its_last_call_until_five_minutes_after_it_left() {
         let clients = Arc::new(InsecureClients::default());
-        let (address, lab) = (Some(Ipv4Addr::LOCALHOST.into()), Arc::from("token:lab"));
+        let address = Some(Ipv4Addr::LOCALHOST.into());
+        let lab = Arc::from("token:lab");
         let [tls, plain, other] = [false, true, true].map(|it| clients.track(address, it));
         assert_eq!(listed(&clients), []);
         tls.saw_call(None);

@@ -147,7 +147,8 @@ impl Listening {
         ConnectionTracker,
     ) {
         let permits = Arc::new(Semaphore::new(connections as usize));
-        let (cut, full) = (CancellationToken::new(), Arc::default());
+        let cut = CancellationToken::new();
+        let full = Arc::default();
         let open = ConnectionTracker {
             permits: Arc::clone(&permits),
             connections,
@@ -315,7 +316,8 @@ impl Remote {
         session: Session,
         port: &PortSecurity,
     ) -> Self {
-        let (ip, clients) = (address.map(|address| address.ip()), port.clients.as_ref());
+        let ip = address.map(|address| address.ip());
+        let clients = port.clients.as_ref();
         Self {
             id,
             tracked: clients.map(|clients| Arc::new(clients.track(ip, !session.is_tls))),

@@ -279,7 +279,8 @@ impl Incoming {
 
     /// Length of the message behind this prefix, if that is within the limit.
     fn length(&self, [_, length @ ..]: [u8; PREFIX_BYTES]) -> Result<usize, Failure> {
-        let (length, limit) = (u32::from_be_bytes(length) as usize, self.rule.bytes_max);
+        let length = u32::from_be_bytes(length) as usize;
+        let limit = self.rule.bytes_max;
         if length > limit {
             let text = format!("a frame has {length} bytes; at most {limit} are allowed");
             return Err(Failure::new(Reason::TooLarge, text));
@@ -289,9 +290,11 @@ impl Incoming {
 
     /// Length of the whole messages that `data` begins with, and true where one has excess headers.
     fn whole(&self, data: &[u8]) -> Result<(usize, bool), Failure> {
-        let (mut whole, mut excess) = (0, false);
+        let mut whole = 0;
+        let mut excess = false;
         while let Some((prefix, rest)) = data[whole..].split_first_chunk::<PREFIX_BYTES>() {
-            let (compressed, length) = (prefix[0], self.length(*prefix)?);
+            let compressed = prefix[0];
+            let length = self.length(*prefix)?;
             let Some(message) = rest.get(..length) else {
                 break;
             };

@@ -43,7 +43,8 @@ impl Security {
 
     /// The part for one port's listener.
     pub(crate) fn port(&self, port: Port) -> PortSecurity {
-        let (name, metrics) = (port.name(), self.metrics.clone());
+        let name = port.name();
+        let metrics = self.metrics.clone();
         let count = move |cause| metrics.handshake_failed(name, cause);
         let acceptor = self.files.acceptors.get(&port).cloned();
         PortSecurity {

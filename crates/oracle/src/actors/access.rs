@@ -232,7 +232,8 @@ impl AccessActor {
 impl Prober<'_> {
     async fn run(self, seed: u64) {
         let kinds = (0..3).map(|kind| {
-            let (this, mut random) = (&self, StdRng::seed_from_u64(seed ^ kind));
+            let this = &self;
+            let mut random = StdRng::seed_from_u64(seed ^ kind);
             async move {
                 loop {
                     // Each returns `None` when it has to connect again.
@@ -254,7 +255,8 @@ impl Prober<'_> {
             stale_ok: true,
             ..proto::ListInterfacesRequest::default()
         };
-        let (mut client, began) = (AdminServiceClient::new(self.channel()), self.now());
+        let mut client = AdminServiceClient::new(self.channel());
+        let began = self.now();
         let listed = answered(client.list_interfaces(self.request(request))).await;
         let interfaces = self.admitted("list", began, listed)?.interfaces;
         let in_scope = interfaces.iter().all(|interface| interface.name == SCOPE);
@@ -264,7 +266,8 @@ impl Prober<'_> {
 
     /// Watches all interfaces, for as long as the node serves that.
     async fn watch(&self) -> Option<()> {
-        let (mut client, opened) = (WatchServiceClient::new(self.channel()), self.now());
+        let mut client = WatchServiceClient::new(self.channel());
+        let opened = self.now();
         let stream = answered(client.watch(self.request(proto::WatchRequest::default()))).await;
         let mut stream = self.admitted("watch", opened, stream)?;
         loop {
@@ -277,7 +280,8 @@ impl Prober<'_> {
 
     /// Sends messages to both interfaces on one stream, one at a time.
     async fn ingest(&self, random: &mut StdRng) -> Option<()> {
-        let (mut client, opened) = (IngestServiceClient::new(self.channel()), self.now());
+        let mut client = IngestServiceClient::new(self.channel());
+        let opened = self.now();
         let (requests, frames) = mpsc::channel(1);
         let stream = answered(client.ingest(self.request(ReceiverStream::new(frames)))).await;
         let mut stream = self.admitted("ingest", opened, stream)?;

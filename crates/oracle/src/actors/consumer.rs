@@ -241,7 +241,8 @@ impl Server {
 
     /// Records a delivery, and before it the grant if the delivery still belongs to it.
     fn note(&mut self, subscription: &Subscription, delivery: &Delivery) {
-        let (interface, destination) = (self.interface.clone(), self.destination.clone());
+        let interface = self.interface.clone();
+        let destination = self.destination.clone();
         let epoch = delivery.epoch();
         if self.epoch != epoch {
             self.epoch = epoch;
@@ -280,7 +281,8 @@ impl Server {
             raw: false,
         });
         if let Some(message) = delivery.message() {
-            let (sequence, origin) = (delivery.sequence(), message.origin);
+            let sequence = delivery.sequence();
+            let origin = message.origin;
             let traits = Traits::of(sequence, origin, message.resend_of, &message.key);
             self.event_log.tell(&self.interface, sequence, traits);
             let headers = delivery.headers().iter();
@@ -334,7 +336,8 @@ impl Server {
             sequence,
             is_recorded,
         });
-        let (admin, event_log) = (self.admin.clone(), self.event_log.clone());
+        let admin = self.admin.clone();
+        let event_log = self.event_log.clone();
         tokio::spawn(until.run_until_cancelled_owned(async move {
             tokio::time::sleep(LATE).await;
             event_log.record(begun);

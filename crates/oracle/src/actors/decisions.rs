@@ -50,7 +50,8 @@ impl Wish {
             Self::Retry => (proto::Decision::Retry, None),
             Self::Skip => (proto::Decision::Skip, None),
             Self::Edit(payload) => {
-                let (payload, headers) = (payload.clone(), Vec::new());
+                let payload = payload.clone();
+                let headers = Vec::new();
                 let edit = MessageEdit {
                     payload,
                     headers,
@@ -187,7 +188,8 @@ impl Operator<'_> {
             let dead_letters = dead_letters.collect();
             Ok(OperateResult::RedrivenAll { dead_letters })
         };
-        let (about, action) = ((0, Uuid::nil(), ""), OperatorAction::RedriveAll);
+        let about = (0, Uuid::nil(), "");
+        let action = OperatorAction::RedriveAll;
         self.call(interface, about, action, redriven).await;
     }
 
@@ -268,7 +270,8 @@ impl Operator<'_> {
     pub(super) async fn set_pause(&self, interface: &proto::Interface, paused: bool, drain: bool) {
         let mut config = interface.config.clone().unwrap_or_default();
         (config.paused, config.draining) = (paused, drain);
-        let (name, version) = (&interface.name, interface.config_version);
+        let name = &interface.name;
+        let version = interface.config_version;
         // Where another change came first the next look shows it.
         let _ = self.admin.update_interface(name, version, config).await;
     }

@@ -182,7 +182,8 @@ async fn read_messages(
             redrive_of: message.redrive_of,
             events: events.collect(),
         });
-        let (origin, resend_of) = (message.origin, message.resend_of);
+        let origin = message.origin;
+        let resend_of = message.resend_of;
         let traits = Traits::of(sequence, origin, resend_of, &message.key);
         event_log.tell(interface, sequence, traits);
     }
@@ -198,7 +199,8 @@ async fn read_dead_letters(
     loop {
         let page = admin.list_dead_letters(interface, after, 0).await?;
         for dead_letter in &page.dead_letters {
-            let (sequence, destination) = (dead_letter.sequence, dead_letter.destination.as_str());
+            let sequence = dead_letter.sequence;
+            let destination = dead_letter.destination.as_str();
             let whole = admin.get_dead_letter(interface, sequence, destination);
             let name = |text: &str| (!text.is_empty()).then(|| Name::from(text));
             event_log.record(EventBody::FinalDeadLetter {

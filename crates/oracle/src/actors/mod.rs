@@ -122,7 +122,8 @@ pub(crate) async fn paused(pause: Duration, stop: &CancellationToken) -> bool {
 }
 
 fn between(random: &mut StdRng, min: Duration, max: Duration) -> Duration {
-    let (min, max) = (min.as_micros() as u64, max.as_micros() as u64);
+    let min = min.as_micros() as u64;
+    let max = max.as_micros() as u64;
     Duration::from_micros(random.random_range(min..=max.max(min)))
 }
 

@@ -88,7 +88,8 @@ pub async fn operate(
         admin: cluster.admin().timeout(plan.timeout),
         event_log: &event_log,
     };
-    let (mut actions, mut decided) = (0, None);
+    let mut actions = 0;
+    let mut decided = None;
     while actions < plan.actions && !plan.interfaces.is_empty() {
         let pause = about(&mut random, plan.pace);
         if !paused(pause, &stop).await {
@@ -99,7 +100,8 @@ pub async fn operate(
             if random.random_ratio(REPAIR_PERCENT, 100) {
                 repair(&operator, interface, &mut random).await;
             }
-            let (decide, cancel) = (plan.decide_percent, plan.cancel_percent);
+            let decide = plan.decide_percent;
+            let cancel = plan.cancel_percent;
             match random.random_range(0..100) {
                 look if look < decide => {
                     decide_one(&operator, interface, &mut decided, &mut random).await
@@ -168,7 +170,8 @@ async fn resolve(
             from_original: random.random_bool(0.3),
         }
     };
-    let (sequence, destination) = (dead_letter.sequence, dead_letter.destination.as_str());
+    let sequence = dead_letter.sequence;
+    let destination = dead_letter.destination.as_str();
     let resolved = async {
         let OperatorAction::Redrive {
             in_place_only,

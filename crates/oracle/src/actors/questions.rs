@@ -54,7 +54,8 @@ pub(super) async fn read_account(
     interface: &Name,
 ) -> Result<(), CallError> {
     let mut destinations: BTreeMap<Name, Account> = BTreeMap::new();
-    let (mut after, mut missing) = (0, None);
+    let mut after = 0;
+    let mut missing = None;
     loop {
         let request = AccountForMessagesRequest {
             interface: interface.to_string(),

@@ -58,10 +58,12 @@ pub(super) fn note(event_log: &EventLog, assignment: &WorkAssignment) {
         digest: Digest::of(&assignment.payload),
     });
     let interface = Name::from(assignment.interface.as_str());
-    let (sequence, origin) = (assignment.sequence, assignment.origin);
+    let sequence = assignment.sequence;
+    let origin = assignment.origin;
     let traits = Traits::of(sequence, origin, 0, &assignment.key);
     event_log.tell(&interface, sequence, traits);
-    let (deferrals, state) = (assignment.deferrals, &assignment.defer_state);
+    let deferrals = assignment.deferrals;
+    let state = &assignment.defer_state;
     resume(
         event_log,
         &interface,

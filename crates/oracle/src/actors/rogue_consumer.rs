@@ -211,7 +211,8 @@ impl Life<'_> {
         for delivery in deliveries.deliveries {
             let traits = match &delivery.content {
                 Some(delivery::Content::Message(message)) => {
-                    let (origin, resend_of) = (message.origin, message.resend_of);
+                    let origin = message.origin;
+                    let resend_of = message.resend_of;
                     Traits::of(delivery.sequence, origin, resend_of, &message.key)
                 }
                 _ => None,
@@ -278,7 +279,8 @@ impl Life<'_> {
 
     /// Acknowledges the received deliveries, perhaps with something wrong before or after that.
     fn answers(&mut self) -> Vec<proto::Answer> {
-        let (epoch, last) = (self.epoch, self.last);
+        let epoch = self.epoch;
+        let last = self.last;
         let mut answers = vec![self.ack(last)];
         if self.random.random_range(0..100) < self.plan.wrong_percent {
             let wrong = |guarantee, text: String| Pending::Wrong(guarantee, text);

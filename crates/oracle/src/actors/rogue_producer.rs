@@ -158,7 +158,8 @@ impl Run<'_> {
             } else {
                 Vec::new()
             };
-            let (sent, idle) = (!fresh.is_empty(), self.unanswered.is_empty());
+            let sent = !fresh.is_empty();
+            let idle = self.unanswered.is_empty();
             if sent {
                 self.unanswered.extend(fresh.iter().cloned());
                 if frames.requests.send(self.frame(&fresh)).await.is_err() {

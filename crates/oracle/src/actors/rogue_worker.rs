@@ -113,7 +113,8 @@ pub async fn rogue_work(
 ) {
     let mut random = StdRng::seed_from_u64(plan.seed);
     while !stop.is_cancelled() {
-        let (stages, prefix) = (&plan.stages, &plan.interface_prefix);
+        let stages = &plan.stages;
+        let prefix = &plan.interface_prefix;
         let hello = raw_work::hello(&mut random, &event_log, stages, prefix, plan.credits);
         let length = Lives::length(Some(&plan.lives), &mut random);
         let mut life = Life {
@@ -177,10 +178,8 @@ impl Life<'_> {
     /// Chooses the reports to send for an assignment now.
     fn plan_reports(&mut self, assignment: WorkAssignment) -> Vec<Planned> {
         raw_work::note(self.event_log, &assignment);
-        let (interface, stage) = (
-            Name::from(assignment.interface),
-            Name::from(assignment.stage),
-        );
+        let interface = Name::from(assignment.interface);
+        let stage = Name::from(assignment.stage);
         let right = Planned {
             work: Script::work(
                 &assignment.payload,
@@ -251,7 +250,8 @@ impl Life<'_> {
         let mut reports = Vec::new();
         for planned in planned {
             let call = self.event_log.next_call();
-            let (interface, sequence) = (&planned.interface, planned.sequence);
+            let interface = &planned.interface;
+            let sequence = planned.sequence;
             raw_work::give_key(self.event_log, interface, sequence, &planned.work);
             self.event_log.record(EventBody::Report {
                 call,
@@ -282,7 +282,8 @@ impl Life<'_> {
         let recorded = verdict == Verdict::Recorded;
         self.event_log.record(EventBody::Reported { call, verdict });
         if recorded && planned.impossible {
-            let (sequence, turn) = (planned.sequence, planned.turn);
+            let sequence = planned.sequence;
+            let turn = planned.turn;
             self.event_log.record(EventBody::Unlawful {
                 interface: planned.interface,
                 guarantee: 11,

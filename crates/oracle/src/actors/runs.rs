@@ -37,7 +37,8 @@ mod tests {
 
     #[test]
     fn a_result_on_top_of_another_run_is_found() {
-        let (first, again) = (header(7, "check", &[], 1), header(7, "check", &[], 2));
+        let first = header(7, "check", &[], 1);
+        let again = header(7, "check", &[], 2);
         let second = header(7, "enrich", &[&first.1], 3);
         let is_consistent = |sequence, headers: [&(String, String); 2]| {
             let headers = headers.into_iter().map(|(name, value)| (&**name, &**value));

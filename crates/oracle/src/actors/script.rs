@@ -193,8 +193,10 @@ impl Script {
         let mut script = Self::default();
         for stage in &shape.stages {
             let mut chance = |of: u16| random.random_range(0..1000) < of;
-            let (retries, slow) = (chance(odds.retry), chance(odds.slow));
-            let (defers, keys) = (chance(odds.defer), chance(odds.key));
+            let retries = chance(odds.retry);
+            let slow = chance(odds.slow);
+            let defers = chance(odds.defer);
+            let keys = chance(odds.key);
             let ends = [odds.reject, odds.filter, odds.replace, odds.only].map(&mut chance);
             let end = match ends {
                 [true, ..] => End::Reject,
@@ -213,7 +215,8 @@ impl Script {
                     0
                 }
             };
-            let (retries, deferrals) = (some(retries), some(defers));
+            let retries = some(retries);
+            let deferrals = some(defers);
             let key = keys.then(|| some(true));
             let at = AtStage {
                 retries,

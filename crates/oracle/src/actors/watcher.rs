@@ -57,7 +57,8 @@ struct Place {
 
 impl Default for Bookmark {
     fn default() -> Self {
-        let (event, watch) = (BEGINNING.to_owned(), BEGINNING.to_owned());
+        let event = BEGINNING.to_owned();
+        let watch = BEGINNING.to_owned();
         Self(Arc::new(Mutex::new(Place { event, watch })))
     }
 }

@@ -108,7 +108,8 @@ pub async fn work(
                 Duration::ZERO
             });
         for stage in &plan.stages {
-            let (shared, event_log) = (Arc::clone(&shared), event_log.clone());
+            let shared = Arc::clone(&shared);
+            let event_log = event_log.clone();
             builder = builder.stage(&**stage, move |assignment| {
                 handle(Arc::clone(&shared), event_log.clone(), assignment)
             });
@@ -143,7 +144,8 @@ pub async fn work(
 async fn handle(plan: Arc<WorkerPlan>, event_log: EventLog, assignment: Assignment) -> Outcome {
     let interface = Name::from(assignment.interface());
     let stage = Name::from(assignment.stage());
-    let (sequence, turn) = (assignment.sequence(), assignment.turn());
+    let sequence = assignment.sequence();
+    let turn = assignment.turn();
     event_log.record(EventBody::Assigned {
         interface: interface.clone(),
         sequence,
@@ -160,7 +162,8 @@ async fn handle(plan: Arc<WorkerPlan>, event_log: EventLog, assignment: Assignme
     if marks.is_empty() {
         event_log.tell(&interface, sequence, traits);
     }
-    let (deferrals, state) = (assignment.deferrals(), assignment.defer_state());
+    let deferrals = assignment.deferrals();
+    let state = assignment.defer_state();
     raw_work::resume(&event_log, &interface, sequence, &stage, deferrals, state);
     let orders = Script::of(assignment.payload()).stages.remove(&stage);
     let slow = orders.is_some_and(|at| at.slow);

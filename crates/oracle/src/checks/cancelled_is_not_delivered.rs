@@ -23,7 +23,9 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     // The epoch under which each destination first saw a skip marker, and the event.
     let mut skipped = BTreeMap::new();
     for delivered in &history.delivered {
-        let (sequence, epoch, at) = (delivered.sequence, delivered.epoch, delivered.at);
+        let sequence = delivered.sequence;
+        let epoch = delivered.epoch;
+        let at = delivered.at;
         let key = (delivered.destination, sequence);
         if let Content::Skip { .. } = delivered.content {
             skipped.entry(key).or_insert((epoch, at));

@@ -22,7 +22,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         let Some(edit) = edits.get(digest) else {
             continue;
         };
-        let (of, got) = (edit.sequence, delivered.sequence);
+        let of = edit.sequence;
+        let got = delivered.sequence;
         let same = of == got || history.origin(of) == history.origin(got);
         ensure!(
             same,

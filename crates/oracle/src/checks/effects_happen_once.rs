@@ -21,7 +21,8 @@ struct Receiver {
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     let mut receivers: BTreeMap<&Name, Receiver> = BTreeMap::new();
     for delivered in &history.delivered {
-        let (sequence, at) = (delivered.sequence, delivered.at);
+        let sequence = delivered.sequence;
+        let at = delivered.at;
         let receiver = receivers.entry(delivered.destination).or_default();
         if sequence <= receiver.last {
             continue;

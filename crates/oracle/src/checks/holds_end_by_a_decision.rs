@@ -24,7 +24,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             } => ReportKind::Retry,
             _ => continue,
         };
-        let (sequence, at) = (delivered.sequence, delivered.at);
+        let sequence = delivered.sequence;
+        let at = delivered.at;
         let mut decisions = history.operates.iter();
         if decisions.any(|decision| {
             let is_its = decision.sequence == sequence && decision.destination.is_none();

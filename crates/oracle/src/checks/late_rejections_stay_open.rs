@@ -18,7 +18,9 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                 .iter()
                 .filter(|it| it.destination == Some(destination) && it.may_count())
         };
-        let (mut open, mut sent_again, mut dismissed) = (0, 0, 0);
+        let mut open = 0;
+        let mut sent_again = 0;
+        let mut dismissed = 0;
         for message in &history.messages {
             let sequence = message.sequence;
             let events = message

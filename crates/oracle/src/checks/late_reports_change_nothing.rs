@@ -11,7 +11,8 @@ pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     // By sequence: the latest turn and stage seen, and the event; the delivery; and the reports that took effect.
-    let (mut turns, mut stages) = (BTreeMap::new(), BTreeMap::new());
+    let mut turns = BTreeMap::new();
+    let mut stages = BTreeMap::new();
     let mut delivered = BTreeMap::new();
     let mut effective = BTreeMap::new();
     for step in &history.steps {
@@ -21,7 +22,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                 if history.may_be_chained(assigned) {
                     continue;
                 }
-                let (sequence, at) = (assigned.sequence, assigned.at);
+                let sequence = assigned.sequence;
+                let at = assigned.at;
                 let turn = turns.entry(sequence).or_insert((assigned.turn, at));
                 *turn = (*turn).max((assigned.turn, at));
                 let stage = stages.entry(sequence).or_insert((assigned.stage, at));

@@ -15,7 +15,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         let Some(numbered) = send.numbered else {
             continue;
         };
-        let (producer, number) = (&numbered.producer, numbered.number);
+        let producer = &numbered.producer;
+        let number = numbered.number;
         sent.entry((producer, number)).or_insert(send.at);
         if let Some((at, sequence)) = send.accepted() {
             let first = (send.message_id, sequence, at);

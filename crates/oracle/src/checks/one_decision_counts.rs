@@ -11,7 +11,8 @@ pub(super) const SENTENCE: &str =
 pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    let (mut turns, mut holds) = (BTreeMap::new(), BTreeMap::new());
+    let mut turns = BTreeMap::new();
+    let mut holds = BTreeMap::new();
     for operate in &history.operates {
         let Some(at) = operate.counted() else {
             continue;

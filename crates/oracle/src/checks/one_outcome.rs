@@ -25,7 +25,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             Content::Message { digest, redrive_of } => Outcome::Message(*digest, *redrive_of),
             Content::Skip { cause, .. } => Outcome::Skip(*cause),
         };
-        let (sequence, at) = (delivered.sequence, delivered.at);
+        let sequence = delivered.sequence;
+        let at = delivered.at;
         let (first, before) = *outcomes.entry(sequence).or_insert((at, outcome));
         ensure!(
             before == outcome,

@@ -10,7 +10,8 @@ pub(super) const HEALED_ONLY: bool = false;
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     let reads = history.reads.iter().map(|read| (read.at, read.status));
     for (at, status) in reads.chain(history.last) {
-        let (watermark, last) = (status.watermark, status.last_sequence);
+        let watermark = status.watermark;
+        let last = status.last_sequence;
         ensure!(
             watermark <= last,
             [at],

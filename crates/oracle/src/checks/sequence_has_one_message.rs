@@ -11,7 +11,8 @@ pub(super) const HEALED_ONLY: bool = false;
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     let mut first = BTreeMap::new();
     for observation in &history.observations {
-        let (at, sequence) = (observation.at, observation.sequence);
+        let at = observation.at;
+        let sequence = observation.sequence;
         ensure!(sequence > 0, [at], "sequence 0; they begin at 1");
         let (before, id) = *first
             .entry(sequence)

@@ -28,7 +28,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         let Content::Skip { cause, dead_letter } = delivered.content else {
             continue;
         };
-        let (sequence, at) = (delivered.sequence, delivered.at);
+        let sequence = delivered.sequence;
+        let at = delivered.at;
         let reports = reports.get(&sequence).map_or(&[][..], Vec::as_slice);
         ensure!(
             has_cause(history, delivered, *cause, reports),

@@ -15,7 +15,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         if history.may_be_chained(assigned) {
             continue;
         }
-        let (sequence, at) = (assigned.sequence, assigned.at);
+        let sequence = assigned.sequence;
+        let at = assigned.at;
         let key = (sequence, assigned.stage);
         let (first, digest) = *payloads.entry(key).or_insert((at, assigned.digest));
         ensure!(

@@ -42,7 +42,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             }
             Step::Delivered(number) => {
                 let delivered = &history.delivered[number];
-                let (sequence, at) = (delivered.sequence, delivered.at);
+                let sequence = delivered.sequence;
+                let at = delivered.at;
                 let key = (delivered.actor, delivered.destination);
                 let line = lines.entry(key).or_default();
                 if line.epoch != delivered.epoch {

@@ -13,7 +13,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         return Ok(());
     };
     for pair in all.windows(2) {
-        let (first, second) = (&pair[0].cursor, &pair[1].cursor);
+        let first = &pair[0].cursor;
+        let second = &pair[1].cursor;
         ensure!(
             place(first) < place(second),
             [],
@@ -21,7 +22,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         );
     }
     // The run is over once the watcher has received the last event of all.
-    let (mut received, mut all) = (BTreeMap::new(), all.iter());
+    let mut received = BTreeMap::new();
+    let mut all = all.iter();
     for (at, event) in &history.watched {
         if let Some((first, before)) = received.insert(&event.cursor, (*at, event)) {
             ensure!(

@@ -22,9 +22,11 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         let key = (delivered.destination, delivered.sequence);
         seen.entry(key).or_default().push(delivered);
     }
-    let (mut last, mut failed) = (BTreeMap::new(), BTreeSet::new());
+    let mut last = BTreeMap::new();
+    let mut failed = BTreeSet::new();
     for event in events {
-        let (sequence, outcome) = (event.sequence, in_words(event));
+        let sequence = event.sequence;
+        let outcome = in_words(event);
         let Some((destination, skipped)) = event.outcome() else {
             let happened = has_happened(history, event, &failed);
             ensure!(
@@ -85,7 +87,8 @@ fn in_words(event: &WatchEvent) -> String {
     let cause = event
         .cause
         .map_or_else(String::new, |cause| format!(" ({cause:?})"));
-    let (sequence, kind) = (event.sequence, event.kind);
+    let sequence = event.sequence;
+    let kind = event.kind;
     format!("that sequence {sequence} was {kind:?}{cause} for {destination}")
 }
 
@@ -95,7 +98,8 @@ fn has_happened(
     event: &WatchEvent,
     failed: &BTreeSet<u64>,
 ) -> bool {
-    let (sequence, destination) = (event.sequence, event.destination.as_ref());
+    let sequence = event.sequence;
+    let destination = event.destination.as_ref();
     match (event.kind, destination) {
         (WatchKind::Failed, None) => history.ids.contains_key(&sequence),
         (WatchKind::Held, None) => failed.contains(&sequence),
@@ -165,7 +169,9 @@ fn names_are_right(history: &InterfaceHistory<'_>, events: &[WatchEvent]) -> Res
     let sent: BTreeMap<u64, Uuid> = sent.collect();
     let last = history.last.map_or(0, |(_, status)| status.last_sequence);
     for event in events {
-        let (sequence, origin, id) = (event.sequence, event.origin, event.message_id);
+        let sequence = event.sequence;
+        let origin = event.origin;
+        let id = event.message_id;
         let is_its = history.origin(sequence).is_none_or(|there| there == origin);
         // What is sent once more may be so old that the interface has forgotten its id.
         let is_known = !history.may_be_forgotten(origin, last);
@@ -191,7 +197,8 @@ fn lost_is_lost(history: &InterfaceHistory<'_>, events: &[WatchEvent]) -> Result
         .iter()
         .filter(|event| !resent.contains(&event.origin))
     {
-        let (origin, destination) = (event.origin, event.destination.as_ref());
+        let origin = event.origin;
+        let destination = event.destination.as_ref();
         let is_over = over.contains(&(origin, destination)) || over.contains(&(origin, None));
         ensure!(
             !is_over || event.kind != WatchKind::Delivered,

@@ -302,7 +302,8 @@ impl Interface {
         let Some(message) = self.messages.get_mut(&message_id) else {
             return;
         };
-        let (expected, number) = (message.digest, message.number);
+        let expected = message.digest;
+        let number = message.number;
         let was_stored = std::mem::replace(&mut message.is_stored, true);
         let had_arrived = std::mem::replace(&mut message.has_arrived, true);
         findings.repeated += u64::from(had_arrived && !was_stored);
@@ -330,7 +331,8 @@ impl Interface {
             let text = "the interface was not restored".to_owned();
             return self.broken.push((Rule::ArchiveIsRestored, text));
         };
-        let (archived, last_sequence) = (std::mem::take(&mut self.archived), kept.last_sequence);
+        let archived = std::mem::take(&mut self.archived);
+        let last_sequence = kept.last_sequence;
         self.require(
             archived <= last_sequence,
             Rule::ArchiveIsRestored,

@@ -26,8 +26,10 @@ pub(super) fn start(
     let builder = cluster.worker().name("drill").interface_prefix("drill/");
     let mut builder = builder.concurrency(CONCURRENCY);
     for stage in STAGES {
-        let (journal, held) = (journal.clone(), held.subscribe());
-        let (seed, pace) = (sub_seed(plan.seed, stage), plan.pace);
+        let journal = journal.clone();
+        let held = held.subscribe();
+        let seed = sub_seed(plan.seed, stage);
+        let pace = plan.pace;
         builder = builder.stage(stage, move |assignment| {
             let seed = seed ^ assignment.message_id().as_u64_pair().0;
             let time = about(&mut StdRng::seed_from_u64(seed), pace);

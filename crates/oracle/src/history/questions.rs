@@ -205,7 +205,8 @@ impl AuditTrail {
     /// The first place where the rows are no chain, in words.
     #[must_use]
     pub fn first_break(&self) -> Option<String> {
-        let (mut number, mut hash) = (self.anchor_number, self.anchor_hash);
+        let mut number = self.anchor_number;
+        let mut hash = self.anchor_hash;
         for row in &self.rows {
             if row.number != number + 1 {
                 return Some(format!("row {number} is followed by row {}", row.number));

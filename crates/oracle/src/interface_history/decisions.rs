@@ -156,7 +156,8 @@ impl InterfaceHistory<'_> {
     /// the old one and a count, which grows with the sequence.
     pub(super) fn made_of_others(&self, derived_max: u64) -> BTreeMap<Uuid, u64> {
         let mut families: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
-        let (mut made, mut last) = (BTreeMap::new(), 0);
+        let mut made = BTreeMap::new();
+        let mut last = 0;
         for sequence in self.made() {
             let (Some(origin), Some(id)) = (self.origin(sequence), self.ids.get(&sequence)) else {
                 continue;

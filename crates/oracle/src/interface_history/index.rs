@@ -271,7 +271,8 @@ impl<'h> Index<'h> {
             (EventBody::Operated { result, .. }, Call::Operate(number)) => {
                 history.steps.push(Step::Operated(number));
                 let operate = &mut history.operates[number];
-                let (begun, is_first) = (operate.at, operate.operated.is_none());
+                let begun = operate.at;
+                let is_first = operate.operated.is_none();
                 operate.operated = Some((at, result));
                 if let OperateResult::RedrivenAll { dead_letters } = result {
                     let each = dead_letters.iter().map(|dead_letter| Operate {

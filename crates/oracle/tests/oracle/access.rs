@@ -154,7 +154,8 @@ fn every_acknowledged_change_has_a_row_with_the_authenticated_name() {
         });
     assert_eq!(history(5).check(Some(&rows)), []);
     for at in 0..rows.len() {
-        let (mut other_actor, mut other_token) = (rows.clone(), rows.clone());
+        let mut other_actor = rows.clone();
+        let mut other_token = rows.clone();
         other_actor[at].actor = "alice".to_owned();
         other_token[at].detail = "token:ab: producer on all interfaces".to_owned();
         for rows in [other_actor, other_token] {

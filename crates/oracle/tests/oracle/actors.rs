@@ -137,8 +137,11 @@ async fn run(seed: u64, messages: u64, rogues: bool) -> History {
         })
         .collect();
 
-    let (stop_first, stop) = (CancellationToken::new(), CancellationToken::new());
-    let (mut producers, mut others, mut staff) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
+    let stop_first = CancellationToken::new();
+    let stop = CancellationToken::new();
+    let mut producers = JoinSet::new();
+    let mut others = JoinSet::new();
+    let mut staff = JoinSet::new();
     for number in 0..3 {
         let event_log = recorder.event_log(format!("producer-{number}"));
         let mut plan = ProducerPlan::draw(&mut random, &shapes, messages);

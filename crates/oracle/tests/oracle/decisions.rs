@@ -153,7 +153,8 @@ fn comes_again() -> Scenario {
         generation: 1,
         decision: Decision::Retry,
     };
-    let (first, messages) = (3, 1);
+    let first = 3;
+    let messages = 1;
     let result = OperateResult::Reentered {
         first,
         messages,
@@ -243,7 +244,8 @@ fn a_message_with_two_origins_is_found() {
 #[test]
 fn an_order_with_other_items_is_found() {
     let ordered = |digest| {
-        let (interface, message_id) = (name("i"), B);
+        let interface = name("i");
+        let message_id = B;
         let body = EventBody::Order {
             interface,
             message_id,

@@ -182,7 +182,8 @@ fn a_message_of_a_tail_may_repeat_under_a_new_key_and_one_that_it_displaced_must
 
 #[test]
 fn a_restore_that_ends_before_the_archive_is_found() {
-    let (old, new) = (on(Archived { sequence: 2 }), on(Archived { sequence: 3 }));
+    let old = on(Archived { sequence: 2 });
+    let new = on(Archived { sequence: 3 });
     breaks(Rule::ArchiveIsRestored, &[(old, &[new])]);
 }
 
@@ -218,7 +219,8 @@ fn a_resent_message_under_another_id_is_found() {
 
 #[test]
 fn a_kept_message_that_is_stored_again_is_found() {
-    let (marked, next) = (on(MarkedReceived { sequence: 2 }), delivered(OTHER, 3, NEW));
+    let marked = on(MarkedReceived { sequence: 2 });
+    let next = delivered(OTHER, 3, NEW);
     let again = [delivered(2, 2, NEW), next.clone()];
     breaks(Rule::DeliveredOnce, &[(marked, &[]), (next, &again)]);
 }
@@ -272,7 +274,8 @@ fn ingest_work_and_deliveries_before_the_release_are_found() {
 
 #[test]
 fn a_wrong_hold_of_a_destination_is_found() {
-    let (rule, right) = (Rule::ReceiversAheadAreHeld, inspected(2, true, Some(3)));
+    let rule = Rule::ReceiversAheadAreHeld;
+    let right = inspected(2, true, Some(3));
     breaks(rule, &[(right.clone(), &[inspected(2, true, None)])]);
     breaks(rule, &[(right, &[inspected(2, true, Some(2))])]);
     // The receiver is at the branch point, and is held all the same.

@@ -213,7 +213,8 @@ fn results_of_queries_are_read_as_they_were_written() {
     let scenario = accounted(scenario, Some(2), Account::default());
     let trail = trail(&[("create", "")]);
     let events = scenario.tell("clerk", EventBody::FinalAudit(trail)).events;
-    let (history, mut bytes) = (History { events }, Vec::new());
+    let history = History { events };
+    let mut bytes = Vec::new();
     history.write(&mut bytes).unwrap();
     assert_eq!(History::read(bytes.as_slice()).unwrap(), history);
 }

@@ -161,12 +161,14 @@ impl Scenario {
     }
 
     pub fn recorded(self) -> Self {
-        let (call, verdict) = (self.calls, Verdict::Recorded);
+        let call = self.calls;
+        let verdict = Verdict::Recorded;
         self.tell("w", EventBody::Reported { call, verdict })
     }
 
     pub fn granted(self, consumer: &str, epoch: u64, checkpoint: u64) -> Self {
-        let (interface, destination) = (name("i"), name("ward"));
+        let interface = name("i");
+        let destination = name("ward");
         let body = EventBody::Granted {
             interface,
             destination,
@@ -178,7 +180,8 @@ impl Scenario {
     }
 
     pub fn content(self, consumer: &str, epoch: u64, sequence: u64, content: Content) -> Self {
-        let (interface, destination) = (name("i"), name("ward"));
+        let interface = name("i");
+        let destination = name("ward");
         let message_id = if sequence == 1 { A } else { B };
         let body = EventBody::Delivered {
             interface,
@@ -221,7 +224,9 @@ impl Scenario {
     }
 
     pub fn answered(self, checkpoint: u64) -> Self {
-        let (call, verdict, checkpoint) = (self.calls, Verdict::Recorded, Some(checkpoint));
+        let call = self.calls;
+        let verdict = Verdict::Recorded;
+        let checkpoint = Some(checkpoint);
         self.tell(
             "c",
             EventBody::Answered {
@@ -243,7 +248,8 @@ impl Scenario {
     }
 
     pub fn ends(self, last_sequence: u64, checkpoint: u64) -> Self {
-        let (interface, status) = (name("i"), status(last_sequence, last_sequence, checkpoint));
+        let interface = name("i");
+        let status = status(last_sequence, last_sequence, checkpoint);
         self.tell("r", EventBody::Final { interface, status })
     }
 

@@ -352,7 +352,8 @@ fn a_read_that_makes_no_sense_or_is_old_is_found() {
 
 #[test]
 fn a_rogue_that_has_its_way_is_found() {
-    let (interface, text) = (name("i"), "a report of nobody's was recorded".to_owned());
+    let interface = name("i");
+    let text = "a report of nobody's was recorded".to_owned();
     let body = EventBody::Unlawful {
         interface,
         guarantee: 11,

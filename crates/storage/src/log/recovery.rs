@@ -388,7 +388,8 @@ impl Found {
         let header = &batch.header;
         self.check_next(header, segment)?;
         let jump = header.flags & FLAG_JUMP != 0;
-        let (mut first, mut next) = (self.first_index, header.next_index);
+        let mut first = self.first_index;
+        let mut next = header.next_index;
         let mut first_append = None;
         let mut cut = None;
         for record in &batch.records {

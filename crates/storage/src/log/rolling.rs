@@ -118,7 +118,8 @@ impl LogWriter {
     /// Turns retired segments that nobody reads any more into spares, or removes them if there are enough.
     pub(super) fn recycle(&mut self) -> Result<(), LogError> {
         let mut changed = false;
-        let (mut kept, mut removed) = (Vec::new(), Vec::new());
+        let mut kept = Vec::new();
+        let mut removed = Vec::new();
         for segment in std::mem::take(&mut self.retired) {
             let segment = match Arc::try_unwrap(segment) {
                 Ok(segment) => segment,

@@ -272,7 +272,8 @@ impl State {
         let Some(entry) = entry.filter(|_| index < self.next_index) else {
             return 0;
         };
-        let (start, end) = (entry.position, self.written_end);
+        let start = entry.position;
+        let end = self.written_end;
         let segments = self.segments.iter();
         let full =
             segments.filter(|segment| (start.segment..end.segment).contains(&segment.number));

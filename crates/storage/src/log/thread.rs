@@ -86,8 +86,10 @@ impl LogWriter {
 
     /// Takes a step, and logs what it did if it was slow. One sync of a few bytes and nothing else points to the disk.
     fn timed(&mut self, step: fn(&mut Self) -> Step, logged: &mut Option<Instant>) -> Step {
-        let (syncs, bytes) = (self.shared.syncs(), self.shared.written_bytes());
-        let (generation, began) = (self.meta.meta.generation, Instant::now());
+        let syncs = self.shared.syncs();
+        let bytes = self.shared.written_bytes();
+        let generation = self.meta.meta.generation;
+        let began = Instant::now();
         self.shared.stopwatch.start();
         let step = self.measured(step);
         let took = began.elapsed();
@@ -124,7 +126,8 @@ impl LogWriter {
             self.spare_made(made);
         }
         if let Some(job) = self.spare_job() {
-            let (made_in, shared) = (made_in.clone(), Arc::clone(&self.shared));
+            let made_in = made_in.clone();
+            let shared = Arc::clone(&self.shared);
             let spawned = thread::Builder::new()
                 .name("ordo-log-spare".to_owned())
                 .spawn(move || make(job, &shared, &made_in));

@@ -28,12 +28,14 @@ impl Log {
         let state = self.shared.lock();
         // The file is not reused while this holds its segment.
         let segment = state.segments.iter().find(|it| it.number >= cursor.segment);
-        let (segment, written) = (segment.map(Arc::clone), state.written_end);
+        let segment = segment.map(Arc::clone);
+        let written = state.written_end;
         drop(state);
         let Some(segment) = segment.filter(|it| it.number <= written.segment) else {
             return MetaFile::read(disk).map(|_| None);
         };
-        let (name, number) = (&segment.name, segment.number);
+        let name = &segment.name;
+        let number = segment.number;
         let offset = if number == cursor.segment {
             cursor.offset
         } else {

@@ -216,7 +216,8 @@ impl LogWriter {
 
     /// Writes and syncs a block of zeros where the next batch will be, which leaves the log as it is.
     pub(super) fn probe(&mut self) -> Step {
-        let (file, name) = (&self.active.file, &self.active.name);
+        let file = &self.active.file;
+        let name = &self.active.name;
         let zeros = vec![0; BLOCK.min(self.active.length - self.offset) as usize];
         let written = file.write_at(&zeros, self.offset);
         let written = written.map_err(LogError::io("write", name));

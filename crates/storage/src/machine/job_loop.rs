@@ -257,7 +257,8 @@ impl<O: Observer> MachineLoop<O> {
         let _entered = span.enter();
         // The state in memory can't be rolled back, so it must not advance when the store no longer does.
         self.store.checked(|| Ok(()))?;
-        let (store, mut effects) = (self.store.clone(), std::mem::take(&mut self.effects));
+        let store = self.store.clone();
+        let mut effects = std::mem::take(&mut self.effects);
         let mut applied = self.applied.clone();
         let mut previous = self.applied.last_log_id.map(|log_id| log_id.index);
         store.checked(|| {

@@ -26,7 +26,9 @@ pub(crate) struct HashWaiter {
 }
 
 pub(super) fn channel() -> (HashWaiter, RequestedHash) {
-    let (announced, begun, hash) = (mpsc::channel(1), oneshot::channel(), oneshot::channel());
+    let announced = mpsc::channel(1);
+    let begun = oneshot::channel();
+    let hash = oneshot::channel();
     let waiter = HashWaiter {
         announced: announced.0,
         begun: begun.0,

@@ -127,7 +127,8 @@ impl Manifest {
 
     /// Writes the manifest into `directory`, durably.
     pub(crate) fn write(&self, directory: &Path) -> Result<(), StoreError> {
-        let (path, bytes) = (directory.join(MANIFEST), self.encode());
+        let path = directory.join(MANIFEST);
+        let bytes = self.encode();
         assert!(
             Self::decode(&bytes).as_ref() == Ok(self),
             "a manifest reads back as it is written"
@@ -216,7 +217,8 @@ pub(crate) fn checksum(path: &Path, progress: &Progress) -> Result<(u64, u32), S
     let read = || -> io::Result<(u64, u32)> {
         let mut file = File::open(path)?;
         let mut buffer = vec![0; READ_BYTES];
-        let (mut bytes, mut crc) = (0, 0);
+        let mut bytes = 0;
+        let mut crc = 0;
         loop {
             match file.read(&mut buffer)? {
                 0 => return Ok((bytes, crc)),

@@ -156,7 +156,8 @@ impl SnapshotStore {
         }
         let manifest = Manifest::describe(&path, &names, &applied, known)?;
         // Not synced: no start uses this directory.
-        let (manifest_path, encoded) = (path.join(MANIFEST), manifest.encode());
+        let manifest_path = path.join(MANIFEST);
+        let encoded = manifest.encode();
         fs::write(&manifest_path, &encoded).map_err(StoreError::io("write", &manifest_path))?;
         pinned.last_log_id = applied.last_log_id;
         pinned.files = manifest.files;

@@ -196,7 +196,8 @@ impl SnapshotReceiver {
             return Err(StoreError::Transfer(format!("{name} was not received")));
         }
         if (self.files, self.bytes) != (files, bytes) {
-            let (came, had) = (self.files, self.bytes);
+            let came = self.files;
+            let had = self.bytes;
             let what = format!(
                 "{came} files with {had} bytes were received, but {files} with {bytes} were sent"
             );

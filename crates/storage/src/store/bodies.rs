@@ -156,7 +156,8 @@ impl StateStore {
     /// Reads a body that a message in the state needs. Where it is missing that is damage, which is
     /// [reported](Self::on_failure). For the machine thread: on others the message may be finished meanwhile.
     pub fn require_body(&self, place: BodyLocation) {
-        let (interface, body) = (place.interface, place.body);
+        let interface = place.interface;
+        let body = place.body;
         // An error is reported where it is met.
         if let Ok(None) = self.with_body(interface, body, place.header_rows, |_, _| ()) {
             let origin = body.origin();

@@ -18,7 +18,8 @@ pub fn decode(key: &[u8], value: &[u8]) -> Result<(Key, Row), String> {
 
 /// Adds the changes of an apply batch to a write batch, in their order.
 pub fn put_mutations(mutations: &[Mutation], batch: &mut dyn Batch) {
-    let (mut key_bytes, mut row_bytes) = (Vec::with_capacity(64), Vec::with_capacity(512));
+    let mut key_bytes = Vec::with_capacity(64);
+    let mut row_bytes = Vec::with_capacity(512);
     for (at, mutation) in mutations.iter().enumerate() {
         if at.is_multiple_of(READ_AHEAD) {
             batch.read_ahead(&mutations[at..mutations.len().min(at + READ_AHEAD)]);

@@ -40,7 +40,8 @@ impl StateStore {
     ) -> Result<Vec<Header>, StoreError> {
         let origin = Some(body.origin()).filter(|origin| *origin != sequence);
         self.read(|engine| {
-            let (mut rows, mut cursor) = (Vec::new(), engine.cursor());
+            let mut rows = Vec::new();
+            let mut cursor = engine.cursor();
             for at in origin.into_iter().chain([sequence]) {
                 let (first, end) = keys::sequence_range(keys::KEPT_HEADERS, interface, at, at);
                 cursor.end_before(end);

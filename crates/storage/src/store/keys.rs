@@ -487,7 +487,8 @@ pub(crate) fn sequence_range(
     from: Sequence,
     through: Sequence,
 ) -> (Vec<u8>, Vec<u8>) {
-    let (mut first, mut end) = (Vec::with_capacity(48), Vec::with_capacity(48));
+    let mut first = Vec::with_capacity(48);
+    let mut end = Vec::with_capacity(48);
     sequence(&mut first, kind, id, from);
     sequence(&mut end, kind, id, through);
     end.extend_from_slice(&AFTER_SEQUENCE);
@@ -496,7 +497,8 @@ pub(crate) fn sequence_range(
 
 /// The bounds of all keys of one kind and interface, the end exclusive.
 pub(crate) fn interface_range(kind: u8, id: InterfaceId) -> (Vec<u8>, Vec<u8>) {
-    let (mut first, mut end) = (Vec::with_capacity(24), Vec::with_capacity(24));
+    let mut first = Vec::with_capacity(24);
+    let mut end = Vec::with_capacity(24);
     interface(&mut first, kind, id);
     match id.0.as_u128().checked_add(1) {
         Some(next) => interface(&mut end, kind, InterfaceId(Uuid::from_u128(next))),
@@ -688,7 +690,8 @@ pub(crate) mod tests {
                 .map(|byte| format!("{byte:02x}"))
                 .collect::<String>()
         };
-        let (i, at) = ("0102030405060708090a0b0c0d0e0f10", "0000000000000007");
+        let i = "0102030405060708090a0b0c0d0e0f10";
+        let at = "0000000000000007";
         let dead_letter = |destination| {
             Key::DeadLetter(
                 id,

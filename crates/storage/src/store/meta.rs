@@ -172,7 +172,8 @@ pub(crate) fn read(engine: &dyn Engine, directory: &str) -> Result<Applied, Stor
         let tenures = decode_fields(&row).map_err(|error| damage(format!("lineage: {error}")))?;
         applied.lineage = Lineage(Arc::new(tenures));
     }
-    let (last, membership) = (applied.index(), applied.membership_index());
+    let last = applied.index();
+    let membership = applied.membership_index();
     if membership > last {
         let what = format!("the last entry is {last}, but the membership is that of {membership}");
         return Err(damage(what));

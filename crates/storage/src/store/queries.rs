@@ -117,7 +117,8 @@ impl StateStore {
             return Ok(Vec::new());
         };
         self.read(|engine| {
-            let (mut found, mut cursor) = (BTreeSet::new(), engine.cursor());
+            let mut found = BTreeSet::new();
+            let mut cursor = engine.cursor();
             let mut from = Vec::with_capacity(48);
             cursor.end_before(end_of_terms(interface));
             for hour in hours {
@@ -155,13 +156,16 @@ impl StateStore {
         limit: usize,
     ) -> Result<Vec<BTreeMap<Sequence, usize>>, StoreError> {
         self.read(|engine| {
-            let (mut results, mut total, mut cursor) = (Vec::new(), 0, engine.cursor());
+            let mut results = Vec::new();
+            let mut total = 0;
+            let mut cursor = engine.cursor();
             let mut from = Vec::with_capacity(48);
             for lookup in lookups {
                 cursor.end_before(end_of_terms(lookup.interface));
                 let mut terms: Vec<_> = lookup.terms.iter().copied().zip(0..).collect();
                 terms.sort_unstable();
-                let (mut found, mut is_placed) = (BTreeMap::new(), false);
+                let mut found = BTreeMap::new();
+                let mut is_placed = false;
                 let ranges = lookup
                     .hours
                     .iter()
@@ -266,7 +270,8 @@ impl StateStore {
         let mut first = Vec::with_capacity(48);
         keys::encode(from, &mut first);
         self.read(|engine| {
-            let (mut taken, mut cursor) = (Vec::new(), engine.cursor());
+            let mut taken = Vec::new();
+            let mut cursor = engine.cursor();
             cursor.seek(&first);
             while let Some((key, value)) = cursor.item().filter(|_| taken.len() < limit) {
                 let (key, row) = self.decode(key, value)?;

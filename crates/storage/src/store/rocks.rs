@@ -449,7 +449,8 @@ fn has_length_of(path: &Path, file: &LiveFile) -> bool {
 }
 
 fn check_table(directory: &Path, file: &LiveFile) -> Result<(), StoreError> {
-    let (name, bytes) = (file.name.trim_start_matches('/'), file.size);
+    let name = file.name.trim_start_matches('/');
+    let bytes = file.size;
     if has_length_of(&directory.join(name), file) {
         Ok(())
     } else {
@@ -534,7 +535,8 @@ impl Cursor for RocksCursor<'_> {
 }
 
 fn failed(directory: &Path, action: &'static str, error: &rocksdb::Error) -> StoreError {
-    let (directory, what) = (directory.display().to_string(), error.to_string());
+    let directory = directory.display().to_string();
+    let what = error.to_string();
     match error.kind() {
         ErrorKind::Corruption => StoreError::Damage { directory, what },
         _ => StoreError::Engine {
@@ -547,7 +549,8 @@ fn failed(directory: &Path, action: &'static str, error: &rocksdb::Error) -> Sto
 
 /// When a store is opened, a missing file is damage too: the directory was complete when it was created.
 fn not_opened(directory: &Path, error: &rocksdb::Error) -> StoreError {
-    let (path, what) = (directory.display().to_string(), error.to_string());
+    let path = directory.display().to_string();
+    let what = error.to_string();
     let missing = error.kind() == ErrorKind::IOError && what.contains("No such file");
     match error.kind() {
         ErrorKind::InvalidArgument | ErrorKind::NotSupported => StoreError::Damage {

@@ -357,7 +357,8 @@ impl Batch for RowTable {
     fn delete_range(&mut self, first: &[u8], end: &[u8]) {
         self.clear(first, end);
         // Joined with the ranges that it touches.
-        let (mut first, mut end) = (first.to_vec(), end.to_vec());
+        let mut first = first.to_vec();
+        let mut end = end.to_vec();
         while let Some((before, there)) = self.deleted.range(..=end.clone()).next_back()
             && *there >= first
         {
@@ -388,17 +389,18 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Whatever kinds there will be: a key that is too long for a number would lose its end.
-        #[test]
-        fn a_key_of_any_kind_comes_back_whole(key in every_kind()) {
-            let (mut table, mut bytes) = (RowTable::default(), Vec::new());
-            keys::encode(&key, &mut bytes);
-            table.put(&bytes, b"value");
-            let mut there = Vec::new();
-            table.each(&mut |key, _| there.push(key.to_vec()));
-            prop_assert_eq!(there, [bytes]);
+            /// Whatever kinds there will be: a key that is too long for a number would lose its end.
+            #[test]
+            fn a_key_of_any_kind_comes_back_whole(key in every_kind()) {
+                let mut table = RowTable::default();
+    let mut bytes = Vec::new();
+                keys::encode(&key, &mut bytes);
+                table.put(&bytes, b"value");
+                let mut there = Vec::new();
+                table.each(&mut |key, _| there.push(key.to_vec()));
+                prop_assert_eq!(there, [bytes]);
+            }
         }
-    }
 
     #[test]
     fn the_rows_of_an_interface_are_in_order_however_many_they_are() {

@@ -155,35 +155,36 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn it_reads_like_a_plain_map(
-            last in 0..300u16,
-            steps in prop::collection::vec((0..3u8, 0..300u16, 1..20u16), 0..40),
-        ) {
-            let keys = (0..last).step_by(2);
-            let mut plain: BTreeMap<_, _> = keys.clone().zip(keys.clone()).collect();
-            let mut map = map_of(keys);
-            for (step, key, number) in steps {
-                match step {
-                    0 => map.change(key, |before| {
-                        assert_eq!(before, plain.insert(key, number));
-                        Some(number)
-                    }),
-                    1 => map.change(key, |before| {
-                        assert_eq!(before, plain.remove(&key));
-                        None
-                    }),
-                    _ => {
-                        let (range, mut gone) = (key..key + number, Vec::new());
-                        map.remove_range(range.clone(), |key, value| gone.push((key, value)));
-                        prop_assert!(plain.extract_if(range, |_, _| true).eq(gone));
+            #[test]
+            fn it_reads_like_a_plain_map(
+                last in 0..300u16,
+                steps in prop::collection::vec((0..3u8, 0..300u16, 1..20u16), 0..40),
+            ) {
+                let keys = (0..last).step_by(2);
+                let mut plain: BTreeMap<_, _> = keys.clone().zip(keys.clone()).collect();
+                let mut map = map_of(keys);
+                for (step, key, number) in steps {
+                    match step {
+                        0 => map.change(key, |before| {
+                            assert_eq!(before, plain.insert(key, number));
+                            Some(number)
+                        }),
+                        1 => map.change(key, |before| {
+                            assert_eq!(before, plain.remove(&key));
+                            None
+                        }),
+                        _ => {
+                            let range = key..key + number;
+    let mut gone = Vec::new();
+                            map.remove_range(range.clone(), |key, value| gone.push((key, value)));
+                            prop_assert!(plain.extract_if(range, |_, _| true).eq(gone));
+                        }
                     }
+                    prop_assert!(map.iter().eq(&plain));
+                    prop_assert!((0..300).all(|key| map.get(&key) == plain.get(&key)));
                 }
-                prop_assert!(map.iter().eq(&plain));
-                prop_assert!((0..300).all(|key| map.get(&key) == plain.get(&key)));
             }
         }
-    }
 
     #[test]
     fn it_is_a_list_of_the_size_that_it_needs_while_it_changes_at_its_ends() {
@@ -196,7 +197,8 @@ mod tests {
 
     #[test]
     fn no_change_moves_many_entries() {
-        let (mut one, mut range) = (map_of(0..1_000), map_of(0..1_000));
+        let mut one = map_of(0..1_000);
+        let mut range = map_of(0..1_000);
         one.change(500, |_| None);
         range.remove_range(500..502, |_, _| ());
         assert_eq!((capacity(&one), capacity(&range)), (None, None));

@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 /// The entries of a cluster that is raised to level 3, and then changed.
 fn entries(changes: Vec<AccessChange>) -> Vec<ordo_storage::Entry> {
-    let (now, level) = (WallTime(1), FeatureLevel::V3);
+    let now = WallTime(1);
+    let level = FeatureLevel::V3;
     let changes = changes.into_iter().map(|change| {
         Command::Operate(Operate {
             actor: "cert:alice".to_owned(),

@@ -42,7 +42,8 @@ async fn compact(store: &StateStore) {
 #[tokio::test]
 async fn a_pinned_snapshot_outlives_compactions_until_it_is_released() {
     let [here, copied, there] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    let (mut script, mut running) = (Script::new(5), Running::open(here.path()).unwrap());
+    let mut script = Script::new(5);
+    let mut running = Running::open(here.path()).unwrap();
     running.apply(script.take(100)).await.unwrap();
     let pinned = pin(&running).await;
     assert_eq!(pinned.last_log_id(), Some(log_id(100)));
@@ -68,11 +69,13 @@ async fn a_pinned_snapshot_outlives_compactions_until_it_is_released() {
 
 #[tokio::test]
 async fn a_pinned_snapshot_is_removed_when_it_is_dropped_or_at_the_next_start() {
-    let (directory, memory) = (tempfile::tempdir().unwrap(), MemoryState::default());
+    let directory = tempfile::tempdir().unwrap();
+    let memory = MemoryState::default();
     let snapshots = directory.path().join("snapshots");
     let mut running = Running::in_memory(&memory, &snapshots);
     running.apply(Script::new(6).take(10)).await.unwrap();
-    let (first, second) = (pin(&running).await, pin(&running).await);
+    let first = pin(&running).await;
+    let second = pin(&running).await;
     drop(first);
     assert_eq!(names(&snapshots), ["pinned-1"]);
     std::mem::forget(second);
@@ -89,7 +92,8 @@ fn the_size_of_the_logs_end_is_known_across_segments_and_purges() {
     // Each record takes one block, and 15 fill a segment.
     fill(&log, &mut writer, 0..100, 100);
     for index in [0, 14, 15, 50, 99] {
-        let (blocks, least) = (log.bytes_from(index) / 4_096, 100 - index);
+        let blocks = log.bytes_from(index) / 4_096;
+        let least = 100 - index;
         assert!((least..least + 16).contains(&blocks), "{index}: {blocks}");
     }
     assert_eq!(log.bytes_from(100), 0);

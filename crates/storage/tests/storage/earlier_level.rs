@@ -53,7 +53,8 @@ fn reported(commit: &str) -> (usize, u128) {
 #[tokio::test]
 async fn the_log_of_a_release_gives_the_state_that_it_gave_then() {
     for (commit, level) in RELEASES {
-        let ((directory, mut entries), (index, hash)) = (unpacked(commit).await, reported(commit));
+        let (directory, mut entries) = unpacked(commit).await;
+        let (index, hash) = reported(commit);
         let empty = tempfile::tempdir().unwrap();
         let mut replayed = Running::open(empty.path()).unwrap();
         let rest = entries.split_off(index + 1);
@@ -80,7 +81,8 @@ async fn the_log_of_a_release_gives_the_state_that_it_gave_then() {
 #[tokio::test]
 async fn a_snapshot_of_a_release_is_installed_and_the_log_continues_from_it() {
     for (commit, _) in RELEASES {
-        let ((directory, entries), (index, hash)) = (unpacked(commit).await, reported(commit));
+        let (directory, entries) = unpacked(commit).await;
+        let (index, hash) = reported(commit);
         let empty = tempfile::tempdir().unwrap();
         let mut here = Running::open(directory.path()).unwrap();
         let mut there = Running::open(empty.path()).unwrap();

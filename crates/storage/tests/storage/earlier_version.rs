@@ -51,7 +51,8 @@ async fn the_state_of_0_1_0_is_loaded_and_its_log_goes_on_from_there() {
 
 #[tokio::test]
 async fn a_snapshot_of_0_1_0_is_sent_and_installed() {
-    let (directory, other) = (unpacked(), tempfile::tempdir().unwrap());
+    let directory = unpacked();
+    let other = tempfile::tempdir().unwrap();
     let mut here = Running::open(directory.path()).unwrap();
     let mut there = Running::open(other.path()).unwrap();
     let snapshot = here.machine.get_current_snapshot().await.unwrap().unwrap();

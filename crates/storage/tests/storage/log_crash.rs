@@ -185,7 +185,8 @@ impl Run {
             .keys()
             .next_back()
             .map_or(0, |committed| committed + 1);
-        let (low, high) = (model.first().max(kept), model.next());
+        let low = model.first().max(kept);
+        let high = model.next();
         if low < high {
             let from = low + self.random.below(high - low);
             // A failed log refuses the operation, and then no state may show it.
@@ -200,7 +201,8 @@ impl Run {
         if model.records.is_empty() && model.purge.is_none() {
             return;
         }
-        let (first, next) = (model.first(), model.next());
+        let first = model.first();
+        let next = model.next();
         let index = if self.random.one_in(4) {
             next + self.random.below(20)
         } else {

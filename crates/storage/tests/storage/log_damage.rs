@@ -95,7 +95,8 @@ fn every_flipped_bit_below_the_marker_is_refused_with_file_and_offset() {
 fn a_flipped_bit_in_the_meta_file_costs_nothing() {
     let (disk, _) = written();
     let (whole, _writer) = open(&image(&disk), 3).unwrap();
-    let (want, vote) = (read_all(&whole), whole.vote());
+    let want = read_all(&whole);
+    let vote = whole.vote();
     assert!(vote.is_some());
     for offset in (0..8192).filter(|offset| offset % 4096 < 200 || offset % 97 == 0) {
         let image = image(&disk);

@@ -41,7 +41,8 @@ fn everything_queued_costs_one_sync() {
     let outcomes: Vec<Outcome> = (0..30)
         .map(|index| append(&log, vec![record(index, 0, 100)]))
         .collect();
-    let (before, counted) = (disk.syncs(), log.syncs());
+    let before = disk.syncs();
+    let counted = log.syncs();
     assert_eq!(writer.step(), Step::Worked);
     assert_eq!((disk.syncs() - before, log.syncs() - counted), (1, 1));
     assert!(outcomes.iter().all(Outcome::is_ok));
@@ -93,7 +94,8 @@ fn a_purged_log_shrinks_to_one_segment_and_one_spare() {
     let disk = MemDisk::new();
     let (log, mut writer) = open(&disk, 1).unwrap();
     fill(&log, &mut writer, 0..400, 900);
-    let (before, reclaimable) = (log.bytes_on_disk(), log.reclaimable_bytes());
+    let before = log.bytes_on_disk();
+    let reclaimable = log.reclaimable_bytes();
     log.purge(point(399)).unwrap();
     log.remove_spares();
     assert!(drain(&mut writer));

@@ -146,7 +146,8 @@ async fn ask(messages: u64) -> [(&'static str, Duration); 6] {
     let any = store
         .messages_with_any(&[lookup(0), lookup(5), lookup(0)], 3)
         .unwrap();
-    let (fifth, ninth) = ((Sequence(5), 2), (Sequence(9), 0));
+    let fifth = (Sequence(5), 2);
+    let ninth = (Sequence(9), 0);
     assert_eq!(any, [[fifth, ninth].into(), [ninth].into()]);
     let times = [
         (

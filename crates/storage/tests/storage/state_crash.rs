@@ -43,8 +43,8 @@ impl Both {
             .store
             .check_purged(state.last_purged_log_id)
             .unwrap();
-        let (applied_at_start, hash_at_start) =
-            (running.store.applied().index(), running.hash().await);
+        let applied_at_start = running.store.applied().index();
+        let hash_at_start = running.hash().await;
         let last = state.last_log_id.map_or(0, |log_id| log_id.index);
         if last < applied_at_start {
             // Applied and flushed before the log's own sync: a quorum had the entries.
@@ -177,7 +177,8 @@ async fn a_process_killed_at_any_moment_comes_back_as_a_replica_that_was_not() {
     let directory = tempfile::tempdir().unwrap();
     let seed = 31;
     let mut random = Random(seed);
-    let (mut replayed, mut begun_late) = (0, 0);
+    let mut replayed = 0;
+    let mut begun_late = 0;
     for round in 0..ROUNDS {
         let acknowledged = kill_after(start(test, directory.path(), seed), random.below(200));
         let both = Both::open(directory.path(), seed).await;

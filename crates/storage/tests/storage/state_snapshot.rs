@@ -113,7 +113,8 @@ fn table_in(directory: &Path) -> String {
 
 #[tokio::test]
 async fn a_snapshot_sent_to_another_node_is_the_same_state_and_goes_on() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (mut script, mut leader, snapshot) = applied(here.path(), 21, 300).await;
     assert_eq!(snapshot.meta.last_log_id, Some(log_id(300)));
     assert_eq!(*snapshot.meta.last_membership.log_id(), Some(log_id(1)));
@@ -191,7 +192,8 @@ async fn snapshots_are_made_while_entries_are_applied_and_only_the_newest_stay()
 
 #[tokio::test]
 async fn a_store_in_memory_makes_and_installs_snapshots_too() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let mut script = Script::new(23);
     let mut leader = Running::in_memory(&MemoryState::default(), here.path());
     leader.apply(script.take(200)).await.unwrap();
@@ -255,7 +257,8 @@ const WRONGS: &[Wrong] = &[
 
 #[tokio::test]
 async fn a_transfer_with_anything_wrong_is_refused_and_leaves_no_snapshot() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (script, leader, snapshot) = applied(here.path(), 24, 300).await;
     let mut follower = Running::open(there.path()).unwrap();
     for (says, wrong) in WRONGS {
@@ -299,7 +302,8 @@ async fn a_transfer_with_anything_wrong_is_refused_and_leaves_no_snapshot() {
 
 #[tokio::test]
 async fn a_snapshot_damaged_after_it_was_received_is_not_installed() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (_, leader, snapshot) = applied(here.path(), 25, 100).await;
     let mut follower = Running::open(there.path()).unwrap();
     let old = follower.hash().await;
@@ -325,7 +329,8 @@ async fn a_snapshot_damaged_after_it_was_received_is_not_installed() {
 pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for name in names(from) {
-        let (from, to) = (from.join(&name), to.join(&name));
+        let from = from.join(&name);
+        let to = to.join(&name);
         if from.is_dir() {
             copy(&from, &to)
         } else {
@@ -336,7 +341,8 @@ pub fn copy(from: &Path, to: &Path) {
 
 #[tokio::test]
 async fn a_crash_while_a_snapshot_is_installed_leaves_the_old_state_or_the_new_one() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (script, leader, snapshot) = applied(here.path(), 26, 250).await;
     leader.stop().await;
     let mut follower = Running::open(there.path()).unwrap();
@@ -425,11 +431,13 @@ async fn a_snapshot_whose_manifest_is_damaged_stops_the_start() {
 
 #[tokio::test]
 async fn a_transfer_that_broke_off_goes_on_where_it_was() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (script, leader, snapshot) = applied(here.path(), 28, 600).await;
     let whole = SnapshotReader::open(&snapshot.snapshot).unwrap().bytes();
     let mut follower = Running::open(there.path()).unwrap();
-    let (mut sent, mut tries) = (0, 0);
+    let mut sent = 0;
+    let mut tries = 0;
     let received = loop {
         let (held, again, received) = resume(&snapshot, &follower.store, 3).await.unwrap();
         let bytes: u64 = held.iter().map(|held| held.bytes).sum();
@@ -455,7 +463,8 @@ async fn a_transfer_that_broke_off_goes_on_where_it_was() {
 
 #[tokio::test]
 async fn a_snapshot_without_disk_space_is_refused_and_leaves_only_the_nodes_newest() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (_, leader, snapshot) = applied(here.path(), 33, 300).await;
     let mut script = Script::new(33);
     let mut follower = Running::open(there.path()).unwrap();
@@ -485,7 +494,8 @@ async fn a_snapshot_without_disk_space_is_refused_and_leaves_only_the_nodes_newe
 
 #[tokio::test]
 async fn what_is_damaged_in_a_transfer_that_broke_off_is_sent_again() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (script, leader, snapshot) = applied(here.path(), 29, 600).await;
     let mut follower = Running::open(there.path()).unwrap();
     let receiving = there.path().join("snapshots/receiving");
@@ -529,7 +539,8 @@ async fn what_is_damaged_in_a_transfer_that_broke_off_is_sent_again() {
 
 #[tokio::test]
 async fn a_newer_snapshot_sends_only_what_the_installed_one_lacks() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (mut script, mut leader, snapshot) = applied(here.path(), 30, 300).await;
     let mut follower = Running::open(there.path()).unwrap();
     transfer(&snapshot, &mut follower).await;
@@ -555,7 +566,8 @@ async fn a_newer_snapshot_sends_only_what_the_installed_one_lacks() {
 
 #[tokio::test]
 async fn the_same_snapshot_may_come_again() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (mut script, leader, snapshot) = applied(here.path(), 32, 300).await;
     let mut follower = Running::open(there.path()).unwrap();
     for _ in 0..3 {
@@ -570,7 +582,8 @@ async fn the_same_snapshot_may_come_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_compared_while_the_machine_answers_others() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (script, leader, snapshot) = applied(here.path(), 31, 300).await;
     let mut follower = Running::open(there.path()).unwrap();
     let received = send(&snapshot, &follower.store).await.unwrap();
@@ -609,7 +622,8 @@ async fn the_old_state_is_freed_before_a_snapshot_is_loaded() {
         let (old, loaded) = WATCHED.lock().unwrap().take().unwrap();
         assert!(old.strong_count() == 0 && !loaded.exists());
     }
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (script, leader, snapshot) = applied(here.path(), 31, 300).await;
     applied(there.path(), 31, 100).await.1.stop().await;
     let store = StateStore::open(there.path(), StoreOptions::default()).unwrap();
@@ -618,7 +632,8 @@ async fn the_old_state_is_freed_before_a_snapshot_is_loaded() {
         ..MachineOptions::default()
     };
     let (mut machine, machine_loop) = Machine::new(store.clone(), (), options).unwrap();
-    let (handle, thread) = (machine.handle(), machine_loop.spawn().unwrap());
+    let handle = machine.handle();
+    let thread = machine_loop.spawn().unwrap();
     let old = handle.query(|view| {
         let interface = view.state.interfaces_by_name("").next().unwrap();
         Arc::downgrade(&interface.config)
@@ -637,7 +652,8 @@ async fn the_old_state_is_freed_before_a_snapshot_is_loaded() {
 
 #[tokio::test]
 async fn a_snapshot_that_memory_cannot_hold_is_refused_and_taken_once_the_limit_is_raised() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (script, leader, snapshot) = applied(here.path(), 31, 300).await;
     let open = |state_memory_bytes_max| {
         let options = StoreOptions {
@@ -663,7 +679,8 @@ async fn a_snapshot_that_memory_cannot_hold_is_refused_and_taken_once_the_limit_
 
 #[tokio::test]
 async fn a_compaction_frees_space_once_the_snapshot_is_renewed_at_the_same_index() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let (mut script, mut running, _) = applied(here.path(), 31, 100).await;
     running.apply(script.take(200)).await.unwrap();
     let first = build(&mut running).await;

@@ -642,7 +642,8 @@ async fn every_kind_of_step_is_reported_with_how_long_it_took() {
         ..MachineOptions::default()
     };
     let (mut machine, machine_loop) = Machine::new(store.clone(), (), options).unwrap();
-    let (handle, thread) = (machine.handle(), machine_loop.spawn().unwrap());
+    let handle = machine.handle();
+    let thread = machine_loop.spawn().unwrap();
     let entries = Script::new(9).take(20).into_iter();
     let entries = entries.map(|entry| Ok((entry, None)));
     machine

@@ -265,7 +265,8 @@ fn message_key(n: u64) -> Option<MessageKey> {
 fn redrive_or_discard(random: &mut Random, interface: &Interface) -> Option<Command> {
     let at = random.below(interface.dead_letters.len().max(1) as u64);
     let key = interface.dead_letters.iter().nth(at as usize)?.at();
-    let (interface, key, turn) = (interface.id, key, None);
+    let interface = interface.id;
+    let turn = None;
     Some(match random.below(3) {
         0 => Command::DiscardDeadLetter(DiscardDeadLetter {
             interface,

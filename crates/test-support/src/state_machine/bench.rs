@@ -170,7 +170,8 @@ impl Bench {
         }
         // The shorter form takes a third of the time.
         if format!("{:?}", self.replica) != format!("{:?}", self.state) {
-            let (a, b) = (format!("{:#?}", self.replica), format!("{:#?}", self.state));
+            let a = format!("{:#?}", self.replica);
+            let b = format!("{:#?}", self.state);
             panic!("the replicas' states differ: {}", first_difference(&a, &b));
         }
     }

@@ -93,7 +93,8 @@ impl Chains {
     }
 
     fn one_by_one(&mut self, mut report: Report) -> Reply {
-        let (driver, chain) = (&mut self.separate, std::mem::take(&mut report.chain));
+        let driver = &mut self.separate;
+        let chain = std::mem::take(&mut report.chain);
         let first = apply(driver, Command::Report(report.clone()), Replica::Gathers);
         if first != Reply::Done {
             return first;
@@ -123,7 +124,8 @@ fn interface(driver: &Driver) -> &Interface {
 }
 
 fn apply(driver: &mut Driver, command: Command, replica: Replica) -> Reply {
-    let (position, time) = (driver.bench.next_position(), driver.time);
+    let position = driver.bench.next_position();
+    let time = driver.time;
     driver
         .entry(position, time, vec![command], replica)
         .remove(0)
@@ -131,7 +133,8 @@ fn apply(driver: &mut Driver, command: Command, replica: Replica) -> Reply {
 
 /// The interface, and the payloads, headers and events of its unfinished messages.
 fn seen(driver: &Driver) -> Vec<String> {
-    let (there, store) = (interface(driver), &driver.bench.store);
+    let there = interface(driver);
+    let store = &driver.bench.store;
     let messages = there.slots().map(|(sequence, slot)| {
         let body = store.body(there.id, slot.body, slot.header_rows);
         let body = body.map(|(payload, headers)| (payload, pairs(&headers)));

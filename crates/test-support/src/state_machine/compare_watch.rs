@@ -52,7 +52,8 @@ impl Account {
             }
         }
         let expected = model.watch_events.iter().map(|it| {
-            let (interface, destination) = (&it.interface_name, &it.destination);
+            let interface = &it.interface_name;
+            let destination = &it.destination;
             (interface.clone(), destination.clone(), it.event)
         });
         assert_eq!(

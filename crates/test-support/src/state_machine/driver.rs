@@ -186,7 +186,8 @@ impl Driver {
     }
 
     pub fn step(&mut self, step: &Step) {
-        let (last, next) = (self.bench.state.position(), self.bench.next_position());
+        let last = self.bench.state.position();
+        let next = self.bench.next_position();
         let position = match step.place {
             Place::Next => next,
             Place::Gap => RunPosition {

@@ -32,7 +32,8 @@ pub fn report_command(there: &Interface, which: u16, off: Off, what: What) -> Co
         Off::Stage(number) => stage = StageNumber(number),
         Off::Sequence(number) => sequence = Sequence(number.into()),
     }
-    let (interface, reason) = (there.id, "no".to_owned());
+    let interface = there.id;
+    let reason = "no".to_owned();
     let outcome = match what {
         What::Complete {
             payload,

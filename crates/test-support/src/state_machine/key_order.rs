@@ -126,7 +126,8 @@ impl KeyOrder {
     fn apply(&mut self, command: Command, replica: Replica) -> Reply {
         let id = command.interface();
         let before = self.driver.bench.state.interface(id).cloned();
-        let (position, time) = (self.driver.bench.next_position(), self.driver.time);
+        let position = self.driver.bench.next_position();
+        let time = self.driver.time;
         let reply = self
             .driver
             .entry(position, time, vec![command.clone()], replica)
@@ -209,7 +210,8 @@ impl KeyOrder {
                 before.destination_name(number).to_owned(),
                 key.clone(),
             );
-            let (latest, origin) = (self.latest.entry(place).or_default(), slot.origin());
+            let latest = self.latest.entry(place).or_default();
+            let origin = slot.origin();
             assert!(
                 origin > *latest || self.excused.contains(&(before.id, origin)),
                 "destination {number} got origin {origin} as sequence {sequence} after origin {latest}"
@@ -266,10 +268,8 @@ impl KeyOrder {
         else {
             panic!("the time of the raise is not stored");
         };
-        let (there, terms) = (
-            self.interface().expect("it is there"),
-            bench.store.terms(id),
-        );
+        let there = self.interface().expect("it is there");
+        let terms = bench.store.terms(id);
         for sequence in (there.forgotten_through.0 + 1..=there.last_sequence.0).map(Sequence) {
             let record = bench
                 .store
@@ -398,7 +398,8 @@ fn next_to_do(there: &Interface) -> Option<Command> {
         }));
     }
     if there.window() > 0 {
-        let (sequence, destination) = (there.watermark.next(), None);
+        let sequence = there.watermark.next();
+        let destination = None;
         return Some(Command::Cancel(Cancel {
             interface,
             sequence,

@@ -28,7 +28,8 @@ impl Model {
         } else {
             self.wall
         };
-        let (last, new) = (self.position, entry.position);
+        let last = self.position;
+        let new = entry.position;
         let higher = (new.term, new.run) > (last.term, last.run);
         if higher {
             self.position = ordo_core::RunPosition { n: 0, ..new };
@@ -201,7 +202,9 @@ impl Model {
             }),
             _ => Ok(()),
         };
-        let (v3, v4, v5) = (FeatureLevel::V3, FeatureLevel::V4, FeatureLevel::V5);
+        let v3 = FeatureLevel::V3;
+        let v4 = FeatureLevel::V4;
+        let v5 = FeatureLevel::V5;
         match command {
             Command::CreateInterface(c) => {
                 let all = c.start.needed_levels().chain(c.config.needed_levels());
@@ -494,7 +497,8 @@ impl InterfaceModel {
     }
 
     fn refuse_ingest(&mut self, c: &RefuseIngest) -> Result<Reply, Refusal> {
-        let (name, given) = (&c.numbered.0, c.numbered.1);
+        let name = &c.numbered.0;
+        let given = c.numbered.1;
         let last = self.producers.iter().find(|p| p.name == *name).cloned();
         let expected = last.as_ref().map_or(1, |p| p.last + 1);
         if given > expected {
@@ -518,7 +522,8 @@ impl InterfaceModel {
 
     fn set_producer_sequence(&mut self, c: &SetProducerSequence) -> Result<Reply, Refusal> {
         let last = self.producers.iter().find(|p| p.name == c.producer);
-        let (given, current) = (c.from, last.map_or(0, |p| p.last));
+        let given = c.from;
+        let current = last.map_or(0, |p| p.last);
         if given != current {
             return Err(Refusal::StaleProducerSequence { given, current });
         }
@@ -624,7 +629,8 @@ impl InterfaceModel {
                 .map(|d| d.name.clone())
                 .collect::<Vec<_>>()
         };
-        let (old, new) = (names(&self.config), names(&c.config));
+        let old = names(&self.config);
+        let new = names(&c.config);
         let change = if !c.live && stages(&c.config) != stages(&self.config) {
             Some("changing stages")
         } else if new.len() < old.len() || new[..old.len()] != old[..] {

@@ -218,13 +218,16 @@ impl InterfaceModel {
         c: &Resolve,
         now: u64,
     ) -> Result<Reply, Refusal> {
-        let (number, sequence) = (usize::from(destination.0), c.sequence.0);
+        let number = usize::from(destination.0);
+        let sequence = c.sequence.0;
         let there = self.destinations.get(number);
         let there = there.ok_or(Refusal::UnknownDestination(destination.0))?;
         self.check_turn(destination, c.turn.unwrap_or(Turn(there.turn)))?;
         self.check_head(number, c.sequence)?;
         let there = &self.destinations[number];
-        let (refused, attempts, reason) = (there.refused, there.attempts, there.reason.clone());
+        let refused = there.refused;
+        let attempts = there.attempts;
+        let reason = there.reason.clone();
         let at = (number, sequence);
         match &c.decision {
             Decision::Retry => self.deliver_again(number, now),

@@ -102,7 +102,8 @@ impl InterfaceModel {
         if all > self.config.dead_letter_bytes_max {
             return Err(Refusal::OrdersLarge(all));
         }
-        let (items, bytes) = (after.items.len(), after.bytes());
+        let items = after.items.len();
+        let bytes = after.bytes();
         let bytes_max = u64::from(self.config.payload_bytes_max);
         if items > ORDER_ITEMS_MAX || bytes > bytes_max {
             return Err(Refusal::OrderFull {
@@ -120,7 +121,8 @@ impl InterfaceModel {
             return Ok(ordered);
         }
         let at = self.order(c.order, now, c.by_hand)?;
-        let (given, there) = (c.items, self.orders[at].items.len() as u64);
+        let given = c.items;
+        let there = self.orders[at].items.len() as u64;
         if given != there {
             return Err(Refusal::OrderItems { given, there });
         }

@@ -16,7 +16,8 @@ impl InterfaceModel {
             if self.message(sequence).expect("in range").variant && !self.keeps(sequence) {
                 let message = self.message_mut(sequence);
                 message.variant = false;
-                let (own_id, sent_as) = (message.id, message.sent_as);
+                let own_id = message.id;
+                let sent_as = message.sent_as;
                 // A producer's last number is remembered for good.
                 let producers = self.producers.iter_mut();
                 for producer in producers.filter(|there| there.message_id == own_id) {

@@ -170,7 +170,8 @@ impl InterfaceModel {
         for at in &here {
             self.redrive_in_place(at.0);
         }
-        let (first, messages) = (Sequence(self.last() + 1), block.len() as u64);
+        let first = Sequence(self.last() + 1);
+        let messages = block.len() as u64;
         self.reenter(block);
         Ok(Reply::RedrivenAll {
             watermark,
@@ -193,7 +194,8 @@ impl InterfaceModel {
     }
 
     fn check_backlog(&self, count: usize) -> Result<(), Refusal> {
-        let (count, backlog) = (count as u64, self.config.backlog);
+        let count = count as u64;
+        let backlog = self.config.backlog;
         if self.watermark() - self.finished() + count > backlog {
             Err(Refusal::BlockTooLarge { count, backlog })
         } else {
@@ -479,7 +481,8 @@ impl InterfaceModel {
         let scope = c.destination.map(|d| d.0);
         let held = self.hold(scope, Some(&c.key)).cloned();
         let held = held.ok_or(Refusal::KeyNotHeld)?;
-        let (given, current) = (c.generation, held.generation);
+        let given = c.generation;
+        let current = held.generation;
         if given != current {
             return Err(Refusal::StaleHold { given, current });
         }
@@ -504,7 +507,8 @@ impl InterfaceModel {
             self.edit_dead_letter((held.failed, scope), edit);
         }
         self.held.retain(|held| held.generation != current);
-        let (first, messages) = (Sequence(self.last() + 1), block.len() as u64);
+        let first = Sequence(self.last() + 1);
+        let messages = block.len() as u64;
         self.reenter(block);
         Ok(Reply::Reentered { first, messages })
     }
@@ -512,7 +516,8 @@ impl InterfaceModel {
     /// Messages that enter again because a stage gives one of them a key, and earlier ones of that key are behind it.
     pub fn block_behind(&mut self, sequence: u64, key: &MessageKey) -> Vec<(At, MessageId)> {
         let root_of = |s: u64| self.message(s).expect("in range").root;
-        let (root, mut members) = (root_of(sequence), self.unreleased_of(key));
+        let root = root_of(sequence);
+        let mut members = self.unreleased_of(key);
         let has_it = members.contains(&sequence);
         let earlier = |s: &u64| *s > sequence && root_of(*s) < root;
         if !self.config.hold_key || has_it || !members.iter().any(earlier) {

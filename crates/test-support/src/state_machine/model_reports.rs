@@ -80,7 +80,8 @@ impl InterfaceModel {
     }
 
     pub fn report(&mut self, c: &Report, now: u64) -> Result<Reply, Refusal> {
-        let (sequence, stage) = (c.sequence.0, usize::from(c.stage.0));
+        let sequence = c.sequence.0;
+        let stage = usize::from(c.stage.0);
         let completes = matches!(c.outcome, Outcome::Complete { .. });
         self.check_report(c.sequence, stage, c.turn.0, completes)?;
         let deadline_ms = self.stages[stage].config.deadline_ms;
@@ -181,7 +182,8 @@ impl InterfaceModel {
             return Err(Refusal::UnknownDestination(*unknown));
         }
         let (count, bytes) = size_of(done.headers);
-        let (count, bytes) = (message.headers_set.0 + count, message.headers_set.1 + bytes);
+        let count = message.headers_set.0 + count;
+        let bytes = message.headers_set.1 + bytes;
         if count > 64 || bytes > 16 * 1024 {
             return Err(Refusal::HeadersFull { count, bytes });
         }
@@ -228,7 +230,9 @@ impl InterfaceModel {
         if message.stages_left().is_empty() {
             message.status = Status::Ready;
         }
-        let (stage, root, edit) = (message.stage, message.root, message.edit);
+        let stage = message.stage;
+        let root = message.root;
+        let edit = message.edit;
         let over = self.stages.get(stage).map_or(0, |there| there.outages);
         self.message_mut(sequence).outages_before = over;
         if !done.headers.is_empty() {
@@ -335,10 +339,8 @@ impl InterfaceModel {
 
     fn defer(&mut self, sequence: u64, after: u64, state: &Bytes, now: u64) {
         let stage = self.message(sequence).expect("it is pending").stage;
-        let (clock, allowed) = (
-            self.stages[stage].clock,
-            self.stages[stage].config.deadline_ms,
-        );
+        let clock = self.stages[stage].clock;
+        let allowed = self.stages[stage].config.deadline_ms;
         let message = self.message_mut(sequence);
         if message.deferrals == 0 {
             message.events.push(EventKind::Deferred);

@@ -47,7 +47,8 @@ impl Scenario {
                         .parked(scope, key)
                         .map(|sequence| format!(" {sequence}"));
                     let key = String::from_utf8_lossy(key.bytes()).into_owned();
-                    let (generation, failed) = (held.generation, held.failed);
+                    let generation = held.generation;
+                    let failed = held.failed;
                     format!("{key} {generation} {failed}:{}", parked.collect::<String>())
                 });
                 held.collect::<Vec<_>>().join(", ")
@@ -74,7 +75,8 @@ impl Scenario {
                 pairs(&body.expect("its body is stored").1).join(" ")
             }
             "kept" => {
-                let (store, sequence) = (&self.bench.store, Sequence(words.number(1)));
+                let store = &self.bench.store;
+                let sequence = Sequence(words.number(1));
                 let body = match store.record(interface.id, sequence) {
                     Some(record) => record.body_of(sequence),
                     None => interface
@@ -145,7 +147,9 @@ impl Scenario {
             Status::Cancelled => format!("cancelled {stage}"),
             Status::Parked => format!("parked {stage}"),
         };
-        let (turn, attempts, losses) = (slot.turn, slot.attempts, slot.losses);
+        let turn = slot.turn;
+        let attempts = slot.attempts;
+        let losses = slot.losses;
         let mark = if slot.is_unchained() {
             " unchained"
         } else {
@@ -161,7 +165,8 @@ impl Scenario {
         let interface = self.interface();
         let generation = interface.stages.get(&stage).map_or(0, |s| s.generation);
         let outage = interface.outage(stage).map(|outage| {
-            let (until, probes) = (outage.until, outage.probes);
+            let until = outage.until;
+            let probes = outage.probes;
             let probe = interface.probe(stage);
             let probe = probe.map_or(String::new(), |probe| format!(" tried with {probe}"));
             format!("suspended until {until} probes {probes}{probe}")
@@ -171,7 +176,8 @@ impl Scenario {
     }
 
     fn stored(&self, sequence: Sequence) -> String {
-        let (id, store) = (self.interface().id, &self.bench.store);
+        let id = self.interface().id;
+        let store = &self.bench.store;
         let edited = |what: String, body: BodyId| match body.edits() {
             0 => what,
             edits => format!("{what}/{edits}"),

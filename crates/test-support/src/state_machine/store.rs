@@ -184,7 +184,8 @@ impl Store {
         let groups = self.watch_rows(from).flat_map(|(_, row)| &row.groups);
         let events = groups.flat_map(|group| {
             let named = move |event: &WatchEvent| {
-                let (interface, destination) = (&group.interface, &group.destination);
+                let interface = &group.interface;
+                let destination = &group.destination;
                 (interface.to_string(), destination.to_string(), *event)
             };
             group.events.iter().map(named)

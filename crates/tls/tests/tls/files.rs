@@ -7,8 +7,10 @@ use std::fs;
 #[test]
 fn a_file_that_cannot_be_used_is_named_with_the_reason() {
     let site = Site::new();
-    let (good, other) = (site.issue(valid_for(DAY)), site.issue(valid_for(DAY)));
-    let (expired, early) = (site.issue(past()), site.issue(future()));
+    let good = site.issue(valid_for(DAY));
+    let other = site.issue(valid_for(DAY));
+    let expired = site.issue(past());
+    let early = site.issue(future());
     let expired_ca = Authority::create("Old CA", past()).unwrap().1;
     let encrypted = good.key_pem.replace("PRIVATE", "ENCRYPTED PRIVATE");
     let cases: [(&str, &[u8], &str, &str); 10] = [
@@ -107,13 +109,13 @@ fn pem_is_read_as_editors_save_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_ca_is_rotated_while_a_connection_stays_open() {
-    let (old, new) = (Site::new(), Site::new());
-    let (server, client) = (
-        acceptor(old.settings("server")),
-        connector(old.settings("client")),
-    );
+    let old = Site::new();
+    let new = Site::new();
+    let server = acceptor(old.settings("server"));
+    let client = connector(old.settings("client"));
     let (accepted, connected) = handshake(&server, &client, HOST).await;
-    let (mut near, mut far) = (accepted.unwrap().0, connected.unwrap().0);
+    let mut near = accepted.unwrap().0;
+    let mut far = connected.unwrap().0;
     assert!(!server.reload(), "nothing has changed");
 
     let bundle = format!("{}{}", old.ca.certificate_pem, new.ca.certificate_pem);
@@ -199,7 +201,8 @@ fn serials_and_fingerprints_are_read_as_tools_print_them() {
     for text in ["", ":", "xyz", "-1", &"01".repeat(32)] {
         assert_eq!(text.parse::<Serial>(), Err(Serial::ALLOWED), "{text:?}");
     }
-    let (digits, colons) = ("ab".repeat(32), ["AB"; 32].join(":"));
+    let digits = "ab".repeat(32);
+    let colons = ["AB"; 32].join(":");
     for text in [
         format!("sha256 Fingerprint={colons}"),
         format!("SHA256:{digits}"),

@@ -133,12 +133,14 @@ impl Site {
 #[test]
 fn a_node_neither_starts_nor_continues_with_files_that_other_nodes_would_refuse() {
     let site = Site::foreign();
-    let (good, denied) = (site.chain("", ""), site.leaf("", ""));
+    let good = site.chain("", "");
+    let denied = site.leaf("", "");
     let settings = Settings {
         denied_serials: vec![denied.certificate.serial.clone()],
         ..site.as_peer(&good)
     };
-    let (server, client) = (acceptor(settings.clone()), connector(settings.clone()));
+    let server = acceptor(settings.clone());
+    let client = connector(settings.clone());
     for (issued, reason) in [
         (
             site.leaf("extendedKeyUsage=serverAuth", ""),
@@ -282,7 +284,8 @@ async fn a_client_with_a_flawed_certificate_works_until_it_is_refused_and_then_n
 fn a_renewal_that_may_fail_where_the_previous_certificate_works_needs_a_restart() {
     let site = Site::foreign();
     let named = |name| site.sign("leaf", "ca", &format!("subjectAltName=DNS:{name}"), "");
-    let (ca, host) = (Some(site.path("ca.crt")), Some(HOST.to_owned()));
+    let ca = Some(site.path("ca.crt"));
+    let host = Some(HOST.to_owned());
     for (issued, ca, own_host, reason) in [
         (
             site.without_issuer(),

@@ -74,7 +74,8 @@ pub(super) async fn assert_judged(
     issued: &Issued,
     cause: Option<(Cause, &str)>,
 ) {
-    let (server, client) = (acceptor(settings.clone()), connector(settings.clone()));
+    let server = acceptor(settings.clone());
+    let client = connector(settings.clone());
     for version in VERSIONS {
         let presenter =
             plain_rustls_client(site, aws_lc_rs::default_provider(), version, Some(issued));
@@ -107,7 +108,8 @@ async fn both_ends_learn_who_the_other_is_and_exchange_data() {
     let server = acceptor(site.settings("server"));
     for address in ["lab.example:7400", "[::1]:7400"] {
         let (accepted, connected) = handshake(&server, &client, Connector::host_of(address)).await;
-        let ((mut near, session), (mut far, certificate)) = (accepted.unwrap(), connected.unwrap());
+        let (mut near, session) = accepted.unwrap();
+        let (mut far, certificate) = connected.unwrap();
         assert!(session.is_tls && certificate.has_name("ORDO-node-1"));
         assert_eq!(session.certificate.unwrap().common_name, "lab");
         assert_carries(&mut near, &mut far).await;
@@ -147,11 +149,9 @@ async fn a_pinned_certificate_needs_no_ca_and_no_name_but_must_be_current() {
     let site = Site::new();
     let self_signed =
         |validity| Issued::self_signed(&Subject::client("partner"), validity).unwrap();
-    let (pinned, marked_as_ca, expired) = (
-        self_signed(valid_for(DAY)),
-        Site::new().ca,
-        self_signed(past()),
-    );
+    let pinned = self_signed(valid_for(DAY));
+    let marked_as_ca = Site::new().ca;
+    let expired = self_signed(past());
     let pins = [&pinned, &marked_as_ca, &expired].map(|it| it.certificate.fingerprint.clone());
     let settings = Settings {
         ca: None,
@@ -181,7 +181,8 @@ async fn a_pinned_certificate_needs_no_ca_and_no_name_but_must_be_current() {
 #[tokio::test(start_paused = true)]
 async fn a_certificate_for_another_host_is_refused_with_its_names() {
     let site = Site::new();
-    let (server, client) = (acceptor(site.settings("a")), connector(site.settings("b")));
+    let server = acceptor(site.settings("a"));
+    let client = connector(site.settings("b"));
     let error = failure(handshake(&server, &client, "other.example").await.1);
     assert_eq!(error.cause, Cause::WrongName);
     assert!(
@@ -352,9 +353,11 @@ async fn an_optional_port_accepts_both_and_loses_no_byte() {
 #[tokio::test(start_paused = true)]
 async fn a_stalled_handshake_ends_and_differs_from_a_probe() {
     let site = Site::new();
-    let (server, client) = (acceptor(site.settings("a")), connector(site.settings("b")));
+    let server = acceptor(site.settings("a"));
+    let client = connector(site.settings("b"));
     for sent in [&b""[..], b"\x16\x03\x01"] {
-        let ((near, mut far), began) = (pipe(), Instant::now());
+        let (near, mut far) = pipe();
+        let began = Instant::now();
         far.write_all(sent).await.unwrap();
         assert_eq!(failure(server.accept(near).await).cause, Cause::Timeout);
         assert_eq!(began.elapsed(), HANDSHAKE_WITHIN);

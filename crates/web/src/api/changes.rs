@@ -183,7 +183,8 @@ async fn apply(admin: Admin, query: ApplyQuery, file: Bytes) -> BulkAnswer<Repor
     };
     // Before the file is parsed, which takes long if it is large.
     bulk::require_operator(&admin).await?;
-    let (format, prefix) = (query.format, options.prefix.clone());
+    let format = query.format;
+    let prefix = options.prefix.clone();
     let read = spawn_blocking(move || declarations::read(&file, format, &prefix)).await;
     let declared = read.expect("the reader does not panic");
     let declared = declared.map_err(|errors| Problem::invalid("body", errors.to_string()))?;

@@ -211,7 +211,8 @@ async fn discard_dead_letters(
 
 async fn change(caller: Caller, action: Action, body: ChangeDeadLetters) -> BulkAnswer<Outcome> {
     let (interface, prefix) = values::scope(body.interface, body.prefix, body.all)?;
-    let (admin, selection) = (caller.admin(), body.filter.select(prefix, interface)?);
+    let admin = caller.admin();
+    let selection = body.filter.select(prefix, interface)?;
     bulk::require_operator(&admin).await?;
     let plan = Plan::new(&admin, action, selection).await?;
     instance::check_plan(body.plan_id.as_deref(), &plan.id())?;

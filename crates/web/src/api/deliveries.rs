@@ -59,7 +59,8 @@ async fn resume_delivery(
     Json(body): Json<ResumeDelivery>,
 ) -> Answer<DestinationTurn> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
-    let (interface, destination) = (&body.interface, &body.destination);
+    let interface = &body.interface;
+    let destination = &body.destination;
     let turn = if body.even_if_ahead {
         admin
             .resume_delivery(interface, destination, Some(body.turn))

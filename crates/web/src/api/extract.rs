@@ -124,7 +124,8 @@ fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
 }
 
 fn invalid(whole: &str, path: &serde_path_to_error::Path, error: &dyn Display) -> Problem {
-    let (path, message) = (path.to_string(), error.to_string());
+    let path = path.to_string();
+    let message = error.to_string();
     let field = if matches!(path.as_str(), "." | "?") {
         whole
     } else {

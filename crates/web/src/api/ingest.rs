@@ -82,7 +82,8 @@ async fn send_message(
 ) -> Answer<AcceptedMessage> {
     let message = message(&headers, body::read(body, PAYLOAD_BYTES_MAX).await?)?;
     let id = message.message_id.unwrap_or_else(Uuid::new_v4);
-    let (producer, limit) = (producers.of(&caller), caller.app.config.timeout);
+    let producer = producers.of(&caller);
+    let limit = caller.app.config.timeout;
     let sent = send(&producer, &query.interface, message.with_id(id), limit);
     let problem = match timeout(limit + GRACE, sent).await {
         Ok(Ok(Accepted {
@@ -263,7 +264,8 @@ mod tests {
     fn a_repetition_with_another_trace_is_the_same_message() {
         let traced =
             |span| with(&[("ordo-headers", "MSH-10=a%26b"), ("traceparent", span)]).unwrap();
-        let (first, second) = (traced("00-1-01"), traced("00-2-01"));
+        let first = traced("00-1-01");
+        let second = traced("00-2-01");
         let pairs = [("MSH-10", "a&b"), ("traceparent", "00-1-01")];
         assert_eq!(
             first.headers,

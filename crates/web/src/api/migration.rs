@@ -97,7 +97,8 @@ async fn end_delivery_hold(
     if body.turn != 0 && destination.is_empty() {
         return Err(Problem::invalid("turn", "it needs `destination`"));
     }
-    let (name, turn) = (&body.interface, Some(body.turn));
+    let name = &body.interface;
+    let turn = Some(body.turn);
     let admin = caller.admin_for(name, body.instance.as_deref())?;
     let ended = match &body.reason {
         Some(reason) => {

@@ -25,7 +25,8 @@ struct Kept {
 
 impl Producers {
     pub(super) fn of(&self, caller: &Caller) -> Producer {
-        let (token_hash, now) = (token_hash(caller), Instant::now());
+        let token_hash = token_hash(caller);
+        let now = Instant::now();
         let mut all = self.lock();
         all.retain(|kept| now.duration_since(kept.used_at) < IDLE_MAX);
         if let Some(kept) = all.iter_mut().find(|kept| kept.token_hash == token_hash) {

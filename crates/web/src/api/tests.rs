@@ -84,7 +84,8 @@ fn documented(document: &Value) -> Vec<(String, &Value)> {
 
 #[test]
 fn the_document_has_unique_operations_and_every_schema_that_it_refers_to() {
-    let (document, mut ids) = (document(), BTreeSet::new());
+    let document = document();
+    let mut ids = BTreeSet::new();
     for (line, operation) in documented(&document) {
         assert!(
             ids.insert(operation["operationId"].as_str().unwrap()),
@@ -124,7 +125,8 @@ async fn a_malformed_token_is_not_taken_for_none() {
 
 #[tokio::test]
 async fn every_kind_of_error_is_a_problem() {
-    let (site, create) = (Site::new(true), "POST /api/v1/interfaces");
+    let site = Site::new(true);
+    let create = "POST /api/v1/interfaces";
     let large = " ".repeat(300_000);
     let foreign = ("origin", "http://other.example");
     for (line, header, body, status) in [
@@ -272,11 +274,10 @@ async fn no_operation_ignores_a_part_of_its_request() {
 
 #[tokio::test]
 async fn what_cannot_be_taken_as_meant_is_refused() {
-    let (site, send) = (Site::new(true), "POST /api/v1/messages?interface=a");
-    let (apply, finish) = (
-        "POST /api/v1/interfaces/apply?format=csv",
-        "POST /api/v1/order/finish",
-    );
+    let site = Site::new(true);
+    let send = "POST /api/v1/messages?interface=a";
+    let apply = "POST /api/v1/interfaces/apply?format=csv";
+    let finish = "POST /api/v1/order/finish";
     let latin = ("content-type", "application/json; charset=ISO-8859-1");
     for (line, header, body, part) in [
         (

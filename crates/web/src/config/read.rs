@@ -39,11 +39,9 @@ pub(super) fn read(layer: Layer) -> Result<Config, ConfigErrors> {
     if let Some(ms) = root.duration("session_idle", 1_000..=DAY_MS) {
         config.session_idle = Duration::from_millis(ms);
     }
-    let (credentials, mut tls, oidc) = (
-        root.table("credentials"),
-        root.table("tls"),
-        root.table("oidc"),
-    );
+    let credentials = root.table("credentials");
+    let mut tls = root.table("tls");
+    let oidc = root.table("oidc");
     let has_oidc = root.has("oidc");
     root.finish();
     config.credentials = read_credentials(credentials);

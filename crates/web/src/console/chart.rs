@@ -158,7 +158,8 @@ impl Measure {
 
 impl<'a> Window<'a> {
     fn of(samples: &'a [ActivitySample]) -> Option<Self> {
-        let (first, latest) = (samples.first()?, samples.last()?);
+        let first = samples.first()?;
+        let latest = samples.last()?;
         let covered_ms = latest.at_ms.saturating_sub(first.at_ms);
         let mut windows = WINDOWS.into_iter();
         let fitting = windows.find(|(minutes, _)| minutes * MINUTE_MS >= covered_ms);
@@ -230,7 +231,8 @@ impl<'a> Window<'a> {
     /// The line through the points, and the area under it. Both have a gap where two or more columns have no value.
     fn paths(&self, points: &BTreeMap<u64, f64>, top: f64) -> (String, String) {
         let points: Vec<(u64, f64)> = points.iter().map(|(at, value)| (*at, *value)).collect();
-        let (mut path, mut area) = (String::new(), String::new());
+        let mut path = String::new();
+        let mut area = String::new();
         for run in points.chunk_by(|one, next| next.0 - one.0 <= 2) {
             let corners = run.iter().map(|(column, value)| {
                 format!("{:.1} {:.1}", self.x(*column), 100.0 - 100.0 * value / top)
@@ -258,7 +260,9 @@ impl<'a> Window<'a> {
 /// The time of day in UTC.
 fn clock(unix_ms: u64) -> String {
     let seconds = unix_ms / 1_000 % 86_400;
-    let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
+    let hour = seconds / 3_600;
+    let minute = seconds / 60 % 60;
+    let second = seconds % 60;
     format!("{hour:02}:{minute:02}:{second:02}")
 }
 

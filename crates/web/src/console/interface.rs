@@ -72,7 +72,8 @@ fn page(
             "silence_ms": interface.config.as_ref().and_then(|config| config.silence_ms),
         })
     });
-    let (pipeline, why) = (Pipeline::from(pipeline), Explanation::from(why));
+    let pipeline = Pipeline::from(pipeline);
+    let why = Explanation::from(why);
     let mark_at = |place| mark(&pipeline.problems, place);
     let stages = pipeline.stages.iter();
     let destinations = pipeline.destinations.iter();

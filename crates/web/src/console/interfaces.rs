@@ -145,7 +145,8 @@ async fn file(visitor: &Visitor, uri: &Uri) -> Result<Csv, Failure> {
     };
     let (found, total) = query::all(&visitor.admin(), request, EXPORT_ROWS_MAX).await?;
     if total > EXPORT_ROWS_MAX as u64 {
-        let (total, limit) = (number(total), number(EXPORT_ROWS_MAX as u64));
+        let total = number(total);
+        let limit = number(EXPORT_ROWS_MAX as u64);
         let detail =
             format!("{total} interfaces match, and an export takes {limit}. Add a filter.");
         return Err(Failure::invalid(detail));

@@ -105,7 +105,8 @@ impl Health {
             (0, _) => ("warning", counted(warnings, "warning") + more),
             (_, 0) => ("critical", format!("{} critical{more}", number(critical))),
             _ => {
-                let (critical, warnings) = (number(critical), counted(warnings, "warning"));
+                let critical = number(critical);
+                let warnings = counted(warnings, "warning");
                 ("critical", format!("{critical} critical, {warnings}{more}"))
             }
         };

@@ -99,7 +99,9 @@ impl Page {
             Ok(html) => (self.status, Html(html)).into_response(),
             Err(error) => {
                 // The error's own text may quote a value.
-                let (template, line, kind) = (error.name(), error.line(), error.kind());
+                let template = error.name();
+                let line = error.line();
+                let kind = error.kind();
                 tracing::error!(page = self.template, template, line, %kind, "cannot render a page");
                 let text = "This page cannot be rendered. The log of `ordo web` names the cause.";
                 (StatusCode::INTERNAL_SERVER_ERROR, text).into_response()

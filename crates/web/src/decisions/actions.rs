@@ -187,7 +187,8 @@ impl Action {
                 "" => admin,
                 name => admin.for_instance(name, &self.preview.instance),
             };
-            let (action, reason) = (Arc::clone(self), reason.to_owned());
+            let action = Arc::clone(self);
+            let reason = reason.to_owned();
             tokio::spawn(async move {
                 action.outcome.send_replace(Some(run(admin, reason).await));
             });

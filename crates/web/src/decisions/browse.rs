@@ -85,7 +85,8 @@ async fn show(visitor: Visitor, uri: Uri) -> Response {
 }
 
 async fn load(visitor: &Visitor, uri: &Uri) -> Result<Response, Failure> {
-    let (query, Onward { more }): (Query, Onward) = (parse_query(uri)?, parse_query(uri)?);
+    let query: Query = parse_query(uri)?;
+    let Onward { more }: Onward = parse_query(uri)?;
     let may = |role| match query.interface.as_str() {
         "" => visitor.may_somewhere(role),
         name => visitor.may(role, name),
@@ -111,7 +112,8 @@ async fn list(visitor: &Visitor, view: &mut View, more: bool) -> Result<Response
     if !view.query.interface.is_empty() {
         view.interface = Some(admin.get_interface(&view.query.interface).await?);
     }
-    let (query, grants) = (view.query.at(&view.query.cursor), &visitor.caller().grants);
+    let query = view.query.at(&view.query.cursor);
+    let grants = &visitor.caller().grants;
     let scan = visitor.kept::<Scan>(&view.query.scan);
     if let Some(scan) = scan.filter(|it| it.query == query && it.grants == *grants) {
         let mut listing = scan.listing.lock().await;
@@ -120,7 +122,8 @@ async fn list(visitor: &Visitor, view: &mut View, more: bool) -> Result<Response
         }
         return Ok(view.page(&listing, scan.began_ms).render(visitor));
     }
-    let (filter, began_ms) = (query.filter(&view.contents)?, ordo_model::now_ms());
+    let filter = query.filter(&view.contents)?;
+    let began_ms = ordo_model::now_ms();
     let paging = Paging {
         cursor: query.cursor.clone(),
         limit: PAGE_ROWS,

@@ -111,7 +111,9 @@ fn is_text(head: &[u8]) -> bool {
 /// Indents JSON. It is not parsed into a value, which would reorder keys, drop repeated ones and round numbers.
 fn indented(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
-    let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut escaped = false;
     let new_line = |text: &mut String, depth: usize| {
         text.push('\n');
         text.push_str(&"  ".repeat(depth.min(INDENT_MAX)));

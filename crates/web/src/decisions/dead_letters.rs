@@ -209,8 +209,10 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
 }
 
 async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
-    let (filter, Position { cursor }): (Filter, _) = (parse_query(uri)?, parse_query(uri)?);
-    let (admin, selection) = (masked(visitor), filter.selection()?);
+    let filter: Filter = parse_query(uri)?;
+    let Position { cursor } = parse_query(uri)?;
+    let admin = masked(visitor);
+    let selection = filter.selection()?;
     // A period that cuts through groups is counted from the disk, where one call takes all the time that a page has.
     let counting_calls = if filter.within.is_empty() {
         CALLS_MAX
@@ -305,7 +307,8 @@ pub(super) async fn export(visitor: Visitor, uri: Uri) -> Response {
 async fn exported(visitor: &Visitor, uri: &Uri) -> Result<Csv, Failure> {
     let _place = places::take()?;
     let filter: Filter = parse_query(uri)?;
-    let (admin, selection) = (masked(visitor), filter.selection()?);
+    let admin = masked(visitor);
+    let selection = filter.selection()?;
     let too_many = || {
         let text = format!(
             "The console exports at most {} dead letters. Narrow the filter, or use `ordo dlq list -o json`.",

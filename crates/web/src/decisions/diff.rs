@@ -27,14 +27,16 @@ struct Part {
 
 /// Compares two texts whose lines end in line feeds. Empty if they are equal.
 pub(super) fn lines(old: &str, new: &str) -> Vec<Line> {
-    let (old, new) = (split(old), split(new));
+    let old = split(old);
+    let new = split(new);
     let changes = capture_diff_slices(Algorithm::Myers, &old, &new);
     let line = |kind, index: usize, parts| Line {
         kind,
         number: index + 1,
         parts,
     };
-    let (mut lines, mut marked) = (Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut marked = 0;
     for group in group_diff_ops(changes, CONTEXT_LINES) {
         if !lines.is_empty() {
             lines.push(line("gap", 0, Vec::new()));
@@ -47,7 +49,8 @@ pub(super) fn lines(old: &str, new: &str) -> Vec<Line> {
             }
             let removed = removed.map(|at| line("removed", at, whole(old[at])));
             let added = added.map(|at| line("added", at, whole(new[at])));
-            let (mut removed, mut added): (Vec<_>, Vec<_>) = (removed.collect(), added.collect());
+            let mut removed: Vec<_> = removed.collect();
+            let mut added: Vec<_> = added.collect();
             let pairs = removed.iter_mut().zip(&mut added);
             for (before, after) in pairs.take(MARKED_LINES_MAX - marked) {
                 marked += 1;
@@ -77,11 +80,13 @@ fn whole(text: &str) -> Vec<Part> {
 
 /// Marks the words by which two lines differ.
 fn by_word(old: &str, new: &str) -> Option<(Vec<Part>, Vec<Part>)> {
-    let (old, new) = (words(old), words(new));
+    let old = words(old);
+    let new = words(new);
     if old.len().max(new.len()) > MARKED_WORDS_MAX {
         return None;
     }
-    let (mut before, mut after) = (Vec::new(), Vec::new());
+    let mut before = Vec::new();
+    let mut after = Vec::new();
     for change in capture_diff_slices(Algorithm::Myers, &old, &new) {
         let (tag, removed, added) = change.as_tag_tuple();
         for (parts, words) in [(&mut before, &old[removed]), (&mut after, &new[added])] {

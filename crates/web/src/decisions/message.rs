@@ -76,7 +76,8 @@ pub(super) async fn reveal(
     let address = parse_query(&uri).and_then(|mut query: Query| {
         require(&visitor, Role::Reader, &query.interface)?;
         (query.destination, query.part) = (version.destination, version.part);
-        let (sequence, ticket) = (query.sequence.to_string(), query.ticket(&visitor));
+        let sequence = query.sequence.to_string();
+        let ticket = query.ticket(&visitor);
         let parameters = [
             ("interface", query.interface.as_str()),
             ("sequence", sequence.as_str()),
@@ -113,13 +114,15 @@ async fn load(visitor: &Visitor, uri: &Uri, is_refresh: bool) -> Result<Page, Fa
 }
 
 async fn find(admin: &Admin, query: &Query) -> Result<Found, CallError> {
-    let (name, sequence) = (query.interface.as_str(), query.sequence);
+    let name = query.interface.as_str();
+    let sequence = query.sequence;
     let (interface, dead_letters, message) = tokio::join!(
         admin.get_interface(name),
         dead_letters_of(admin, name, sequence),
         admin.get_message(name, MessageSelector::Sequence(sequence)),
     );
-    let (interface, dead_letters) = (interface?, dead_letters?);
+    let interface = interface?;
+    let dead_letters = dead_letters?;
     let message = match (message, dead_letters.first()) {
         (Err(error), Some(dead_letter)) if error.refusal().reason == Reason::UnknownMessage => {
             from_dead_letter(admin, dead_letter).await?
@@ -300,8 +303,9 @@ mod tests {
             let html = |may_operate, may_read| {
                 render(page(found(status, released), None, may_operate, may_read))
             };
-            let (viewer, reader, operator) =
-                (html(false, false), html(false, true), html(true, false));
+            let viewer = html(false, false);
+            let reader = html(false, true);
+            let operator = html(true, false);
             assert!(!viewer.contains("Reveal") && reader.contains("Reveal"));
             let action = "&#x2f;actions&#x2f;";
             assert!(operator.contains(action) && !reader.contains(action));

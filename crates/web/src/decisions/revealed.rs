@@ -186,7 +186,8 @@ impl Difference {
     fn of(old: &Version, new: &Version) -> Option<Self> {
         let (before, is_whole_before) = old.content.as_ref()?.beginning(COMPARED_LINES_MAX);
         let (after, is_whole_after) = new.content.as_ref()?.beginning(COMPARED_LINES_MAX);
-        let (payload, is_same_payload) = (diff::lines(before, after), old.payload == new.payload);
+        let payload = diff::lines(before, after);
+        let is_same_payload = old.payload == new.payload;
         Some(Self {
             is_partial: !is_same_payload
                 && (payload.is_empty() || !is_whole_before || !is_whole_after),

@@ -80,7 +80,8 @@ async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     let search = visitor
         .kept::<Search>(&id)
         .ok_or_else(|| expired("search"))?;
-    let (admin, mut results) = (masked(visitor), search.results.lock().await);
+    let admin = masked(visitor);
+    let mut results = search.results.lock().await;
     if let Some(results) = &mut *results {
         refresh(&admin, results).await?;
     }

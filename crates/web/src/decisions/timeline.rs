@@ -28,7 +28,8 @@ pub(super) struct Entry {
 
 /// Merges the histories of `messages`, which are in order of their sequences. Oldest first.
 pub(super) fn of(messages: &[Message]) -> Vec<Entry> {
-    let (mut entries, mut completed) = (Vec::new(), BTreeSet::new());
+    let mut entries = Vec::new();
+    let mut completed = BTreeSet::new();
     for (index, message) in messages.iter().enumerate() {
         let mut at_ms = 0;
         for event in &message.events {

@@ -128,7 +128,9 @@ impl Provider {
     ) -> Result<Url, String> {
         let metadata = self.metadata().await?;
         let mut url = self.client.endpoint(&metadata.authorization_endpoint)?;
-        let (state, nonce, verifier) = (random_id(), random_id(), random_id());
+        let state = random_id();
+        let nonce = random_id();
+        let verifier = random_id();
         url.query_pairs_mut().extend_pairs([
             ("response_type", "code"),
             ("client_id", &self.config.client_id),
@@ -159,7 +161,8 @@ impl Provider {
 
     /// Takes the login with this `state`, if this browser began it.
     pub(super) fn take(&self, browser: &str, state: &str) -> Option<Pending> {
-        let (key, mut pending) = (key(browser, state), lock(&self.pending));
+        let key = key(browser, state);
+        let mut pending = lock(&self.pending);
         let at = pending.iter().rposition(|login| login.key == key)?;
         pending.remove(at).filter(|login| !login.has_expired())
     }
@@ -215,11 +218,13 @@ impl Provider {
     }
 
     async fn redeem(&self, grant: &[(&str, &str)]) -> Result<TokenResponse, String> {
-        let (metadata, id) = (self.metadata().await?, self.config.client_id.as_str());
+        let metadata = self.metadata().await?;
+        let id = self.config.client_id.as_str();
         let methods = &metadata.token_endpoint_auth_methods_supported;
         let supports = |method: &str| methods.iter().any(|it| it == method);
         let is_posted = supports("client_secret_post") && !supports("client_secret_basic");
-        let (mut fields, mut basic) = (grant.to_vec(), None);
+        let mut fields = grant.to_vec();
+        let mut basic = None;
         match self.client_secret.as_deref() {
             None => fields.push(("client_id", id)),
             Some(secret) if is_posted => {

@@ -134,7 +134,8 @@ fn know(node: &Node, token: &str, name: &str) {
 
 #[tokio::test]
 async fn a_token_logs_in_until_it_is_revoked() {
-    let (node, token) = (Node::start().await, "a".repeat(32));
+    let node = Node::start().await;
+    let token = "a".repeat(32);
     know(&node, &token, "ann");
     let mut browser = Browser::new(&node, with_login());
     let first = browser.get("/page?a=1").await;
@@ -166,7 +167,8 @@ async fn a_token_logs_in_until_it_is_revoked() {
 
 #[tokio::test]
 async fn a_token_without_an_identity_or_a_role_begins_no_session() {
-    let (node, token) = (Node::start().await, "a".repeat(32));
+    let node = Node::start().await;
+    let token = "a".repeat(32);
     let mut browser = Browser::new(&node, with_login());
     assert_eq!(
         browser.log_in("short").await.status,
@@ -185,7 +187,8 @@ async fn a_token_without_an_identity_or_a_role_begins_no_session() {
 
 #[tokio::test]
 async fn an_outage_ends_no_session_and_a_logout_does() {
-    let (node, token) = (Node::start().await, "a".repeat(32));
+    let node = Node::start().await;
+    let token = "a".repeat(32);
     know(&node, &token, "ann");
     let mut browser = Browser::new(&node, with_login());
     browser.log_in(&token).await;
@@ -318,7 +321,8 @@ impl Issuer {
 
 #[tokio::test]
 async fn a_code_is_redeemed_once_and_only_by_the_browser_that_asked_for_it() {
-    let (node, issuer) = (Node::start().await, Issuer::start().await);
+    let node = Node::start().await;
+    let issuer = Issuer::start().await;
     let mut browser = Browser::new(&node, issuer.config());
     let mut other = browser.clone();
     let asked = browser.begin().await;
@@ -345,7 +349,8 @@ async fn a_code_is_redeemed_once_and_only_by_the_browser_that_asked_for_it() {
 
 #[tokio::test]
 async fn an_id_token_for_another_login_or_client_is_refused() {
-    let (node, issuer) = (Node::start().await, Issuer::start().await);
+    let node = Node::start().await;
+    let issuer = Issuer::start().await;
     let mut browser = Browser::new(&node, issuer.config());
     for claim in ["nonce", "iss", "aud", "azp", "exp"] {
         let asked = browser.begin().await;
@@ -361,7 +366,8 @@ async fn an_id_token_for_another_login_or_client_is_refused() {
 
 #[tokio::test]
 async fn an_id_token_is_renewed_but_never_by_that_of_someone_else() {
-    let (node, issuer) = (Node::start().await, Issuer::start().await);
+    let node = Node::start().await;
+    let issuer = Issuer::start().await;
     let mut browser = Browser::new(&node, issuer.config());
     let asked = browser.begin().await;
     // The scripted node accepts expired tokens, and their renewal is due at once.
@@ -382,7 +388,8 @@ async fn an_id_token_is_renewed_but_never_by_that_of_someone_else() {
 
 #[tokio::test]
 async fn consent_is_asked_for_only_after_the_provider_has_dropped_offline_access() {
-    let (node, issuer) = (Node::start().await, Issuer::start().await);
+    let node = Node::start().await;
+    let issuer = Issuer::start().await;
     let mut config = issuer.config();
     config
         .oidc

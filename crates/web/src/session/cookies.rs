@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn a_cookie_is_found_among_those_of_others() {
-        let (url, id) = ("http://127.0.0.1:7480".parse().unwrap(), random_id());
+        let url = "http://127.0.0.1:7480".parse().unwrap();
+        let id = random_id();
         let line =
             format!("a=é; b; ordo_session_7481={id}; ordo_session_7480=; ordo_login_7480={id}");
         let headers = HeaderMap::from_iter([(COOKIE, line.parse().unwrap())]);

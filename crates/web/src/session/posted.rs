@@ -59,7 +59,8 @@ pub(crate) async fn read_form<T: DeserializeOwned>(
 }
 
 fn without_csrf(form: &[u8], csrf: &str) -> Result<Vec<u8>, Problem> {
-    let (mut others, mut given) = (Vec::with_capacity(form.len()), None);
+    let mut others = Vec::with_capacity(form.len());
+    let mut given = None;
     for field in form.split(|byte| *byte == b'&') {
         match form_urlencoded::parse(field).next() {
             Some((name, value)) if name == CSRF => given = Some(value),

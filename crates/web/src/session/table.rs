@@ -45,7 +45,8 @@ impl Sessions {
 
     /// Adds a session, and returns its new id.
     pub(crate) fn insert(&self, session: Arc<Session>) -> String {
-        let (id, now) = (random_id(), Instant::now());
+        let id = random_id();
+        let now = Instant::now();
         let mut table = lock(&self.table);
         let own_max = if session.is_logged_in() {
             PER_IDENTITY_MAX
@@ -124,7 +125,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_login_ends_when_idle_despite_refreshes_and_at_its_limit_despite_use() {
         let sessions = Sessions::new(IDLE);
-        let (watched, used) = (log_in(&sessions, "token:a"), log_in(&sessions, "token:a"));
+        let watched = log_in(&sessions, "token:a");
+        let used = log_in(&sessions, "token:a");
         for half_hours in 1..=24 {
             advance(IDLE / 2).await;
             assert_eq!(sessions.find(&watched, true).is_some(), half_hours < 2);
@@ -136,7 +138,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn many_sessions_of_one_visitor_displace_only_their_own() {
         let sessions = Sessions::new(IDLE);
-        let (other, first) = (log_in(&sessions, "token:a"), log_in(&sessions, "token:b"));
+        let other = log_in(&sessions, "token:a");
+        let first = log_in(&sessions, "token:b");
         advance(Duration::from_secs(1)).await;
         for _ in 0..PER_IDENTITY_MAX {
             log_in(&sessions, "token:b");

@@ -124,7 +124,8 @@ impl Disasters<'_> {
             notes.violation("restore_succeeds", "the last backup is gone");
             return None;
         };
-        let (command, failures) = (Offline::Restore(cluster_id, until), self.bucket.failures());
+        let command = Offline::Restore(cluster_id, until);
+        let failures = self.bucket.failures();
         if self.world.rng.random_ratio(1, 3) {
             self.bucket.degrade();
         }

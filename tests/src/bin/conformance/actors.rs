@@ -103,7 +103,8 @@ impl Client {
     }
 
     pub async fn get_interface(&self, interface: &str) -> Result<Reply> {
-        let (client, interface) = (self.name.clone(), interface.to_owned());
+        let client = self.name.clone();
+        let interface = interface.to_owned();
         let command = Command::GetInterface { client, interface };
         self.driver.call(command).await
     }
@@ -296,7 +297,8 @@ impl Producer {
     }
 
     fn send_recorded(&self, message: Message, is_ordered: bool) -> Pending {
-        let (log, name) = (self.actor.log.clone(), self.actor.name.clone());
+        let log = self.actor.log.clone();
+        let name = self.actor.name.clone();
         let call = log.next_call();
         log.record(EventBody::Send {
             call,
@@ -392,7 +394,8 @@ impl<T: Handled + 'static> Events<Call<T>> {
 
     /// Answers all further calls in the background. An error of `decide` or of the actor ends the case.
     pub fn serve(mut self, mut decide: impl FnMut(&T) -> Result<Outcome> + 'static) -> Actor {
-        let (actor, shared) = (self.actor.clone(), Rc::clone(&self.shared));
+        let actor = self.actor.clone();
+        let shared = Rc::clone(&self.shared);
         shared.tasks.borrow_mut().spawn_local(async move {
             let error = loop {
                 let call = self.next_unlimited().await;

@@ -175,7 +175,8 @@ async fn measure(
 fn report(settings: &Settings, candidates: &[Candidate]) -> Result<()> {
     let mut misses = Vec::new();
     for candidate in candidates {
-        let (name, rate) = (&candidate.name, candidate.median());
+        let name = &candidate.name;
+        let rate = candidate.median();
         let ratio = rate / candidates[0].median();
         println!("median   {name:<12}{rate:>10.0} messages/s, {ratio:.2} of {RUST}");
         for (flag, minimums, value) in [

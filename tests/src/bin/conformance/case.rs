@@ -266,7 +266,8 @@ impl Case {
 
     /// Reads an interface, and records that in the history.
     pub async fn interface(&self, name: &str) -> Result<proto::Interface> {
-        let (call, interface) = (self.log.next_call(), name.into());
+        let call = self.log.next_call();
+        let interface = name.into();
         self.log.record(EventBody::Reading { call, interface });
         let interface = self.admin.get_interface(name).await?;
         let status = InterfaceStatus::of(&interface);

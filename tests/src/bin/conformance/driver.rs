@@ -164,7 +164,8 @@ impl Driver {
         for (name, value) in sent.headers.into_iter().flatten() {
             message = message.with_header(name, value);
         }
-        let (producer, broken) = (find(&self.producers, name)?, self.handlers.broken);
+        let producer = find(&self.producers, name)?;
+        let broken = self.handlers.broken;
         let result = self.sends.send(broken, producer, sent.interface, message);
         Ok(Box::pin(async move {
             let accepted = result.await?;
@@ -177,7 +178,8 @@ impl Driver {
     }
 
     fn watch(&self, name: &str, mut watch: ordo_client::Watch) -> Running {
-        let (name, broken) = (name.to_owned(), self.handlers.broken);
+        let name = name.to_owned();
+        let broken = self.handlers.broken;
         let task = spawn_local(async move {
             let error = loop {
                 match watch.next().await {

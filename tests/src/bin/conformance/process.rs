@@ -79,7 +79,8 @@ impl Driver {
 
     /// Writes the command immediately. The future returns its reply, without a time limit.
     pub fn request(&self, command: Command) -> impl Future<Output = Result<Reply>> + use<> {
-        let (id, (sender, reply)) = (self.number(), oneshot::channel());
+        let id = self.number();
+        let (sender, reply) = oneshot::channel();
         let routes = Rc::clone(&self.routes);
         routes.replies.borrow_mut().insert(id, sender);
         self.write(Some(id), command);

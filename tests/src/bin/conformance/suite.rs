@@ -72,7 +72,8 @@ async fn run_all(jobs: &[Job]) -> Result<()> {
         run_in_turn(of(Lane::Failover)),
         run_in_turn(of(Lane::Disaster)),
     )?;
-    let (passed, all) = (shared + first + second, jobs.len());
+    let passed = shared + first + second;
+    let all = jobs.len();
     let seconds = started.elapsed().as_secs_f64();
     println!("{passed} of {all} passed in {seconds:.1} s");
     ensure!(passed == all, "{} of {all} failed", all - passed);
@@ -85,7 +86,8 @@ async fn run_concurrently(groups: [Vec<&Job>; 2]) -> Result<usize> {
         return Ok(0);
     }
     // An election ends all grants and leases, which the cases would blame on the driver.
-    let (site, mut passed) = (Rc::new(Site::start(STABLE_LEADER).await?), 0);
+    let site = Rc::new(Site::start(STABLE_LEADER).await?);
+    let mut passed = 0;
     for jobs in groups {
         let runs = stream::iter(jobs).map(|job| job.run(Rc::clone(&site)));
         let results: Vec<_> = runs.buffer_unordered(AT_ONCE).collect().await;
@@ -96,7 +98,8 @@ async fn run_concurrently(groups: [Vec<&Job>; 2]) -> Result<usize> {
 
 /// Returns the number of jobs that passed.
 async fn run_in_turn(jobs: Vec<&Job>) -> Result<usize> {
-    let (mut healthy, mut passed) = (None, 0);
+    let mut healthy = None;
+    let mut passed = 0;
     for job in jobs {
         let site = match healthy.take() {
             Some(site) => site,
@@ -113,8 +116,10 @@ async fn run_in_turn(jobs: Vec<&Job>) -> Result<usize> {
 impl Job {
     /// Prints the result, and returns true if it is the expected one.
     async fn run(&self, site: Rc<Site>) -> bool {
-        let (started, name) = (Instant::now(), &self.name);
-        let (steps, command_line) = (self.case.steps, Rc::clone(&self.command_line));
+        let started = Instant::now();
+        let name = &self.name;
+        let steps = self.case.steps;
+        let command_line = Rc::clone(&self.command_line);
         let failures = Case::run(
             name.clone(),
             steps,

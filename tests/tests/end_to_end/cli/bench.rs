@@ -116,7 +116,8 @@ async fn a_running_cluster_is_left_as_it_was() {
         .iter()
         .map(|node| node.http.to_string())
         .collect();
-    let (metrics, cluster) = (metrics.join(","), nodes.addresses());
+    let metrics = metrics.join(",");
+    let cluster = nodes.addresses();
     let directory = tempfile::tempdir().unwrap();
     let args = [
         ["--messages", "1000"],

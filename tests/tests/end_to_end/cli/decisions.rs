@@ -272,10 +272,8 @@ async fn a_confirmation_from_before_an_interface_was_created_again_changes_nothi
         commands
     };
     fail().await;
-    let (old, mut stale) = (
-        text("ordo dlq show I 1", "instance").await,
-        confirmations().await,
-    );
+    let old = text("ordo dlq show I 1", "instance").await;
+    let mut stale = confirmations().await;
     shell.ok("ordo interface delete I --discard").await;
     fail().await;
     let single = [

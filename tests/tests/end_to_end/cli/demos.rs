@@ -20,12 +20,12 @@ fn shipping(directory: &Path, args: &[&str]) -> Command {
 async fn every_order_is_shipped_once_and_every_customer_gets_one_mail() {
     let python = python();
     let _alone = DEMONSTRATION.lock().await;
-    let (directory, temporary) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (address, record) = (free_addresses(1)[0], directory.path().join("mails"));
-    let (server, port) = (
-        format!("{PEERS}/mail_server.py"),
-        address.port().to_string(),
-    );
+    let directory = tempfile::tempdir().unwrap();
+    let temporary = tempfile::tempdir().unwrap();
+    let address = free_addresses(1)[0];
+    let record = directory.path().join("mails");
+    let server = format!("{PEERS}/mail_server.py");
+    let port = address.port().to_string();
     let args = [server.as_str(), &port, record.to_str().unwrap()];
     let _server = start(&python, &args);
     listening(address).await;
@@ -63,7 +63,8 @@ async fn every_order_is_shipped_once_and_every_customer_gets_one_mail() {
 async fn an_admin_whose_browser_is_reloaded_goes_on_and_sees_what_becomes_of_the_order() {
     let python = python();
     let _alone = DEMONSTRATION.lock().await;
-    let (temporary, address) = (tempfile::tempdir().unwrap(), free_addresses(1)[0]);
+    let temporary = tempfile::tempdir().unwrap();
+    let address = free_addresses(1)[0];
     let page = address.to_string();
     let args = ["--serve", "--day", "300ms", "--http", &page];
     let mut shop = shipping(temporary.path(), &args);

@@ -166,7 +166,8 @@ async fn holds_end_only_when_they_are_selected(shell: &Shell) {
 }
 
 async fn downtime_and_migration_end_separately(shell: &Shell) {
-    let (migration, downtime) = ("-site 0's $batch", "LIS upgrade");
+    let migration = "-site 0's $batch";
+    let downtime = "LIS upgrade";
     shell.write("site.csv", "name,held\nsite/a,true\nsite/b,true\n");
     shell
         .ok(r#"ordo apply site.csv --why="-site 0's \$batch""#)

@@ -12,7 +12,8 @@ async fn settings_that_are_not_named_stay_and_removals_are_printed() {
     let shown = shell
         .json("ordo interface update I --stage check,lease_ms=1.5m")
         .await;
-    let (check, lab) = (&shown["stages"][0], &shown["destinations"][0]);
+    let check = &shown["stages"][0];
+    let lab = &shown["destinations"][0];
     assert_eq!(
         (&check["max_attempts"], &check["lease_ms"]),
         (&10.into(), &90_000.into())

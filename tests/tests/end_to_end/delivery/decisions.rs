@@ -241,7 +241,8 @@ async fn an_order_in_parts_goes_on_after_a_leader_change_and_arrives_whole() {
     create(&cluster, "SHOP", &[]).await;
     let (_consumer, arrivals) = consume(&cluster, &["SHOP"]).unwrap();
     let orders = cluster.orders().timeout(Duration::from_secs(60));
-    let (interface, id) = ("SHOP".to_owned(), Uuid::from_u128(7));
+    let interface = "SHOP".to_owned();
+    let id = Uuid::from_u128(7);
     let order_id = Bytes::copy_from_slice(id.as_bytes());
     let begin = BeginOrderRequest {
         interface: interface.clone(),
@@ -352,7 +353,8 @@ async fn a_correction_is_what_is_found_by_its_id_and_what_one_receiver_got_edite
     .await;
     let file = nodes.directory().join("corrected");
     std::fs::write(&file, "readable").unwrap();
-    let (turn, file) = (held.turn.to_string(), file.to_str().unwrap());
+    let turn = held.turn.to_string();
+    let file = file.to_str().unwrap();
     let decide = [
         "resolve",
         "LAB",

@@ -14,7 +14,9 @@ use ordo_tests::{Nodes, eventually};
 async fn receive(cluster: &Cluster, count: usize, refused: &[&str]) -> Vec<String> {
     let consumer = cluster.consumer().start().unwrap();
     let mut subscription = consumer.subscribe(SubscribeTo::interface("LAB"));
-    let (mut accepted, mut seen, mut last) = (Vec::new(), 0, 0);
+    let mut accepted = Vec::new();
+    let mut seen = 0;
+    let mut last = 0;
     while seen < count {
         let delivery = subscription.next().await.unwrap().unwrap();
         let text = String::from_utf8(delivery.payload().to_vec()).unwrap();
@@ -150,17 +152,17 @@ async fn redrives_keep_the_order_of_origins_and_say_what_has_overtaken_them() {
 async fn a_call_about_a_finished_order_succeeds_only_if_it_repeats_it_or_follows_a_discard() {
     let nodes = Nodes::three().await.unwrap();
     let cluster = nodes.cluster().unwrap();
-    let (admin, orders) = (cluster.admin(), cluster.orders());
+    let admin = cluster.admin();
+    let orders = cluster.orders();
     admin
         .create_interface("LAB", InterfaceConfig::default())
         .await
         .unwrap();
-    let (interface, order_id) = (
-        "LAB".to_owned(),
-        Bytes::copy_from_slice(Uuid::from_u128(7).as_bytes()),
-    );
+    let interface = "LAB".to_owned();
+    let order_id = Bytes::copy_from_slice(Uuid::from_u128(7).as_bytes());
     let hand_over = async |payload: &'static str, items| {
-        let (interface, order_id) = (|| interface.clone(), || order_id.clone());
+        let interface = || interface.clone();
+        let order_id = || order_id.clone();
         let item = OrderItem {
             key: "one".to_owned(),
             payload: payload.into(),

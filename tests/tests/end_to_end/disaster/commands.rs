@@ -28,10 +28,8 @@ async fn backups_are_incremental_and_a_prune_keeps_what_the_newest_needs() {
     let verify_first = format!("{verify} --backup {}", text(&first["id"]));
     assert_eq!(shell.json(&verify_first).await["pending_messages"], 8);
 
-    let (prune, before) = (
-        "ordo backup prune --from backups",
-        contents(&shell.path("backups")),
-    );
+    let prune = "ordo backup prune --from backups";
+    let before = contents(&shell.path("backups"));
     shell.says(prune, 2, "--keep").await;
     shell.says(&format!("{prune} --keep 0"), 2, "--keep").await;
     shell

@@ -82,7 +82,8 @@ impl Site {
     async fn survive(&mut self, drill: &mut Drill) -> Value {
         self.kill_leader(drill).await;
         self.disaster(drill).await;
-        let (third, saved) = (self.shell.path("node3"), self.shell.path("saved"));
+        let third = self.shell.path("node3");
+        let saved = self.shell.path("saved");
         std::fs::rename(&third, &saved).unwrap();
         self.shell.destroy();
         let arguments = self.source(User::Writer) + " --supersede";
@@ -134,7 +135,8 @@ async fn a_cluster_that_is_destroyed_under_load_is_restored_from_s3() {
 
     // The new cluster has backups of its own, next to those of the old one.
     site.shell.wait_archived().await;
-    let (source, id) = (site.source(User::Reader), text(&report["cluster_id"]));
+    let source = site.source(User::Reader);
+    let id = text(&report["cluster_id"]);
     let verify = format!("ordo backup verify {source} --cluster-id {id}");
     site.shell.says(&verify, 2, "is encrypted").await;
     let verified = site.shell.json(&format!("{verify} {KEY}")).await;
@@ -164,7 +166,8 @@ async fn a_busy_cluster_with_frequent_backups_survives_two_disasters() {
     site.kill_leader(&drill).await;
     site.disaster(&drill).await;
     site.shell.destroy();
-    let (source, id) = (site.source(User::Reader), text(&first["cluster_id"]));
+    let source = site.source(User::Reader);
+    let id = text(&first["cluster_id"]);
     let arguments = format!("{source} --cluster-id {id}");
     let second = site.restore(&drill, &arguments, [1, 2]).await;
     assert_eq!(second["old_incarnation"], first["incarnation"]);
@@ -205,7 +208,8 @@ async fn a_deleted_interface_is_restored_to_the_moment_before() {
     assert_eq!(list(&everything["interfaces"]).len(), 3);
 
     let until_ms = number(&deletion["at_ms"]) - 1;
-    let (seconds, ms) = (until_ms / 1_000, until_ms % 1_000);
+    let seconds = until_ms / 1_000;
+    let ms = until_ms % 1_000;
     let until = format!("{source} --until $(date -u -d @{seconds} +%FT%T.{ms:03}Z)");
     let report = site.restore(&drill, &until, [1, 2]).await;
     assert!(number(&report["restored_time_ms"]) <= until_ms, "{report}");
@@ -222,7 +226,8 @@ async fn a_dead_s3_server_leaves_a_gap_and_a_full_backup_follows() {
         4 * MIB
     );
     let mut site = Site::start(&settings).await;
-    let (source, flags) = (site.source(User::Writer), site.s3.flags(User::Writer));
+    let source = site.source(User::Writer);
+    let flags = site.s3.flags(User::Writer);
     let Site { shell, s3 } = &mut site;
     shell.ok("ordo interface create bulk").await;
     shell.fill(&["bulk"], 512, MIB / 8).await;

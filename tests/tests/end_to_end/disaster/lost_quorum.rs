@@ -16,7 +16,8 @@ async fn a_learner_in_another_site_is_recovered_and_clients_refuse_the_old_clust
     shell.add(LEARNER).await;
     let mut drill = shell.start_drill(light_load()).await;
     drill.hold_work().await.unwrap();
-    let (mark, index) = (drill.mark(), shell.applied_index().await);
+    let mark = drill.mark();
+    let index = shell.applied_index().await;
     eventually("the learner to catch up", async || {
         (shell.nodes.status(LEARNER).await?.applied_index >= index).then_some(())
     })

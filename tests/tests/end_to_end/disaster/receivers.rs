@@ -177,7 +177,8 @@ async fn a_watch_goes_on_from_before_the_branch_and_is_refused_beyond_it() {
         .ok("ordo interface release --all --ingest --delivery")
         .await;
     let _consumer = consume(&cluster, &["lab"]).unwrap();
-    let (producer, new) = (cluster.producer().start().unwrap(), id("new", 3));
+    let producer = cluster.producer().start().unwrap();
+    let new = id("new", 3);
     let accepted = producer.send("lab", Message::new("new").with_id(new)).await;
     assert_eq!(accepted.unwrap().sequence, 3);
     // The last cursor before the branch and the advised one both lead to the new message, not to the lost one.

@@ -70,7 +70,8 @@ async fn a_follower_whose_sync_fails_ends_and_comes_back() {
 async fn a_follower_whose_list_of_tables_can_not_be_synced_ends_and_comes_back() {
     let mut nodes = that_can_fail("[raft]\nsnapshot_entries = 100\n").await;
     let place = nodes.follower().await;
-    let (trigger, setting) = (trigger(&nodes, place), nodes.directory().join("setting"));
+    let trigger = trigger(&nodes, place);
+    let setting = nodes.directory().join("setting");
     // RocksDB syncs its list twice for a table: before it gives the file a name, and with that name in it.
     fs::write(&setting, "1 MANIFEST-").unwrap();
     fs::rename(&setting, &trigger).unwrap();

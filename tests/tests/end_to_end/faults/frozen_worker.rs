@@ -174,7 +174,8 @@ async fn work_that_never_ends_is_seen_and_goes_to_another_worker_when_its_time_i
 async fn a_crash_or_a_rejection_in_a_chain_is_charged_to_its_own_stage() {
     let nodes = Nodes::running(1, "").await.unwrap();
     let cluster = nodes.cluster().unwrap();
-    let (admin, producer) = (cluster.admin(), cluster.producer().start().unwrap());
+    let admin = cluster.admin();
+    let producer = cluster.producer().start().unwrap();
     let stage = |name: &str, chained| proto::StageConfig {
         name: name.to_owned(),
         max_losses: 1,

@@ -236,7 +236,8 @@ impl Holder {
         let mut client = DeliveryServiceClient::new(node.channel().await);
         let responses = client.deliver(ReceiverStream::new(sent)).await;
         let mut responses = responses.unwrap().into_inner();
-        let (mut granted, mut answered) = (false, false);
+        let mut granted = false;
+        let mut answered = false;
         while !(granted && answered) {
             let response = timeout(PATIENCE, responses.message()).await;
             let response = response.unwrap().unwrap().unwrap();

@@ -35,7 +35,8 @@ async fn a_leader_whose_disk_hangs_gives_way_and_leads_again_when_it_is_needed()
     let cluster = nodes.cluster().unwrap();
     nodes.succeeds("interface create lab --held").await;
     let old = nodes.leader().await;
-    let (id, others) = (nodes.nodes[old].id, [(old + 1) % 3, (old + 2) % 3]);
+    let id = nodes.nodes[old].id;
+    let others = [(old + 1) % 3, (old + 2) % 3];
 
     fs::write(&hang[old], "").unwrap();
     send(&cluster, 1, 10).await.unwrap();
@@ -83,7 +84,8 @@ async fn the_status_tells_apart_whose_link_is_broken() {
     let net = Net::between(&nodes).await.unwrap();
     nodes.form().await.unwrap();
     let leader = nodes.leader().await;
-    let (a, b) = ((leader + 1) % 3, (leader + 2) % 3);
+    let a = (leader + 1) % 3;
+    let b = (leader + 2) % 3;
     net.set_peers(a, &[b], Way::Cut, Way::Cut);
     let parts = ["cannot reach each other", "tolerated_failures=0"];
     says(&nodes, "status --check", 1, &parts).await;
@@ -110,10 +112,8 @@ async fn a_flipped_bit_in_the_leaders_snapshot_is_found_and_repaired_before_it_i
     let place = nodes.leader().await;
     let has_snapshot = async || nodes.status(place).await.filter(|it| it.snapshot_index > 0);
     eventually("a snapshot", has_snapshot).await;
-    let (id, snapshots) = (
-        nodes.nodes[place].id,
-        nodes.nodes[place].data.join("snapshots"),
-    );
+    let id = nodes.nodes[place].id;
+    let snapshots = nodes.nodes[place].data.join("snapshots");
     for table in files(&snapshots, |name| name.ends_with(".sst")).unwrap() {
         // The state's own table is the same file.
         let copy = table.with_extension("copy");
@@ -132,7 +132,8 @@ async fn a_flipped_bit_in_the_leaders_snapshot_is_found_and_repaired_before_it_i
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_files_that_only_the_configuration_names_are_tried_with_the_other_nodes() {
     let nodes = Nodes::secure(2).await.unwrap();
-    let (node, new) = (&nodes.nodes[1], nodes.directory().join("new"));
+    let node = &nodes.nodes[1];
+    let new = nodes.directory().join("new");
     let init = format!("cert init --dir {} --node 2=127.0.0.1", new.display());
     nodes.succeeds(&init).await;
     let text = fs::read_to_string(&node.config).unwrap();

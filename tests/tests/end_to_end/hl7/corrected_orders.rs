@@ -47,7 +47,9 @@ async fn an_order_that_was_refused_and_discarded_comes_again_corrected_under_its
     let gateway = gateway(&nodes, &settings).await.unwrap();
     let mut sender = RawSender::connect(gateway.listening()[0]).await.unwrap();
 
-    let (wrong, right, third) = (order("UNKNOWN"), order("GLU"), order("NA"));
+    let wrong = order("UNKNOWN");
+    let right = order("GLU");
+    let third = order("NA");
     assert_eq!(said(&mut sender, &wrong).await.0, "AA");
     eventually("a dead letter", async || {
         let page = admin.list_dead_letters(INTERFACE, 0, 0).await.ok()?;

@@ -143,18 +143,18 @@ async fn either_of_a_pair_may_be_killed_and_no_reply_is_lost_and_no_order_broken
     let balancer = Arc::new(Balancer {
         places: twins.iter().map(|twin| (twin.listen, twin.http)).collect(),
     });
-    let (end, accepted) = (
-        Arc::new(AtomicBool::new(false)),
-        Arc::new(AtomicUsize::new(0)),
-    );
+    let end = Arc::new(AtomicBool::new(false));
+    let accepted = Arc::new(AtomicUsize::new(0));
     let senders: Vec<_> = (0..SENDERS)
         .map(|n| {
-            let (balancer, end) = (Arc::clone(&balancer), Arc::clone(&end));
+            let balancer = Arc::clone(&balancer);
+            let end = Arc::clone(&end);
             tokio::spawn(send_on(balancer, n, end, Arc::clone(&accepted)))
         })
         .collect();
     let goes_on = async |what: &str| {
-        let (sent, arrived) = (accepted.load(Ordering::Relaxed), lab.filed("RAD").len());
+        let sent = accepted.load(Ordering::Relaxed);
+        let arrived = lab.filed("RAD").len();
         eventually(what, async || {
             let sent = accepted.load(Ordering::Relaxed) >= sent + 200;
             (sent && lab.filed("RAD").len() >= arrived + 200).then_some(())
@@ -317,7 +317,8 @@ async fn every_interface_shows_that_a_shared_receiver_is_down_and_one_resume_end
     const SITES: [&str; 4] = ["A", "B", "C", "D"];
     let nodes = Nodes::running(1, "").await.unwrap();
     let cluster = nodes.cluster().unwrap();
-    let (admin, producer) = (cluster.admin(), cluster.producer().start().unwrap());
+    let admin = cluster.admin();
+    let producer = cluster.producer().start().unwrap();
     for site in SITES {
         let interface = format!("in/{site}");
         let created = admin.create_interface(&interface, staged(&[]));
@@ -365,7 +366,8 @@ async fn an_outage_that_a_receiver_reports_as_ar_207_costs_no_order() {
     const REFUSED: usize = 6;
     let nodes = Nodes::running(1, "").await.unwrap();
     let cluster = nodes.cluster().unwrap();
-    let (admin, producer) = (cluster.admin(), cluster.producer().start().unwrap());
+    let admin = cluster.admin();
+    let producer = cluster.producer().start().unwrap();
     admin.create_interface("RAD", staged(&[])).await.unwrap();
     for n in 1..=ORDERS {
         let sent = producer.send("RAD", Message::new(order("A", n)));

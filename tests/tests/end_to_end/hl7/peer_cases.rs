@@ -200,7 +200,8 @@ impl Run {
         let lab = match &case.right {
             Right::Replies(..) | Right::Listed(..) => None,
             Right::Becomes(order, _) => {
-                let (odd, answer) = (order.control_id, bytes.to_vec());
+                let odd = order.control_id;
+                let answer = bytes.to_vec();
                 let script = move |received: &ReceivedOrder| {
                     let plain = format!(
                         "MSH|^~\\&|LIS|LAB|HIS|WARD|20240101120001||ACK|A|P|2.3\rMSA|AA|{}\r",
@@ -229,7 +230,8 @@ impl Run {
             None => ("listen", "127.0.0.1:0".to_owned()),
             Some(lab) => ("send", lab.address().to_string()),
         };
-        let (interface, settings) = (&self.interface, self.case.settings);
+        let interface = &self.interface;
+        let settings = self.case.settings;
         format!("[[{kind}]]\ninterface = \"{interface}\"\naddress = \"{address}\"\n{settings}")
     }
 
@@ -256,7 +258,8 @@ impl Gateways {
         let all: String = runs.iter().filter(together).map(Run::section).collect();
         let shared = gateway(nodes, &(all + QUICK)).await.unwrap();
         let mut listening = shared.listening().to_vec().into_iter();
-        let (mut running, mut places) = (vec![shared], Vec::new());
+        let mut running = vec![shared];
+        let mut places = Vec::new();
         for run in runs {
             if together(&run) {
                 let listens = run.lab.is_none();
@@ -465,7 +468,8 @@ async fn expect_reply(sender: &mut RawSender, expected: &Reply) -> Result<(), St
     let Some(reply) = reply else {
         return Err(format!("none, where {} is right", expected.code));
     };
-    let (code, control_id) = (field(&reply, "MSA", 1), field(&reply, "MSA", 2));
+    let code = field(&reply, "MSA", 1);
+    let control_id = field(&reply, "MSA", 2);
     let text = [field(&reply, "MSA", 3), field(&reply, "ERR", 8)].join(" ");
     let named = expected
         .control_id

@@ -47,10 +47,12 @@ impl Lab {
         for place in 0..2 {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             lab.addresses.push(listener.local_addr().unwrap());
-            let (seen, silent) = (Arc::clone(&lab.seen), Arc::clone(&lab.silent));
+            let seen = Arc::clone(&lab.seen);
+            let silent = Arc::clone(&lab.silent);
             tokio::spawn(async move {
                 while let Ok((stream, _)) = listener.accept().await {
-                    let (seen, silent) = (Arc::clone(&seen), Arc::clone(&silent));
+                    let seen = Arc::clone(&seen);
+                    let silent = Arc::clone(&silent);
                     tokio::spawn(async move {
                         converse(place, stream, &seen, &silent).await;
                         seen.lock().unwrap().push(Seen::Closed(place));
@@ -162,7 +164,8 @@ async fn receivers_that_cannot_fence_see_one_gateway_at_a_time() {
     lab.arrived(holds, 0, 20).await;
     lab.silent.store(true, Ordering::Relaxed);
     lab.saw("a message in hand", 0, Seen::InHand(holds)).await;
-    let (from, began) = (lab.seen().len(), Instant::now());
+    let from = lab.seen().len();
+    let began = Instant::now();
     for node in &nodes.nodes {
         node.signal("STOP").unwrap();
     }
@@ -174,9 +177,11 @@ async fn receivers_that_cannot_fence_see_one_gateway_at_a_time() {
         node.signal("CONT").unwrap();
     }
 
-    let holds = lab.holder().await;
+    let mut holds = lab.holder().await;
     lab.arrived(holds, lab.seen().len(), 20).await;
-    let (from, began, other) = (lab.seen().len(), Instant::now(), 1 - holds);
+    let from = lab.seen().len();
+    let began = Instant::now();
+    let mut other = 1 - holds;
     gateways[holds].kill().unwrap();
     lab.arrived(other, from, 1).await;
     println!(
@@ -186,14 +191,15 @@ async fn receivers_that_cannot_fence_see_one_gateway_at_a_time() {
     lab.never_both(from, holds, other);
 
     gateways[holds] = gateway(&nodes, &lab, holds);
-    let (holds, other) = (other, holds);
+    std::mem::swap(&mut holds, &mut other);
     lab.arrived(holds, lab.seen().len(), 50).await;
     // A process that is stopped between checking its grant and writing would send that one message late.
     let from = lab.seen().len();
     lab.silent.store(true, Ordering::Relaxed);
     lab.saw("a message in hand", from, Seen::InHand(holds))
         .await;
-    let (from, began) = (lab.seen().len(), Instant::now());
+    let from = lab.seen().len();
+    let began = Instant::now();
     signal(gateways[holds].id(), "STOP").unwrap();
     lab.silent.store(false, Ordering::Relaxed);
     lab.arrived(other, from, 1).await;
@@ -206,8 +212,9 @@ async fn receivers_that_cannot_fence_see_one_gateway_at_a_time() {
     lab.never_both(from, holds, other);
 
     // It waits in line again; the other one leaves in an orderly way.
-    let (holds, other) = (other, holds);
-    let (from, began) = (lab.seen().len(), Instant::now());
+    std::mem::swap(&mut holds, &mut other);
+    let from = lab.seen().len();
+    let began = Instant::now();
     signal(gateways[holds].id(), "TERM").unwrap();
     lab.arrived(other, from, 1).await;
     println!(

@@ -31,7 +31,8 @@ struct PythonLab {
 impl PythonLab {
     fn start(python: &Path, script: &str, directory: &Path, refused: &str) -> Self {
         let script = Path::new(PEERS).join(script);
-        let (address, record) = (free_addresses(1)[0], directory.join("record"));
+        let address = free_addresses(1)[0];
+        let record = directory.join("record");
         std::fs::write(&record, "").unwrap();
         let process = Self::run(python, &script, address, &record, refused);
         Self {
@@ -45,7 +46,8 @@ impl PythonLab {
     }
 
     fn run(python: &Path, script: &Path, at: SocketAddr, record: &Path, refused: &str) -> Child {
-        let (script, record) = (script.to_str().unwrap(), record.to_str().unwrap());
+        let script = script.to_str().unwrap();
+        let record = record.to_str().unwrap();
         start(python, &[script, &at.port().to_string(), record, refused])
     }
 
@@ -89,11 +91,9 @@ impl Client {
     fn http2mllp(python: &Path, to: SocketAddr) -> Self {
         let at = free_addresses(1)[0];
         let program = python.with_file_name("http2mllp");
-        let (port, to_port, host) = (
-            at.port().to_string(),
-            to.port().to_string(),
-            to.ip().to_string(),
-        );
+        let port = at.port().to_string();
+        let to_port = to.port().to_string();
+        let host = to.ip().to_string();
         // Its thread for idle connections runs in a busy loop once a connection was idle for that long.
         let args = [
             "--host",

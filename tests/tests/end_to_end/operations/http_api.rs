@@ -46,7 +46,8 @@ impl Caller {
 
     /// Checks the status of a response, and returns its head and body.
     async fn gets(&self, status: u16, line: &str, head: &str, body: &str) -> (String, Value) {
-        let (mut stream, mut response) = (self.open(line, head, body).await, String::new());
+        let mut stream = self.open(line, head, body).await;
+        let mut response = String::new();
         let read = tokio::time::timeout(PATIENCE, stream.read_to_string(&mut response));
         read.await.unwrap().unwrap();
         let (head, body) = response.split_once("\r\n\r\n").unwrap();
@@ -73,7 +74,8 @@ impl Caller {
 
     /// Returns the first event of a watch from the beginning, or after the event that `head` names.
     async fn first_event(&self, head: &str) -> Value {
-        let (mut stream, mut bytes) = (self.open("GET /watch?after=0", head, "").await, Vec::new());
+        let mut stream = self.open("GET /watch?after=0", head, "").await;
+        let mut bytes = Vec::new();
         loop {
             let read = tokio::time::timeout(PATIENCE, stream.read_buf(&mut bytes)).await;
             let is_open = read.unwrap().unwrap() > 0;

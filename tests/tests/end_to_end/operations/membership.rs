@@ -264,7 +264,8 @@ async fn a_node_that_was_started_at_another_address_says_so_and_is_moved() {
     let before = (node.peer.to_string(), node.public.to_string());
     let addresses = ordo_tests::free_addresses(2);
     (node.peer, node.public) = (addresses[0], addresses[1]);
-    let (peer, public) = (node.peer.to_string(), node.public.to_string());
+    let peer = node.peer.to_string();
+    let public = node.public.to_string();
     let config = std::fs::read_to_string(&node.config).unwrap();
     let config = config.replace(&before.0, &peer).replace(&before.1, &public);
     std::fs::write(&node.config, config).unwrap();
@@ -284,10 +285,8 @@ async fn a_node_that_was_started_at_another_address_says_so_and_is_moved() {
     assert!(nodes.nodes[place].said().contains(&says));
 
     let node = nodes.nodes[place].arguments();
-    let (args, moved) = (
-        format!("cluster add {node}"),
-        format!("cluster move {node}"),
-    );
+    let args = format!("cluster add {node}");
+    let moved = format!("cluster move {node}");
     let (status, said) = nodes.run(&args).await;
     assert!(status != 0 && said.contains(&moved), "{said}");
     nodes.succeeds(&moved).await;
@@ -381,7 +380,8 @@ async fn a_new_cluster_is_at_the_highest_level_even_if_its_first_leader_dies() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_can_stop_only_while_the_others_are_a_healthy_quorum() {
     let mut nodes = Nodes::running(3, "").await.unwrap();
-    let (leader, follower) = (nodes.leader().await, nodes.follower().await);
+    let leader = nodes.leader().await;
+    let follower = nodes.follower().await;
     let [leader_id, follower_id] = [leader, follower].map(|place| (place + 1).to_string());
     let can_stop = |id: &str| format!("cluster can-stop {id} --wait 1m");
     nodes.succeeds(&can_stop(&leader_id)).await;

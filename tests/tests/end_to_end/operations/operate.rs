@@ -23,7 +23,8 @@ async fn a_short_seed_passes() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes many minutes"]
 async fn every_harm_is_shown_and_green_is_safe() {
-    let (rare_backups, frequent_backups) = (plan(4, 18), plan(5, 18));
+    let rare_backups = plan(4, 18);
+    let frequent_backups = plan(5, 18);
     let (first, second) = tokio::join!(operate(&rare_backups), operate(&frequent_backups));
     first.and(second).unwrap_or_else(|error| panic!("{error}"));
 }

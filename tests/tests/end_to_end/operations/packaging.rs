@@ -113,8 +113,10 @@ async fn services_report_ready_without_a_leader_survive_a_hangup_and_report_stop
 #[tokio::test]
 async fn a_node_that_cannot_start_does_not_report_ready() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (taken, free) = (listener.local_addr().unwrap(), free_addresses(2));
-    let (public, peer) = (free[0], free[1]);
+    let taken = listener.local_addr().unwrap();
+    let free = free_addresses(2);
+    let public = free[0];
+    let peer = free[1];
     let mut node = Service::start(&format!(
         "serve --node-id 1 --data-dir data --public {public} --peer {peer} --http {taken}"
     ));

@@ -47,7 +47,8 @@ fn payload() -> Bytes {
 async fn fill(nodes: &mut Nodes, disk_mib: u64) -> usize {
     let cluster = nodes.cluster().unwrap();
     let producer = cluster.producer().on_refusal(OnRefusal::GiveUp);
-    let (producer, payload) = (producer.start().unwrap(), payload());
+    let producer = producer.start().unwrap();
+    let payload = payload();
     let mut sent = 0;
     eventually_within(LONG, "the disks to fill", async || {
         let refusal = loop {
@@ -173,7 +174,8 @@ async fn an_operator_reclaims_the_space_of_delivered_messages_at_once() {
     let mut nodes = Nodes::running(3, "").await.unwrap();
     let cluster = nodes.cluster().unwrap();
     create(&cluster, "lab", &[]).await;
-    let (producer, payload) = (cluster.producer().start().unwrap(), payload());
+    let producer = cluster.producer().start().unwrap();
+    let payload = payload();
     for _ in 0..MESSAGES {
         let message = Message::new(payload.clone());
         producer.send("lab", message).await.unwrap();

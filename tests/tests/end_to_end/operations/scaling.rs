@@ -82,8 +82,10 @@ async fn an_interface_moves_to_another_cluster_under_load() {
     };
     let old = Nodes::running(1, "").await.unwrap();
     let new = Nodes::running(1, "").await.unwrap();
-    let (main, lab) = (old.cluster().unwrap(), new.cluster().unwrap());
-    let (arrivals, gate) = (Arrivals::default(), Arc::new(Mutex::new(())));
+    let main = old.cluster().unwrap();
+    let lab = new.cluster().unwrap();
+    let arrivals = Arrivals::default();
+    let gate = Arc::new(Mutex::new(()));
     let arrived = || arrivals.of(NAME).unwrap().len() as u64;
 
     create(&main, NAME, &["validate"]).await;

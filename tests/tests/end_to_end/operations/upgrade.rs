@@ -341,7 +341,8 @@ async fn share_tls_elections_and_a_repository(earlier: Version) {
     nodes.agree().await;
 
     // After a rollback, the earlier version must restore what both have written.
-    let (from, key) = (repository.display(), identity.display());
+    let from = repository.display();
+    let key = identity.display();
     let create = format!(
         "backup create --to {from} --recipients-file {}",
         recipients.display()
@@ -433,7 +434,8 @@ async fn a_member_that_missed_the_raise_and_was_rolled_back_is_refused_until_it_
     }
     lead(&mut nodes, 0).await;
     // The other nodes forget what it had when they restart, so it can return with its data from before the raise.
-    let (data, copy) = (nodes.nodes[2].data.clone(), nodes.directory().join("copy"));
+    let data = nodes.nodes[2].data.clone();
+    let copy = nodes.directory().join("copy");
     nodes.nodes[2].stop().await.unwrap();
     copy_directory(&data, &copy).unwrap();
     start(&mut nodes, 2, Current).await;

@@ -11,11 +11,10 @@ use tokio::net::TcpStream;
 
 /// Writes four certificates for the first node, each with one defect.
 fn write_bad_certificates(nodes: &Nodes) {
-    let (authority, now) = (nodes.authority().unwrap(), SystemTime::now());
-    let (node, elsewhere) = (
-        Subject::node(1, &["127.0.0.1"]),
-        Subject::node(1, &["elsewhere.invalid"]),
-    );
+    let authority = nodes.authority().unwrap();
+    let now = SystemTime::now();
+    let node = Subject::node(1, &["127.0.0.1"]);
+    let elsewhere = Subject::node(1, &["elsewhere.invalid"]);
     for (stem, issued) in [
         ("expired", authority.issue(&node, now - 2 * DAY..now - DAY)),
         ("early", authority.issue(&node, now + DAY..now + 2 * DAY)),

@@ -355,7 +355,8 @@ async fn contents_and_secrets_reach_no_log_metric_error_or_viewer() {
         shell.token(role, &[role]).await;
     }
     let lab = ScriptedLab::start(|order| {
-        let (id, patient) = (&order.control_id, field(&order.order, "PID", 3));
+        let id = &order.control_id;
+        let patient = field(&order.order, "PID", 3);
         let code = if id == "1" { "AR" } else { "AA" };
         let reply = format!(
             "MSH|^~\\&|LAB|HOSP|HIS|WARD|20260101120000||ORR^O02|r{id}|P|2.5\rMSA|{code}|{id}|checked\rPID|1||{patient}\r"

@@ -17,7 +17,8 @@ async fn a_second_run_changes_nothing_and_overwrites_no_secret() {
         ("token generate --out first.token", "first.token"),
         ("token create app --out app.token", "app.token"),
     ] {
-        let (line, mode) = (format!("ordo {command}"), format!("stat -c %a {file}"));
+        let line = format!("ordo {command}");
+        let mode = format!("stat -c %a {file}");
         shell.ok(&line).await;
         let secret = shell.read(file);
         shell.says(&line, 4, "exist").await;
@@ -150,7 +151,8 @@ async fn contexts_are_private_and_no_command_shows_their_secrets_or_those_of_a_c
     assert_eq!(caller("--context admin").await, "cert:admin");
     shell.says("ordo context use typo", 3, "typo").await;
 
-    let (token, key) = (shell.read("viewer.token"), shell.read("node-1.key"));
+    let token = shell.read("viewer.token");
+    let key = shell.read("node-1.key");
     let check = "ordo config check --config node1.toml";
     for (line, expected) in [
         ("ordo context list".to_owned(), 0),

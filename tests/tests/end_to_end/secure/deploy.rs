@@ -25,7 +25,8 @@ const SCP: &str = r#"scp() { local to=${!#}; to=${to#*@}; mkdir -p "../${to/:/}"
 
 /// The language and the text of each fenced block.
 fn blocks(page: &str) -> Vec<(String, String)> {
-    let (mut blocks, mut open) = (Vec::new(), None);
+    let mut blocks = Vec::new();
+    let mut open = None;
     for event in Parser::new(page) {
         match (event, &mut open) {
             (Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language))), _) => {
@@ -185,14 +186,16 @@ impl Site {
 #[ignore = "needs ORDO_TEST_PYTHON"]
 async fn the_deploy_page_leads_to_a_message_delivered_over_tls() {
     let python = python();
-    let (page, mut site) = (fs::read_to_string(PAGE).unwrap(), Site::new());
+    let page = fs::read_to_string(PAGE).unwrap();
+    let mut site = Site::new();
     for (language, block) in blocks(page.split_once("\n## Sizing").unwrap().0) {
         for machine in machines(&block) {
             site.follow(*machine, &language, &block).await;
         }
     }
 
-    let (python, port) = (python.display(), site.ports[&2576]);
+    let python = python.display();
+    let port = site.ports[&2576];
     site.start(WORKSTATION, &format!("{python} {PEERS}/hl7_lab.py {port} record none 10.0.0.9 pki/lab.crt pki/lab.key pki/ca.crt"));
     for address in ["10.0.0.9:2576", "10.0.0.4:2575"] {
         listening(site.map_addresses(address).parse().unwrap()).await;

@@ -172,7 +172,8 @@ async fn a_cut_off_follower_ends_its_watch_and_serves_only_status_and_health() {
     shell.nodes.credential_variables = vec![("ORDO_TOKEN_FILE", file)];
     shell.nodes.init().await.unwrap();
     shell.token("viewer", &["viewer"]).await;
-    let (secret, place) = (shell.read("viewer.token"), shell.nodes.follower().await);
+    let secret = shell.read("viewer.token");
+    let place = shell.nodes.follower().await;
     let follower = &shell.nodes.nodes[place];
     let channel = follower.channel().await;
     let stale_read = async || {
@@ -304,10 +305,8 @@ async fn the_last_admin_stays_and_a_lock_out_is_recovered_from_a_followers_data_
         .ok("ordo access grant cert:admin admin --all --token-file recovery.token")
         .await;
 
-    let (rows, identity) = (
-        shell.audit_rows().await,
-        recovered["identity"].as_str().unwrap(),
-    );
+    let rows = shell.audit_rows().await;
+    let identity = recovered["identity"].as_str().unwrap();
     let recoveries: Vec<_> = rows
         .iter()
         .filter(|row| row["action"] == "recover")

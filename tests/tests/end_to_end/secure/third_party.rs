@@ -93,8 +93,10 @@ async fn a_cluster_on_a_pki_from_openssl_carries_orders_between_pinned_python_pa
     shell.ok(HOSPITAL_PKI).await;
     shell.nodes.start_secure().await.unwrap();
     shell.ok("ordo interface create HL7").await;
-    let (python, lab) = (python.display(), free_addresses(1)[0]);
-    let (his_pin, lab_pin) = (pin(&shell, "his").await, pin(&shell, "lab").await);
+    let python = python.display();
+    let lab = free_addresses(1)[0];
+    let his_pin = pin(&shell, "his").await;
+    let lab_pin = pin(&shell, "lab").await;
     let gateway = shell
         .gateway(&format!(
             "[listen.tls]\n{GATEWAY_CERTIFICATE}{his_pin}\
@@ -141,7 +143,8 @@ async fn grpcio_produces_with_a_token_and_with_a_certificate_within_its_scope() 
     let shell = Shell::secure(1).await;
     shell.ok("ordo interface create LAB && ordo interface create RAD && ordo cert client app --dir .").await;
     shell.token("app", &[]).await;
-    let (python, address) = (python.display(), shell.nodes.addresses());
+    let python = python.display();
+    let address = shell.nodes.addresses();
     let produce = format!("{python} {PEERS}/grpc_producer.py --ca ca.crt {address}");
     shell
         .says(&format!("{produce} LAB"), 1, "UNAUTHENTICATED")

@@ -17,10 +17,8 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// Waits until every gRPC port accepts a node's certificate from `directory`, or refuses it for the given cause.
 async fn until_handshakes(nodes: &Nodes, directory: &str, refusal: Option<Cause>) {
-    let (ca, own) = (
-        nodes.directory().join("both.crt"),
-        nodes.directory().join(directory).join("node-1"),
-    );
+    let ca = nodes.directory().join("both.crt");
+    let own = nodes.directory().join(directory).join("node-1");
     for address in nodes.nodes.iter().flat_map(|node| [node.public, node.peer]) {
         eventually(
             &format!("{refusal:?} for {directory} at {address}"),
@@ -42,10 +40,8 @@ async fn a_ca_is_rotated_by_replacing_files_and_open_connections_stay() {
     shell
         .ok("mkdir old new && cp ca.crt admin.* node-1.* old")
         .await;
-    let (old, new) = (
-        shell.nodes.directory().join("old"),
-        shell.nodes.directory().join("new"),
-    );
+    let old = shell.nodes.directory().join("old");
+    let new = shell.nodes.directory().join("new");
     let (authority, ca) = Authority::create("New CA", valid_for(800 * DAY)).unwrap();
     ca.write(&new, "ca").unwrap();
     let certificates = shell.nodes.issue_certificates(&authority, &new).unwrap();

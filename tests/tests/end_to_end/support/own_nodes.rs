@@ -24,7 +24,8 @@ pub fn in_directory(directory: &Path, args: &[&str]) -> Command {
 pub async fn succeeds(command: &mut Command, limit: Duration) -> (String, String) {
     let output = timeout(limit, command.output()).await.unwrap().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let (said, errors) = (text(&output.stdout), text(&output.stderr));
+    let said = text(&output.stdout);
+    let errors = text(&output.stderr);
     assert!(output.status.success(), "{said}{errors}");
     (said, errors)
 }

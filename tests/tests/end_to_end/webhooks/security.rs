@@ -58,10 +58,8 @@ pub async fn https_needs_a_trusted_endpoint_and_a_client_certificate(world: &Wor
     ] {
         world.create(name, &[]).await;
         world.send_statuses(name, &[204]).await;
-        let (http, https) = (
-            format!("http://{}", world.http),
-            format!("https://{}", world.https),
-        );
+        let http = format!("http://{}", world.http);
+        let https = format!("https://{}", world.https);
         settings += &format!(
             "{}[send.tls]\n{tls}",
             world.send_table(name).replace(&http, &https)

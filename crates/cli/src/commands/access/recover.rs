@@ -45,7 +45,8 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 .data_dir
         }
     };
-    let (writer, secret) = (args.target.open()?, new_secret());
+    let writer = args.target.open()?;
+    let secret = new_secret();
     let request = Request::new(&secret, now_ms());
     let submitted = request.submit(&data_dir);
     let path = submitted.map_err(|error| {

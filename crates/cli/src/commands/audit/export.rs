@@ -78,7 +78,8 @@ fn is_temporary(error: &anyhow::Error) -> bool {
 async fn export(admin: &Admin, args: &Args, mut cursor: Option<AuditCursor>) -> Result<()> {
     let mut pages = Pages::after(cursor.map_or(0, |cursor| cursor.number));
     pages.incarnation = cursor.map_or(0, |cursor| cursor.incarnation);
-    let (mut waits_after, mut saved) = (None, None);
+    let mut waits_after = None;
+    let mut saved = None;
     loop {
         let page = match pages.next(admin).await {
             Err(error) if args.follow && is_temporary(&error) => {

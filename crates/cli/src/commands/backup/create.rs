@@ -142,7 +142,8 @@ async fn upload(writer: &Writer, reader: BackupReader, options: &BackupOptions) 
         level: snapshot.feature_level,
         node_id: snapshot.node_id,
     };
-    let (mut signals, is_interrupted) = (Signals::new()?, AtomicBool::new(false));
+    let mut signals = Signals::new()?;
+    let is_interrupted = AtomicBool::new(false);
     let mut source = RemoteSnapshot {
         reader,
         is_interrupted: &is_interrupted,

@@ -31,7 +31,8 @@ pub struct Args {
 }
 
 pub async fn run(admin: &Admin, named: &[String], args: Args, output: Output) -> Result<()> {
-    let (began, mut waiting) = (Instant::now(), Waiting::default());
+    let began = Instant::now();
+    let mut waiting = Waiting::default();
     loop {
         let result = can_stop(admin, named, args.node_id).await;
         let may_wait = args.wait.is_some_and(|wait| began.elapsed() < wait);

@@ -62,9 +62,11 @@ async fn complete(
     request: &mut RebuildNodeRequest,
     timeout: Duration,
 ) -> Result<bool> {
-    let (node_id, began) = (request.node_id, Instant::now());
+    let node_id = request.node_id;
+    let began = Instant::now();
     let time_max = timeout.max(REBUILT_WITHIN);
-    let (mut retry_until, mut waiting) = (began + timeout, Waiting::default());
+    let mut retry_until = began + timeout;
+    let mut waiting = Waiting::default();
     while began.elapsed() < time_max {
         let reason = match admin.rebuild_node(request.clone()).await {
             Ok(response) => {

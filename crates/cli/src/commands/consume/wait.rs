@@ -39,7 +39,8 @@ impl Waiter {
     /// Returns the next delivery, or `None` if the command is to end. Each cause of a wait is printed once.
     pub async fn next(&mut self, subscription: &mut Subscription) -> Result<Option<Delivery>> {
         let began = Instant::now();
-        let (mut idle_since, mut ask_at) = (began, began + PATIENCE);
+        let mut idle_since = began;
+        let mut ask_at = began + PATIENCE;
         loop {
             if let Ok(next) = timeout(CHECK_EVERY, subscription.next()).await {
                 return Ok(next.transpose()?);
@@ -77,7 +78,8 @@ impl Waiter {
 
     /// Resolves only if a first call fails because the handshake is refused.
     pub fn refused_handshake(&self) -> impl Future<Output = CallError> + use<> {
-        let (admin, interface) = (self.admin.clone(), self.interface.clone());
+        let admin = self.admin.clone();
+        let interface = self.interface.clone();
         async move {
             match admin.get_interface(&interface).await {
                 Err(error) if is_refused_handshake(&error) => error,

@@ -54,7 +54,8 @@ pub async fn run(
     expected.check(&plan_id)?;
     let mark = async |held: &Held, through| {
         if !dry_run {
-            let (interface, destination) = (&held.interface, &held.destination);
+            let interface = &held.interface;
+            let destination = &held.destination;
             let admin = admin.clone().for_instance(interface, &held.instance);
             let marked = admin.mark_received(interface, destination, through).await;
             marked.with_context(|| {
@@ -182,7 +183,9 @@ mod tests {
     async fn receivers_are_marked_concurrently_except_those_of_another_restore() {
         let mut held = vec![Held::default(), ahead(7, true)];
         held.extend((0..25_000).map(|through| ahead(through, false)));
-        let (marks, started, most) = (RefCell::new(Vec::new()), Cell::new(0), Cell::new(0));
+        let marks = RefCell::new(Vec::new());
+        let started = Cell::new(0);
+        let most = Cell::new(0);
         let mark = async |_: &Held, through| {
             started.set(started.get() + 1);
             most.set(most.get().max(started.get() - marks.borrow().len()));

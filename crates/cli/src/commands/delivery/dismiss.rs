@@ -92,7 +92,8 @@ impl Dismiss {
             .on(admin, &interface)
             .dismiss_rejections(request)
             .await?;
-        let (dismissed, left) = (answer.dismissed, answer.left);
+        let dismissed = answer.dismissed;
+        let left = answer.left;
         output.done(
             &format!("{interface}: dismissed {} of {destination}; {left} still open", counted(dismissed, noun)),
             &json!({ "interface": interface, "destination": destination, "dismissed": dismissed, "left": left }),

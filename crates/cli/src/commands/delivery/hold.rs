@@ -49,10 +49,8 @@ pub struct Args {
 }
 
 pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
-    let (destination, reason) = (
-        args.destination.unwrap_or_default(),
-        args.reason.unwrap_or_default(),
-    );
+    let destination = args.destination.unwrap_or_default();
+    let reason = args.reason.unwrap_or_default();
     if let Some(name) = &args.interface
         && !args.dry_run
         && !args.plan.is_given()

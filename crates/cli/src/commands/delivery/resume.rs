@@ -267,10 +267,8 @@ async fn end_holds(
             );
         }
     }
-    let (interface, ended) = (
-        Interface::from(answer.interface.unwrap_or_default()),
-        answer.destinations,
-    );
+    let interface = Interface::from(answer.interface.unwrap_or_default());
+    let ended = answer.destinations;
     let is_meant = |it: &&Destination| destination.is_empty() || it.name == destination;
     let meant = interface.destinations.iter().filter(is_meant);
     let stopped = meant.filter(|it| ended.contains(&it.name) || it.operator_hold.is_some());

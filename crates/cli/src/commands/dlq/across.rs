@@ -68,8 +68,10 @@ pub async fn list(
         TABLE_ROWS
     };
     let limit = limit.map_or(default, |limit| limit as usize);
-    let (mut rows, mut array) = (Vec::new(), JsonArray::default());
-    let (mut cursor, mut found) = (String::new(), 0);
+    let mut rows = Vec::new();
+    let mut array = JsonArray::default();
+    let mut cursor = String::new();
+    let mut found = 0;
     loop {
         let remaining = limit - found;
         // One more shows whether the list is cut off.
@@ -190,7 +192,8 @@ fn report(summary: &Summary, outcome: &Outcome) -> String {
     if outcome.dead_letters == 0 {
         return "no dead letters match".to_owned();
     }
-    let (total, mut lines) = (outcome.total, Vec::new());
+    let total = outcome.total;
+    let mut lines = Vec::new();
     if outcome.dry_run {
         lines.push(format!("{}\n", summary.table()));
     }

@@ -320,7 +320,8 @@ pub async fn all(
     mut after: u64,
     limit: usize,
 ) -> Result<(Vec<DeadLetter>, bool)> {
-    let (mut dead_letters, mut withheld) = (Vec::new(), false);
+    let mut dead_letters = Vec::new();
+    let mut withheld = false;
     while dead_letters.len() < limit {
         let request = ListDeadLettersRequest {
             interface: interface.to_owned(),

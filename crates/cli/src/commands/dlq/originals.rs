@@ -26,7 +26,10 @@ pub async fn redrive(admin: &Admin, output: Output, selection: &Selection) -> Re
             plan.summary.dead_letters
         )));
     }
-    let (mut redriven, mut later, mut being_redriven, mut key_held) = (0, 0, 0, 0);
+    let mut redriven = 0;
+    let mut later = 0;
+    let mut being_redriven = 0;
+    let mut key_held = 0;
     for target in &plan.summary.interfaces {
         let mut admin = admin
             .clone()

@@ -35,7 +35,8 @@ impl Pipes {
 
     /// Reads until both pipes are closed, or the output is too large. Cancel-safe.
     pub async fn read(&mut self) -> io::Result<()> {
-        let (mut has_output, mut has_errors) = (true, true);
+        let mut has_output = true;
+        let mut has_errors = true;
         while (has_output || has_errors) && !self.is_too_large() {
             tokio::select! {
                 count = self.stdout.read_buf(&mut self.output), if has_output => has_output = count? > 0,
@@ -55,7 +56,8 @@ impl Pipes {
 
     /// Reads and discards until both pipes are closed, so that a writer neither blocks nor gets SIGPIPE.
     pub async fn discard(&mut self) {
-        let (mut output, mut errors) = (sink(), sink());
+        let mut output = sink();
+        let mut errors = sink();
         // The program's verdict has been given; nothing depends on these bytes.
         let _ = tokio::join!(
             copy(&mut self.stdout, &mut output),

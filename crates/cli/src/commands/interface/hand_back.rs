@@ -124,8 +124,10 @@ fn is_empty(interface: &Interface) -> bool {
 
 /// What could make a message arrive twice, or not at all.
 fn why_not(source: &Interface, target: &Interface) -> Option<String> {
-    let (config, to) = (source.config.as_ref()?, target.config.as_ref()?);
-    let (all, name) = (&source.destinations, &target.name);
+    let config = source.config.as_ref()?;
+    let to = target.config.as_ref()?;
+    let all = &source.destinations;
+    let name = &target.name;
     let is_held = |it: &Interface| it.destinations.iter().all(|at| at.operator_hold.is_some());
     let may_have_more = |at: &proto::DestinationState| {
         at.holder.is_empty()
@@ -294,7 +296,8 @@ impl Source {
         origin: u64,
         payload_bytes_max: u32,
     ) -> Result<Message> {
-        let (name, sequence) = (&self.interface.name, self.messages[&origin][0]);
+        let name = &self.interface.name;
+        let sequence = self.messages[&origin][0];
         let request = ReadMessageRequest {
             interface: name.clone(),
             sequence,
@@ -406,7 +409,8 @@ async fn copy(admin: &Admin, producer: &Producer, sources: &[Source], to: &str) 
             source.original(admin, origin, 0).await?,
         ))
     });
-    let (mut reads, mut unanswered) = (reads.buffered(MESSAGES_AT_ONCE), VecDeque::new());
+    let mut reads = reads.buffered(MESSAGES_AT_ONCE);
+    let mut unanswered = VecDeque::new();
     while let Some((name, message)) = reads.try_next().await? {
         unanswered.push_back((name, producer.enqueue(to, message).await?));
         if unanswered.len() > UNANSWERED_MAX

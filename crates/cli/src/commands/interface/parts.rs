@@ -26,7 +26,8 @@ impl<T: Part> Spec<T> {
             let (key, value) = part
                 .split_once('=')
                 .ok_or_else(|| format!("{part:?} is not KEY=VALUE"))?;
-            let (key, value) = (key.trim(), value.trim());
+            let key = key.trim();
+            let value = value.trim();
             if settings.iter().any(|(there, _)| there == key) {
                 return Err(format!("{key} is given twice"));
             }

@@ -61,7 +61,8 @@ impl Release {
             dry_run: self.dry_run,
             after: String::new(),
         };
-        let (mut plan_id, mut interfaces) = (String::new(), Vec::new());
+        let mut plan_id = String::new();
+        let mut interfaces = Vec::new();
         if self.name.is_some() {
             self.plan.forbid()?;
         } else if self.dry_run || self.plan.is_given() || self.names.is_given() {

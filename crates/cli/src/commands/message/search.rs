@@ -12,7 +12,8 @@ use crate::commands::require_interfaces;
 use crate::output::{self, Output};
 
 pub async fn run(admin: &Admin, output: Output, mut request: SearchMessagesRequest) -> Result<()> {
-    let (mut results, limit) = (SearchResults::default(), request.limit);
+    let mut results = SearchResults::default();
+    let limit = request.limit;
     let bar = ProgressBar::no_length();
     let searched = loop {
         if let Err(error) = results.fetch(admin, request.clone(), 1).await {

@@ -65,7 +65,8 @@ pub fn split(text: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     }
     let mut messages: Vec<Vec<Range<usize>>> = Vec::new();
     // In a message whose header ends with a bare CR, a line feed may be part of a field.
-    let (mut start, mut keeps_line_feeds) = (0, false);
+    let mut start = 0;
+    let mut keeps_line_feeds = false;
     for line in text.split(|byte| matches!(byte, b'\r' | b'\n')) {
         let end = start + line.len();
         let content = end - trimmed(line).len()..end;
@@ -130,7 +131,8 @@ mod tests {
 
     #[test]
     fn every_layout_gives_the_same_messages() {
-        let (first, second) = (message(1), message(2));
+        let first = message(1);
+        let second = message(2);
         let both = format!("{first}{second}");
         for text in [
             both.clone(),

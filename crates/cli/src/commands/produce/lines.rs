@@ -20,7 +20,8 @@ pub fn read(
     } else {
         ordo_wire::text::reader(input)?
     };
-    let (mut number, mut blank) = (0_u64, 0_u64);
+    let mut number = 0_u64;
+    let mut blank = 0_u64;
     // A header without other segments, which is sent once the next line shows that it is a whole message.
     let mut header: Option<Item> = None;
     while let Some((bytes, has_line_feed)) = next_line(&mut input, number + 1)? {

@@ -126,7 +126,8 @@ fn whole(path: &Path, raw: bool) -> Result<Item> {
 }
 
 fn hl7(path: &Path, raw: bool) -> Result<Vec<Item>> {
-    let (bytes, label) = (input::file(path, HL7_FILE_BYTES_MAX)?, label_of(path));
+    let bytes = input::file(path, HL7_FILE_BYTES_MAX)?;
+    let label = label_of(path);
     let messages = if raw {
         match hl7_file::count(&bytes) {
             0 | 1 => Ok(vec![bytes.to_vec()]),

@@ -45,7 +45,8 @@ impl Bulk {
 }
 
 pub async fn run(admin: &Admin, output: Output, args: super::Args) -> Result<()> {
-    let (dry_run, expected) = (args.bulk.dry_run, args.bulk.plan.clone());
+    let dry_run = args.bulk.dry_run;
+    let expected = args.bulk.plan.clone();
     let admin = &match &args.interface {
         Some(name) => args.expected.on(admin, name),
         None => args.expected.forbid().map(|()| admin.clone())?,

@@ -51,7 +51,8 @@ fn at_work(handler: impl Fn() -> Handler) -> InFlightWork {
 fn run(outcomes: [Outcome; 3]) -> (InFlightWork, Vec<Assignment>) {
     let (sender, inputs) = mpsc::channel();
     let in_flight = at_work(|| {
-        let (sender, outcomes) = (sender.clone(), outcomes.clone());
+        let sender = sender.clone();
+        let outcomes = outcomes.clone();
         Handler::Call(Box::new(move |input| {
             let outcome = outcomes[input.link.map_or(0, |link| link + 1)].clone();
             sender.send(input).expect("the test waits");

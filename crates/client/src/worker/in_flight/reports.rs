@@ -20,7 +20,8 @@ pub(super) struct Report {
 impl Report {
     /// Turns an outcome that fits into no frame into a failure: it would end every stream it is sent on.
     pub(super) fn new(held: Held, outcome: Outcome) -> Self {
-        let (bytes, parts) = (outcome.body_bytes(), outcome.parts());
+        let bytes = outcome.body_bytes();
+        let parts = outcome.parts();
         let text = if bytes > BODY_BYTES_MAX {
             format!("it has {bytes} bytes, past the {BODY_BYTES_MAX} of a frame")
         } else if parts > FRAME_PARTS_MAX {
@@ -68,7 +69,9 @@ impl InFlightWork {
 
     /// Adds the next reports to a frame; they then wait for their results.
     pub(in crate::worker) fn next_reports(&mut self, frame: &mut Encoded) {
-        let (mut reports, mut bytes, mut parts) = (0, 0, 0);
+        let mut reports = 0;
+        let mut bytes = 0;
+        let mut parts = 0;
         while reports < FRAME_ITEMS_MAX
             && let Some(report) = self.outbox.front()
         {

@@ -133,7 +133,8 @@ async fn a_batch_is_answered_by_a_batch_and_each_of_its_messages_by_itself() {
 
 #[tokio::test]
 async fn no_part_of_a_batch_that_is_cut_off_or_miscounted_is_accepted() {
-    let (first, second) = (message("B1"), message("B22"));
+    let first = message("B1");
+    let second = message("B22");
     let within_control_id = second.windows(3).position(|id| id == b"B22").unwrap() + 2;
     let cases = [
         (&second[..], "BTS|5\r", "BTS-1 counts 5", &["B1", "B22"][..]),

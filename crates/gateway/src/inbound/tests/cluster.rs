@@ -112,7 +112,8 @@ async fn a_refusal_for_good_is_reported_with_its_reason_and_whether_sending_agai
         ),
     ];
     for (number, (answer, verdict, text)) in cases.into_iter().enumerate() {
-        let (control_id, enhanced) = (format!("RAD-{number}"), number % 2 == 1);
+        let control_id = format!("RAD-{number}");
+        let enhanced = number % 2 == 1;
         let mode = if enhanced { "AL" } else { "" };
         sender
             .send(message_in_mode(&control_id, mode))
@@ -150,7 +151,8 @@ async fn a_sender_that_wants_no_reply_gets_none() {
 #[tokio::test]
 async fn a_repeat_whose_first_try_is_delayed_joins_it() {
     let (mut bench, address) = Bench::listen(limits()).await;
-    let (mut first, mut second) = (connect(address).await, connect(address).await);
+    let mut first = connect(address).await;
+    let mut second = connect(address).await;
     first.send(message("RAD-1")).await.unwrap();
     let request = bench.request().await;
     second.send(message("RAD-1")).await.unwrap();

@@ -163,7 +163,8 @@ async fn a_connection_too_many_is_closed_at_once() {
 #[tokio::test]
 async fn a_stop_finishes_what_is_in_flight_and_takes_up_nothing_more() {
     let (mut bench, address) = Bench::listen(limits()).await;
-    let (mut idle, mut busy) = (connect(address).await, connect(address).await);
+    let mut idle = connect(address).await;
+    let mut busy = connect(address).await;
     let both = [framed(&message("RAD-1")), framed(&message("RAD-2"))].concat();
     busy.get_mut().write_all(&both).await.unwrap();
     let request = bench.request().await;

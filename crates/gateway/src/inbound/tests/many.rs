@@ -62,7 +62,8 @@ pub(super) fn many_into<K: Sink>(
     there: impl Fn(&str) -> Found + Send + Sync + 'static,
     sink: impl Fn() -> K + Send + Sync + 'static,
 ) -> Many<K> {
-    let (tasks, abort) = (TaskTracker::new(), CancellationToken::new());
+    let tasks = TaskTracker::new();
+    let abort = CancellationToken::new();
     let sites = Sites {
         there: Arc::new(there),
         asked: Arc::default(),
@@ -74,7 +75,9 @@ pub(super) fn many_into<K: Sink>(
     let route = Route::new(Template::parse("in/{MSH-4}.{MSH-6}").unwrap(), names);
     let opened: Arc<Mutex<BTreeSet<String>>> = Arc::default();
     let open = {
-        let (tasks, abort, opened) = (tasks.clone(), abort.clone(), Arc::clone(&opened));
+        let tasks = tasks.clone();
+        let abort = abort.clone();
+        let opened = Arc::clone(&opened);
         move |interface: &str| {
             opened.lock().unwrap().insert(interface.to_owned());
             Intake::new(sink(), tasks.clone(), abort.clone())
@@ -252,7 +255,8 @@ async fn an_interface_that_takes_nothing_leaves_capacity_for_the_others() {
         let queued = producer.enqueue(ordo_client::Message::new(vec![0; bytes]));
         timeout(SILENCE, queued).await
     };
-    let (stuck, other) = (producer("A"), producer("B"));
+    let stuck = producer("A");
+    let other = producer("B");
     let half = enqueue(&stuck, SHARE_BYTES / 2).await.unwrap().unwrap();
     let _rest = enqueue(&stuck, SHARE_BYTES / 2).await.unwrap().unwrap();
     assert!(enqueue(&stuck, 100).await.is_err());

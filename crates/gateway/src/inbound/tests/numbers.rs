@@ -169,7 +169,8 @@ async fn a_link_that_starts_again_waits_for_what_is_on_its_way() {
     let inbound = Arc::get_mut(&mut bench.inbound).unwrap();
     inbound.numbers = Some(Box::new(cluster.clone()));
     let (mut bench, address) = bench.open().await;
-    let (mut first, mut second) = (connect(address).await, connect(address).await);
+    let mut first = connect(address).await;
+    let mut second = connect(address).await;
     first.send(numbered("A", "1", "x")).await.unwrap();
     let request = bench.request().await;
     for number in ["0", "-1"] {

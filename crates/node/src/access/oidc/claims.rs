@@ -37,13 +37,15 @@ impl Claims {
         now: WallTime,
     ) -> Result<Self, String> {
         if claims["iss"] != config.issuer {
-            let (found, wanted) = (quoted(&claims["iss"]), &config.issuer);
+            let found = quoted(&claims["iss"]);
+            let wanted = &config.issuer;
             return Err(format!(
                 "its issuer is {found}, and access.oidc.issuer is {wanted:?}"
             ));
         }
         if !strings(&claims["aud"]).any(|id| config.audience.iter().any(|own| own == id)) {
-            let (found, wanted) = (quoted(&claims["aud"]), &config.audience);
+            let found = quoted(&claims["aud"]);
+            let wanted = &config.audience;
             return Err(format!(
                 "its audience is {found}, and access.oidc.audience is {wanted:?}"
             ));

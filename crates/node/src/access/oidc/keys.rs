@@ -87,7 +87,8 @@ impl Keys {
         let mut throttle = LogThrottle::default();
         loop {
             let reload = RELOAD.notified();
-            let (keys, mut pause) = (self.fetch().await, FETCH_EVERY);
+            let keys = self.fetch().await;
+            let mut pause = FETCH_EVERY;
             if let Err(error) = &keys {
                 pause = RETRY_AFTER;
                 if throttle.may_log() {

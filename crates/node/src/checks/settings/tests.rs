@@ -72,14 +72,10 @@ fn every_harmful_difference_is_found_under_its_key_alone() {
     let files = Files::new();
     let key = ordo_backup::generate_key().recipient;
     let tls = |port: &str| format!("{TLS}[tls.{port}]\n");
-    let (oidc, s3) = (
-        format!("{OIDC}audience = 'a'\n"),
-        "[backup]\nto = 's3://b'\n",
-    );
-    let (admin, aws) = (
-        "[access]\nadmin_token_file = 't'\n",
-        format!("{s3}[backup.s3]\n"),
-    );
+    let oidc = format!("{OIDC}audience = 'a'\n");
+    let s3 = "[backup]\nto = 's3://b'\n";
+    let admin = "[access]\nadmin_token_file = 't'\n";
+    let aws = format!("{s3}[backup.s3]\n");
     let recipients = format!("recipients = ['{key}']");
     let cases: &[(&str, &str, &str, &str)] = &[
         ("backup.to", "", "", "[backup]\nto = '/b'"),

@@ -147,7 +147,8 @@ fn a_port_beyond_loopback_needs_tls_required_or_is_warned_about() {
 #[test]
 fn a_file_that_cannot_be_used_is_reported_once_under_the_key_that_names_it() {
     let directory = tempfile::tempdir().unwrap();
-    let (at, validity) = (directory.path(), || valid_for(Duration::from_secs(86_400)));
+    let at = directory.path();
+    let validity = || valid_for(Duration::from_secs(86_400));
     let (authority, ca) = Authority::create("Test CA", validity()).unwrap();
     ca.write(at, "ca").unwrap();
     for node_id in [1, 2] {

@@ -122,13 +122,11 @@ async fn records(context: &Context, interfaces: u64, messages: u64) -> usize {
 
 /// Starts a node of one in a directory of its own, and waits until it leads.
 async fn started() -> (tempfile::TempDir, ServeHandle) {
-    let (directory, listeners) = (
-        tempfile::tempdir().unwrap(),
-        [
-            TcpListener::bind("127.0.0.1:0").await.unwrap(),
-            TcpListener::bind("127.0.0.1:0").await.unwrap(),
-        ],
-    );
+    let directory = tempfile::tempdir().unwrap();
+    let listeners = [
+        TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        TcpListener::bind("127.0.0.1:0").await.unwrap(),
+    ];
     let mut config = Config::local(1, directory.path().to_owned());
     let [peer, public] = &listeners;
     (config.peer, config.public) = (peer.local_addr().unwrap(), public.local_addr().unwrap());

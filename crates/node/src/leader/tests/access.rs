@@ -65,7 +65,8 @@ fn nothing_is_excused_below_level_3() {
     let mut world = World::new(&[stages(&["parse"]), InterfaceConfig::default()]);
     world.ingest(1, 10);
     world.ingest(2, 10);
-    let (worker, consumer) = (world.join(1, &["parse"], 1), world.subscribe("b", 1, 0));
+    let worker = world.join(1, &["parse"], 1);
+    let consumer = world.subscribe("b", 1, 0);
     revoke_worker(&mut world, &worker);
     consumer.last_seen.excuse();
     world.disconnect(&consumer);
@@ -137,7 +138,8 @@ fn an_assignment_belongs_to_its_identity_until_the_leader_changes() {
     assert!(is_refused(&world, &claim, "token:b") && !is_refused(&world, &claim, "token:a"));
 
     // These are merely stale.
-    let (turn, stage) = (Turn(0), "route".to_owned());
+    let turn = Turn(0);
+    let stage = "route".to_owned();
     for stale in [
         HeldAssignment {
             turn,

@@ -45,7 +45,8 @@ fn running(held: &Assignment, stage: &str, ms: u32) -> HeldAssignment {
 }
 
 fn extend(world: &mut World, worker: &TestWorker, hold: HeldAssignment) {
-    let (state, now) = (&world.state, world.now);
+    let state = &world.state;
+    let now = world.now;
     world.dispatcher.extend(state, worker.session, &[hold], now);
 }
 

@@ -145,7 +145,8 @@ fn hello_is_answered_with_the_stages_nobody_has() {
 #[test]
 fn stages_follow_each_other() {
     let mut world = World::new(&[stages(&["parse", "route"])]);
-    let (mut parser, mut router) = (world.join(1, &["parse"], 1), world.join(2, &["route"], 1));
+    let mut parser = world.join(1, &["parse"], 1);
+    let mut router = world.join(2, &["route"], 1);
     world.ingest(1, 10);
     let parse = parser.given().remove(0);
     assert_eq!(router.given(), []);
@@ -308,7 +309,8 @@ fn a_worker_that_was_silent_is_given_work_of_all_its_stages_again() {
     world.ingest(2, 10);
     world.dispatcher.spoke(worker.session);
     world.round();
-    let (mut held, mut done) = (worker.given(), 0);
+    let mut held = worker.given();
+    let mut done = 0;
     while let Some(next) = held.pop() {
         world.complete(&worker, &next);
         held.extend(worker.given());
@@ -549,7 +551,8 @@ fn messages_to_be_alone_keep_half_of_the_workers_while_there_is_work_for_the_oth
     world.lose(1, "a", 4);
     world.ingest_many(20);
     let mut workers: Vec<TestWorker> = (1..=4).map(|id| world.join(id, &["parse"], 1)).collect();
-    let (mut done, mut isolated) = (Vec::new(), Vec::new());
+    let mut done = Vec::new();
+    let mut isolated = Vec::new();
     // Workers with an isolated message never report.
     loop {
         let mut idle = true;

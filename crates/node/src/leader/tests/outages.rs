@@ -76,7 +76,8 @@ fn suspend_and_resume(waiting: u64) -> (u64, Duration) {
     }
     let mut worker = world.join(1, &["parse"], 1);
     let held = worker.given().remove(0);
-    let (steps, began) = (world.dispatcher.steps, std::time::Instant::now());
+    let steps = world.dispatcher.steps;
+    let began = std::time::Instant::now();
     world.unavailable(&worker, &held, 1_000);
     assert_eq!(worker.given(), []);
     world.pass(1_000);
@@ -89,7 +90,8 @@ fn suspend_and_resume(waiting: u64) -> (u64, Duration) {
 
 #[test]
 fn an_outage_costs_the_same_however_many_messages_wait() {
-    let ((few, _), (many, _)) = (suspend_and_resume(10), suspend_and_resume(20_000));
+    let (few, _) = suspend_and_resume(10);
+    let (many, _) = suspend_and_resume(20_000);
     assert!(many == few && many < 40, "{few} steps, and {many}");
 }
 
@@ -104,7 +106,8 @@ fn what_an_outage_costs_with_a_million_messages() {
 #[test]
 fn an_outage_stops_neither_other_stages_nor_other_interfaces() {
     let mut world = World::new(&[stages(&["parse", "route"]), stages(&["parse"])]);
-    let (mut parser, mut router) = (world.join(1, &["parse"], 2), world.join(2, &["route"], 1));
+    let mut parser = world.join(1, &["parse"], 2);
+    let mut router = world.join(2, &["route"], 1);
     world.ingest_many(2);
     let given = parser.given();
     world.unavailable(&parser, &given[0], 60_000);

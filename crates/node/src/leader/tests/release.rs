@@ -218,10 +218,12 @@ fn thousands_of_holders_that_are_due_at_once_do_not_hold_the_leader_up() {
 async fn the_grants_of_a_stream_are_visited_again_only_when_it_falls_silent() {
     const GRANTS: u32 = 600;
     let mut world = World::new(&[]);
-    let (session, last_seen) = (SessionId::next(), LastSeen::now());
+    let session = SessionId::next();
+    let last_seen = LastSeen::now();
     let (push, _pushes) = unbounded_channel();
     for number in 1..=GRANTS {
-        let (id, name) = (Uuid::from_u128(number.into()), format!("i-{number}"));
+        let id = Uuid::from_u128(number.into());
+        let name = format!("i-{number}");
         world.apply(vec![create(
             InterfaceId(id),
             &name,
@@ -537,7 +539,8 @@ fn a_cancelled_message_is_a_skip_marker_for_its_destination_alone() {
         "what was sent is void"
     );
     let late = world.answer(Epoch(1), 1, AnswerKind::Ack);
-    let (given, current) = (Epoch(1), Epoch(2));
+    let given = Epoch(1);
+    let current = Epoch(2);
     assert_eq!(late, Reply::Refused(Refusal::WrongEpoch { given, current }));
     assert!(cancel(&mut world, 1));
     let skip = Some(SkipReason::Cancelled);

@@ -142,7 +142,8 @@ impl World {
     }
 
     fn cost(&mut self, what: &'static str, mut step: impl FnMut(&mut Self)) -> Cost {
-        let (before, began) = (self.dispatcher.steps, std::time::Instant::now());
+        let before = self.dispatcher.steps;
+        let began = std::time::Instant::now();
         for _ in 0..TIMES {
             step(self);
         }
@@ -240,7 +241,8 @@ fn costs(size: Size) -> Vec<Cost> {
         world.now.cluster = world.now.cluster.after_ms(200);
         let holds: Vec<HeldAssignment> = given.iter().map(hold).collect();
         let session = world.dispatcher.sessions[&id_of];
-        let (state, now) = (&world.state, world.now);
+        let state = &world.state;
+        let now = world.now;
         world.dispatcher.extend(state, session, &holds, now);
         world.dispatcher.tick(&world.state, world.now);
     }));
@@ -249,7 +251,8 @@ fn costs(size: Size) -> Vec<Cost> {
 
 #[test]
 fn a_step_costs_no_more_where_there_is_more_that_it_has_nothing_to_do_with() {
-    let (small, large) = (costs(WHOLE.part(1_000)), costs(WHOLE.part(50)));
+    let small = costs(WHOLE.part(1_000));
+    let large = costs(WHOLE.part(50));
     for (small, large) in small.iter().zip(&large) {
         assert!(
             large.steps <= small.steps + 2 && large.steps < 40,

@@ -315,7 +315,8 @@ impl State {
 
     /// What is wrong with each voter, for a leader.
     fn obstacles(&self) -> String {
-        let (own, last) = (self.node_id, self.own.last_log_id.map_or(0, |id| id.index));
+        let own = self.node_id;
+        let last = self.own.last_log_id.map_or(0, |id| id.index);
         let voters = BTreeSet::from_iter(self.own.voters.iter().flatten());
         let others = voters.into_iter().filter_map(|node_id| {
             let link = self.links.get(node_id)?;

@@ -47,7 +47,8 @@ struct Node {
 impl Node {
     fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let (memory, options) = (MemoryState::default(), StoreOptions::default());
+        let memory = MemoryState::default();
+        let options = StoreOptions::default();
         let store = StateStore::open_with(Arc::new(memory), directory.path(), options).unwrap();
         let (machine, run) = Machine::new(store.clone(), (), MachineOptions::default()).unwrap();
         tokio::spawn(run.run());

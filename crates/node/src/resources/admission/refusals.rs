@@ -32,7 +32,8 @@ impl InterfaceView {
         if !is_noted || self.is_ingest_held.load(Ordering::Relaxed) {
             return;
         }
-        let (now, mut refusals) = (Instant::now(), self.refusals());
+        let now = Instant::now();
+        let mut refusals = self.refusals();
         let before = refusals.filter(|it| it.reason == reason && self.continues(it));
         *refusals = Some(Refusals {
             reason,
@@ -96,7 +97,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_lack_of_capacity_counts_only_while_it_lets_nothing_through() {
-        let (view, full) = (view(), node_full("the disk is slow".to_owned()));
+        let view = view();
+        let full = node_full("the disk is slow".to_owned());
         view.note_refusal(&full);
         advance(BACK_PRESSURE).await;
         assert_eq!(view.refusing(), None);

@@ -16,7 +16,8 @@ static ALLOCATOR: Jemalloc = Jemalloc;
 #[allow(unsafe_code, reason = "there is no safe way to ask the allocator")]
 pub(crate) fn give_back() {
     let background_threads = |mut run: bool| {
-        let (name, new) = (c"background_thread", (&raw mut run).cast());
+        let name = c"background_thread";
+        let new = (&raw mut run).cast();
         // SAFETY: the name is a C string, and this setting is a `bool`, whose old value is not asked for.
         unsafe {
             mallctl(

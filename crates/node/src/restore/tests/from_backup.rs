@@ -53,7 +53,8 @@ impl Site {
         clock: impl Fn(u64) -> u64,
     ) -> Self {
         let root = tempfile::tempdir().unwrap();
-        let (old, entries) = (root.path().join("old"), history(&peers()));
+        let old = root.path().join("old");
+        let entries = history(&peers());
         let disk = FileDisk::open(old.join("log")).unwrap();
         let records = write_log(Arc::new(disk), &entries).await;
         write_state(&old, &entries[..=3]).await;
@@ -139,7 +140,8 @@ impl Site {
 async fn a_restored_node_leads_alone_and_gives_its_state_to_an_empty_one() {
     let site = Site::new(&[0..=5, 5..=8]).await;
     let mut peers = peers();
-    let (first, second) = (listen(&mut peers[1]).await, listen(&mut peers[2]).await);
+    let first = listen(&mut peers[1]).await;
+    let second = listen(&mut peers[2]).await;
     let restored = config(2, site.root.path().join("2"), &peers);
     let report = site
         .restore(&restored, Until::Time(time_of(8) - 1))
@@ -229,7 +231,8 @@ async fn each_restore_stops_at_the_requested_point_and_gets_a_new_incarnation() 
 
 #[tokio::test]
 async fn a_point_that_cannot_be_restored_is_refused_with_one_that_can() {
-    let (whole, gapped) = (Site::new(&[0..=8]).await, Site::new(&[0..=5, 7..=8]).await);
+    let whole = Site::new(&[0..=8]).await;
+    let gapped = Site::new(&[0..=5, 7..=8]).await;
     for (site, until, expected) in [
         (&whole, Until::Time(time_of(2)), "index 3 to 8"),
         (&whole, Until::Index(9), "index 3 to 8"),

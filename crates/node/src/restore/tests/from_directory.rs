@@ -17,7 +17,8 @@ async fn stopped(
     (applied, last): (usize, usize),
 ) -> Config {
     let config = config(node_id, root.join(node_id.to_string()), peers);
-    let (path, entries) = (&config.data_dir, history(peers));
+    let path = &config.data_dir;
+    let entries = history(peers);
     let disk = FileDisk::open(path.join("log")).unwrap();
     write_log(Arc::new(disk), &entries[..=last]).await;
     write_state(path, &entries[..=applied]).await;
@@ -26,7 +27,8 @@ async fn stopped(
 }
 
 fn join(config: &Config, cluster_id: Uuid) {
-    let (node_id, storage_id) = (config.node_id, Uuid::from_u128(config.node_id.into()));
+    let node_id = config.node_id;
+    let storage_id = Uuid::from_u128(config.node_id.into());
     identity::write(&config.data_dir, node_id, storage_id, Some(cluster_id)).unwrap();
 }
 
@@ -50,7 +52,8 @@ pub(super) async fn recover(config: &Config, seams: Seams) -> LossReport {
 #[tokio::test]
 async fn a_survey_names_the_most_advanced_directory_and_changes_none() {
     let root = tempfile::tempdir().unwrap();
-    let (root, peers) = (root.path(), peers());
+    let root = root.path();
+    let peers = peers();
     let nodes = [
         stopped(root, 1, &peers, (3, 5)).await,
         stopped(root, 4, &peers, (2, 7)).await,
@@ -93,7 +96,8 @@ async fn a_survey_names_the_most_advanced_directory_and_changes_none() {
 #[tokio::test]
 async fn a_higher_term_counts_for_more_than_a_longer_log() {
     let root = tempfile::tempdir().unwrap();
-    let (root, peers) = (root.path(), peers());
+    let root = root.path();
+    let peers = peers();
     let long = stopped(root, 1, &peers, (1, 7)).await;
     // Its state has an entry of a later leader, which replaced the end of its log.
     let later = config(2, root.join("2"), &peers);
@@ -192,7 +196,8 @@ async fn a_position_in_the_tail_counts_only_up_to_the_branch_point() {
 #[tokio::test]
 async fn a_node_that_diverged_or_was_being_rebuilt_ranks_last_and_needs_a_flag() {
     let root = tempfile::tempdir().unwrap();
-    let (root, peers) = (root.path(), peers());
+    let root = root.path();
+    let peers = peers();
     let nodes = [
         stopped(root, 1, &peers, (2, 7)).await,
         stopped(root, 2, &peers, (2, 5)).await,
@@ -271,7 +276,9 @@ async fn a_recovery_warns_beforehand_if_the_archive_reaches_further() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recovery_is_refused_while_a_quorum_of_the_same_cluster_responds() {
     let root = tempfile::tempdir().unwrap();
-    let (root, mut peers, options) = (root.path(), peers(), Options::default());
+    let root = root.path();
+    let mut peers = peers();
+    let options = Options::default();
     let listeners = [
         (2, listen(&mut peers[1]).await),
         (3, listen(&mut peers[2]).await),
@@ -310,7 +317,8 @@ async fn a_recovery_is_refused_while_a_quorum_of_the_same_cluster_responds() {
 async fn an_interrupted_recovery_leaves_the_old_node_or_is_finished_by_the_next_run() {
     let root = tempfile::tempdir().unwrap();
     let config = stopped(root.path(), 1, &peers(), (2, 7)).await;
-    let (path, before) = (&config.data_dir, contents(&config.data_dir));
+    let path = &config.data_dir;
+    let before = contents(&config.data_dir);
 
     // The clock is first read when the new incarnation is chosen, after the replay.
     let options = Options::default();
@@ -358,7 +366,8 @@ async fn an_interrupted_recovery_leaves_the_old_node_or_is_finished_by_the_next_
 async fn simulated_storage_is_recovered_in_place() {
     let root = tempfile::tempdir().unwrap();
     let config = config(1, root.path().to_owned(), &peers());
-    let (disk, state): (Arc<dyn Disk>, _) = (Arc::new(MemDisk::new()), MemoryState::default());
+    let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
+    let state = MemoryState::default();
     write_log(Arc::clone(&disk), &history(&peers())[..=7]).await;
     join(&config, OLD_CLUSTER);
     let storage = Some(SimulatedStorage {

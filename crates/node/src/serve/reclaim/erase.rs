@@ -71,7 +71,8 @@ impl Eraser {
     /// `None` on a node without the setting.
     pub(super) async fn open(context: &Arc<Context>) -> Option<Self> {
         let within_ms = context.config.storage.erase_within_ms?;
-        let (now_ms, storage_id) = ((context.wall)(), context.identity.storage_id());
+        let now_ms = (context.wall)();
+        let storage_id = context.identity.storage_id();
         let directory = context.config.data_dir.clone();
         let read = spawn_blocking(move || Record::read(&directory))
             .await
@@ -113,7 +114,8 @@ impl Eraser {
 
     /// Brings the record up to date, and publishes its deadline with the `cause` of a delay.
     async fn update(&mut self, cause: &str) {
-        let (context, now_ms) = (Arc::clone(&self.context), self.now_ms());
+        let context = Arc::clone(&self.context);
+        let now_ms = self.now_ms();
         // In this order, so that no change up to the applied index is missed.
         let applied = context.store.applied().index();
         if context.store.changed_index() > self.record.index {
@@ -162,7 +164,8 @@ impl Eraser {
 
     async fn begin(&self, reclaimer: &Reclaimer) -> Result<Erasure, Failure> {
         reclaimer.check_flush().await?;
-        let (began_ms, index) = (self.now_ms(), reclaimer.applied_index());
+        let began_ms = self.now_ms();
+        let index = reclaimer.applied_index();
         let tables = table_files(reclaimer).await?;
         reclaimer.log.seal();
         reclaimer.flush_log().await?;
@@ -182,7 +185,8 @@ impl Eraser {
         erasure: &mut Erasure,
         reclaimer: &mut Reclaimer,
     ) -> Result<Option<String>, Failure> {
-        let (now_ms, index) = (self.now_ms(), reclaimer.applied_index());
+        let now_ms = self.now_ms();
+        let index = reclaimer.applied_index();
         // What is dropped later still leaves the tables in time while an erasure waits for something else.
         let is_due = erasure.compacted.is_none_or(|(index, at_ms)| {
             self.context.store.changed_index() > index
@@ -219,13 +223,15 @@ impl Eraser {
         sealed_index: u64,
         reclaimer: &Reclaimer,
     ) -> Result<Option<&'static str>, Failure> {
-        let (context, log) = (&self.context, &reclaimer.log);
+        let context = &self.context;
+        let log = &reclaimer.log;
         if !log.has_sealed() {
             return Ok(None);
         }
         // A new leader may have truncated the log since.
         let last = sealed_index.min(log.bounds().next.saturating_sub(1));
-        let (raft, metrics) = (&context.raft, context.raft.metrics());
+        let raft = &context.raft;
+        let metrics = context.raft.metrics();
         if let Some(backups) = &context.backups {
             backups.want_archived(Some(last));
         }

@@ -134,7 +134,8 @@ async fn a_follower_takes_the_first_backup_and_the_archive_goes_on_across_leader
     let mount = Mount::new();
     let cluster = Cluster::backed_up(3, mount.config(), None).await;
     let directory = cluster.repository_directory();
-    let (first, term) = (cluster.leader().await, cluster.nodes[&1].term());
+    let first = cluster.leader().await;
+    let term = cluster.nodes[&1].term();
     let has_backup = |it: &BackupStatus| it.last_backup.is_some();
     cluster.until(first, "there is a backup", has_backup).await;
     if cluster.nodes[&1].term() == term {
@@ -241,7 +242,8 @@ async fn what_only_other_nodes_report_as_archived_is_a_gap_and_a_backup_follows(
 
 #[tokio::test]
 async fn backups_are_encrypted_repeated_and_pruned() {
-    let (mount, key) = (Mount::new(), generate_key());
+    let mount = Mount::new();
+    let key = generate_key();
     let mut config = mount.config();
     (config.interval_ms, config.retention.keep) = (1_000, Some(1));
     config.recipients = vec![key.recipient];
@@ -275,7 +277,8 @@ async fn a_share_that_was_unmounted_for_a_moment_is_reported_and_a_backup_follow
             && !it.last_damage.is_empty()
     };
     cluster.until(1, "it is repaired", is_repaired).await;
-    let (directory, (_, problems)) = (cluster.repository_directory(), cluster.backups(1));
+    let directory = cluster.repository_directory();
+    let (_, problems) = cluster.backups(1);
     assert!(
         problems.concat().contains("can be restored again"),
         "{problems:?}"
@@ -415,7 +418,8 @@ async fn a_hanging_repository_stops_neither_a_start_nor_writes_nor_the_shutdown(
 async fn after_a_revert_the_two_histories_are_kept_apart() {
     // The archive is ahead of the log, or has other entries at the same indexes.
     for (recipients, is_ahead) in [(vec![], true), (vec![generate_key().recipient], false)] {
-        let (mount, is_plain) = (Mount::new(), recipients.is_empty());
+        let mount = Mount::new();
+        let is_plain = recipients.is_empty();
         let config = BackupConfig {
             recipients,
             ..mount.config()
@@ -423,7 +427,8 @@ async fn after_a_revert_the_two_histories_are_kept_apart() {
         let mut cluster = Cluster::backed_up(1, config, None).await;
         let is_restorable = |it: &BackupStatus| it.restorable_through_index.is_some();
         cluster.until(1, "there is a backup", is_restorable).await;
-        let (directory, data) = (cluster.repository_directory(), cluster.data_dir(1));
+        let directory = cluster.repository_directory();
+        let data = cluster.data_dir(1);
         cluster.stop(1).await;
         let copy = data.with_extension("copy");
         let copied = std::process::Command::new("cp")

@@ -57,7 +57,8 @@ async fn every_node_reports_a_setting_and_a_clock_that_differ_until_they_agree()
 #[tokio::test]
 async fn a_broken_configuration_file_is_reported_until_it_is_repaired() {
     let directory = tempfile::tempdir().unwrap();
-    let (file, free) = (directory.path().join("node.toml"), "'127.0.0.1:0'");
+    let file = directory.path().join("node.toml");
+    let free = "'127.0.0.1:0'";
     let good = format!("node_id = 1\npublic = {free}\npeer = {free}\nhttp = {free}\n");
     std::fs::write(&file, &good).unwrap();
     let flags = Overrides {

@@ -47,7 +47,8 @@ impl Cluster {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_diverged_leader_hands_over_and_its_interrupted_rebuild_is_continued() {
     let (mut cluster, odd) = Cluster::begin(3).await;
-    let (one, other) = (odd % 3 + 1, (odd + 1) % 3 + 1);
+    let one = odd % 3 + 1;
+    let other = (odd + 1) % 3 + 1;
     cluster.diverge(odd).await;
     until("another node leads", || {
         [one, other].iter().any(|id| cluster.nodes[id].is_leader())

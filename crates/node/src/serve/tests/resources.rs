@@ -44,7 +44,8 @@ fn leads(cluster: &Cluster) -> Option<u64> {
 async fn a_followers_full_disk_is_borne_until_it_is_the_quorums() {
     let (mut cluster, disks) = three().await;
     let leader = cluster.leader().await;
-    let (full, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let full = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     disks[&full].store(5, Ordering::Relaxed);
     let says = |cluster: &Cluster, at: u64, what: &str| {
         let problems = cluster.context(at).resources.problems();

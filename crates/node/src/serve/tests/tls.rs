@@ -340,10 +340,8 @@ async fn new_files_are_used_only_once_the_other_nodes_can_work_with_them() {
         let text: String = sources.iter().map(|source| read(source, name)).collect();
         std::fs::write(site.directory.path().join(name), text).unwrap();
     };
-    let (of_first, of_second) = (
-        ["ordo-node-1.crt", "ordo-node-1.key"],
-        ["ordo-node-2.crt", "ordo-node-2.key"],
-    );
+    let of_first = ["ordo-node-1.crt", "ordo-node-1.key"];
+    let of_second = ["ordo-node-2.crt", "ordo-node-2.key"];
     for (site, [certificate, key]) in [(&first, of_first), (&second, of_second)] {
         for name in ["ca.crt", certificate, key] {
             put(site, name, &[&old]);
@@ -390,7 +388,8 @@ async fn a_handshake_that_would_fail_is_reported_while_connections_stay_open() {
     init(&cluster).await;
     assert_replicates(&cluster).await;
     // A slow machine may find a certificate only once it has expired.
-    let (before, deadline) = (serials(&cluster.nodes[&2]), Instant::now() + PATIENCE);
+    let before = serials(&cluster.nodes[&2]);
+    let deadline = Instant::now() + PATIENCE;
     while serials(&cluster.nodes[&2]) == before {
         assert!(Instant::now() < deadline, "it is not loaded");
         site.issue(&Subject::node(2, &[HOST]), Duration::from_secs(4));

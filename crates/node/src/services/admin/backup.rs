@@ -72,7 +72,8 @@ impl Backups {
         &self,
         request: Request<Streaming<v1::ReadBackupRequest>>,
     ) -> Result<Response<ResponseStream<v1::ReadBackupResponse>>, Status> {
-        let (caller, actor) = (Caller::of(&request), Actor::of(&request)?);
+        let caller = Caller::of(&request);
+        let actor = Actor::of(&request)?;
         let requests = request.into_inner();
         let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {
             let text = format!(
@@ -144,7 +145,8 @@ impl Sender {
         })?;
         let mut offset = 0;
         loop {
-            let (from, wanted) = (Arc::clone(snapshot), file.clone());
+            let from = Arc::clone(snapshot);
+            let wanted = file.clone();
             let read = self.context.read_store_as(&self.readers, move |_| {
                 from.read_at(&wanted, offset, CHUNK_BYTES)
             });

@@ -202,7 +202,8 @@ impl Disclosure {
             // Keys could be found by bisection.
             caller.require(Role::Reader, &request.after, "")?;
         }
-        let (scope, readable) = (Scope::seen_by(caller, &request.prefix), self.shown());
+        let scope = Scope::seen_by(caller, &request.prefix);
+        let readable = self.shown();
         let mut response = self.reader.held(request, scope, readable.clone()).await?;
         for held in &mut response.held {
             if !readable.contains(&held.interface) {
@@ -274,7 +275,8 @@ impl Disclosure {
         } else {
             "keys"
         };
-        let (first, count) = (after.saturating_add(1), response.items.len() as u64);
+        let first = after.saturating_add(1);
+        let count = response.items.len() as u64;
         let last = after.saturating_add(count);
         let detail = format!("{what} of items {first} to {last} of order {order}");
         self.release(response, READ, detail).await

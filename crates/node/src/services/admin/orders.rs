@@ -33,7 +33,8 @@ impl Producer {
         &self,
         request: Request<v1::FinishOrderRequest>,
     ) -> Answer<v1::FinishOrderResponse> {
-        let (caller, order) = (Caller::of(&request), request.get_ref());
+        let caller = Caller::of(&request);
+        let order = request.get_ref();
         caller.require(role_to_end(order.expired), &order.interface, "")?;
         if order.expired && !(order.digest.is_empty() && order.headers.is_empty()) {
             // A digest tests a guess of the payloads, and headers are an edit.
@@ -59,7 +60,8 @@ impl Producer {
     ) -> Answer<v1::ListItemsResponse> {
         let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
         let order = order_of(&request.get_ref().order_id)?;
-        let (after, with_payloads) = (request.get_ref().after, request.get_ref().with_payloads);
+        let after = request.get_ref().after;
+        let with_payloads = request.get_ref().with_payloads;
         let items = self.reader.items(request.into_inner()).await?;
         respond(disclosure.items(items, order, after, with_payloads).await)
     }

@@ -66,7 +66,8 @@ impl Reader {
     /// Makes sure that this node leads and has applied every change acknowledged before.
     pub(super) async fn confirm(&self) -> Result<(), Failure> {
         lead(&self.context).await?;
-        let (context, asked) = (&self.context, tokio::time::Instant::now());
+        let context = &self.context;
+        let asked = tokio::time::Instant::now();
         let confirmed = async {
             let read = context
                 .raft

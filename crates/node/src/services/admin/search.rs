@@ -264,7 +264,8 @@ impl Searches {
         &self,
         request: Request<v1::AccountForInterfacesRequest>,
     ) -> Answer<v1::AccountForInterfacesResponse> {
-        let (caller, asked) = (Caller::of(&request), request.get_ref());
+        let caller = Caller::of(&request);
+        let asked = request.get_ref();
         let mut walk = Walk::begin(&self.reader, &caller, &asked.prefix, "", &asked.cursor).await?;
         respond(accounts::account(&mut walk, asked.cursor.is_empty()).await)
     }

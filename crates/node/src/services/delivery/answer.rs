@@ -126,7 +126,8 @@ fn command_of(
     mut answer: v1::Answer,
     notes: &mut Vec<Command>,
 ) -> Result<(ordo_core::Answer, &'static str), Failure> {
-    let (given, sequence) = (Epoch(answer.epoch), Sequence(answer.sequence));
+    let given = Epoch(answer.epoch);
+    let sequence = Sequence(answer.sequence);
     let Some(granted) = granted else {
         let text = format!(
             "subscription {} has no grant on this stream",
@@ -147,7 +148,8 @@ fn command_of(
         );
         return Err(Failure::new(Reason::NotReleased, text));
     }
-    let (interface, destination) = (granted.interface, granted.destination);
+    let interface = granted.interface;
+    let destination = granted.destination;
     let is_rejection =
         level >= FeatureLevel::V5 && answer.reply.as_ref().is_some_and(|it| it.is_rejection);
     let awaited = answer.reply.as_ref().and_then(|reply| reply.awaited);

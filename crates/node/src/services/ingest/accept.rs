@@ -85,7 +85,8 @@ impl Frame {
     ) -> Result<Vec<v1::IngestResult>, Failure> {
         let mut replies = replies.into_iter();
         let mut results = Vec::with_capacity(self.plan.len());
-        let (mut messages, mut bytes) = (0, 0);
+        let mut messages = 0;
+        let mut bytes = 0;
         for plan in self.plan {
             let result = match plan {
                 Plan::Refused(refused) => ingest_result::Result::Refused(*refused),

@@ -56,7 +56,8 @@ async fn two_are_accepted(node: &Node) {
 }
 
 async fn both_are_assigned(work: &mut WorkCalls) -> [v1::WorkAssignment; 2] {
-    let (mut assignments, mut unknown) = (Vec::new(), Vec::new());
+    let mut assignments = Vec::new();
+    let mut unknown = Vec::new();
     while assignments.len() < 2 {
         let next = work.next().await;
         let welcome = next.welcome.into_iter();
@@ -103,7 +104,8 @@ async fn the_second_is_done(
     let mut wrong = report(one, Outcome::Filter(v1::WorkFilter::default()));
     wrong.stage = "prase".into();
     send_reports(work, vec![report(two, Outcome::Complete(done)), wrong]).await;
-    let (mut results, mut heartbeat) = (Vec::new(), 0);
+    let mut results = Vec::new();
+    let mut heartbeat = 0;
     while results.len() < 2 || heartbeat == 0 {
         let next = work.next().await;
         heartbeat = heartbeat.max(next.heartbeat);

@@ -199,7 +199,8 @@ impl Lab {
         };
         let mut client = DeliveryServiceClient::new(self.node.channel.clone());
         let mut calls = Calls::open(Some(first), |requests| client.deliver(requests)).await;
-        let (mut epoch, mut through) = (0, 0);
+        let mut epoch = 0;
+        let mut through = 0;
         while through < last {
             let response = calls.next().await;
             for state in &response.states {
@@ -247,10 +248,8 @@ impl Lab {
     /// Resends the last delivered message of "a".
     async fn resend(&mut self) {
         let is_it = |row: &&Row| row.name == "a" && row.outcome == OutcomeFilter::Delivered;
-        let (origin, last) = (
-            self.rows.iter().rfind(is_it).unwrap(),
-            self.last("a").unwrap(),
-        );
+        let origin = self.rows.iter().rfind(is_it).unwrap();
+        let last = self.last("a").unwrap();
         let request = v1::ResendMessagesRequest {
             interface: "a".into(),
             destination: DEFAULT.into(),
@@ -304,7 +303,8 @@ impl Lab {
         }
         let listed = Places::from_iter(pages.iter().flat_map(places));
         let last = pages.last().unwrap();
-        let (mut back, mut cursor) = (places(last), last.newer_cursor.clone());
+        let mut back = places(last);
+        let mut cursor = last.newer_cursor.clone();
         while !cursor.is_empty() {
             let page = self.page(request, &cursor).await;
             back.splice(..0, places(&page));
@@ -471,7 +471,8 @@ async fn paging_in_either_direction_lists_each_match_once() {
             ..any()
         },
     ];
-    let (from_ms, before_ms) = (start_ms + 2_000, start_ms + 5_000);
+    let from_ms = start_ms + 2_000;
+    let before_ms = start_ms + 5_000;
     let parts = [
         ("", 2, from_ms, before_ms),
         ("a", 4, 0, 0),

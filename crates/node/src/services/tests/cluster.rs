@@ -39,9 +39,11 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Gives `count` nodes their addresses, and starts none of them.
     pub(crate) async fn new(count: u64) -> Self {
-        let (mut peers, mut listeners) = (Vec::new(), BTreeMap::new());
+        let mut peers = Vec::new();
+        let mut listeners = BTreeMap::new();
         for node_id in 1..=count {
-            let (peer, public) = (listener().await, listener().await);
+            let peer = listener().await;
+            let public = listener().await;
             let address = |listener: &TcpListener| listener.local_addr().unwrap().to_string();
             peers.push(PeerConfig {
                 node_id,

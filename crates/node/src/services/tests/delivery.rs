@@ -47,7 +47,8 @@ async fn a_lab_that_is_down_is_tried_again_with_the_head_alone() {
 async fn streams_end_with_a_reason_when_the_node_stops() {
     let mut node = node().await;
     node.create("a", v1::InterfaceConfig::default()).await;
-    let (mut ingest, mut deliver) = (node.ingest().await, node.deliver("a").await);
+    let mut ingest = node.ingest().await;
+    let mut deliver = node.deliver("a").await;
     deliver.until(|all| !all.states.is_empty()).await;
     let stopping = node.stop();
     let (ingest, deliver, ()) = tokio::join!(ingest.failure(), deliver.failure(), stopping);

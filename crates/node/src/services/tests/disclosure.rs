@@ -32,13 +32,15 @@ pub(super) async fn with_messages(secure: &SecureNode, name: &str) {
         headers: vec![header()],
         ..message(n, b"MARK-payload")
     };
-    let (root, messages) = (&secure.root, vec![message(1), message(2)]);
+    let root = &secure.root;
+    let messages = vec![message(1), message(2)];
     let mut client = IngestServiceClient::new(root.channel.clone());
     let mut ingest = Calls::open(None, |requests| client.ingest(requests)).await;
     ingest.send(batch(name, messages)).await;
     assert_eq!(accepted(&ingest.results(2).await[1]), (2, false));
     reject_the_first(root, name).await;
-    let (interface, order_id) = (name.to_owned(), uuid(9));
+    let interface = name.to_owned();
+    let order_id = uuid(9);
     let begin = v1::BeginOrderRequest {
         interface: interface.clone(),
         order_id: order_id.clone(),
@@ -91,7 +93,8 @@ async fn responses(user: &User) -> Vec<String> {
     fn text<T: std::fmt::Debug>(result: Result<tonic::Response<T>, tonic::Status>) -> String {
         format!("{:?}", result.unwrap().into_inner())
     }
-    let (mut admin, mut orders) = (user.admin(), user.orders());
+    let mut admin = user.admin();
+    let mut orders = user.orders();
     vec![
         text(
             admin
@@ -183,7 +186,8 @@ async fn requests_with_contents_need_a_reader_and_an_operator_can_do_without() {
     let secure = SecureNode::start().await;
     with_messages(&secure, LAB).await;
     let operator = secure.user("operator", &[grant(Operator, "")]).await;
-    let (mut admin, mut orders) = (operator.admin(), operator.orders());
+    let mut admin = operator.admin();
+    let mut orders = operator.orders();
     let filter = || {
         Some(v1::DeadLetterFilter {
             key: HELD_KEY.into(),
@@ -191,7 +195,8 @@ async fn requests_with_contents_need_a_reader_and_an_operator_can_do_without() {
         })
     };
     let edit = || Some(v1::MessageEdit::default());
-    let (skip, edited) = (v1::Decision::Skip.into(), v1::Decision::Edit.into());
+    let skip = v1::Decision::Skip.into();
+    let edited = v1::Decision::Edit.into();
     let after_key = v1::ListHeldRequest {
         after: LAB.into(),
         after_key: "M".into(),

@@ -180,7 +180,8 @@ async fn what_a_receiver_says_later_stands_in_the_history_eight_times_at_most() 
         kinds[4..],
         [Noted, v1::MessageEventKind::RejectedLate].repeat(8)
     );
-    let (repeated, noted) = (&shown.events[2], &shown.events[4]);
+    let repeated = &shown.events[2];
+    let noted = &shown.events[4];
     assert_eq!(
         repeated.reason,
         "it may have arrived before: repeats 1; last: no reply"

@@ -97,7 +97,8 @@ async fn give(node: &SecureNode, identity: &str, mut grant: v1::RoleGrant) {
 
 #[tokio::test]
 async fn a_holder_has_the_roles_of_its_identity_and_groups_until_the_token_expires() {
-    let (issuer, key) = ("https://id.example", Key::new("1"));
+    let issuer = "https://id.example";
+    let key = Key::new("1");
     let (node, _file) = with_key_file(issuer, &key).await;
     let ann = node.with_secret(Some(&key.sign(&claims(issuer))));
     let identity = "oidc:https://id.example#ann";
@@ -165,7 +166,8 @@ async fn a_holder_has_the_roles_of_its_identity_and_groups_until_the_token_expir
 
 #[tokio::test]
 async fn a_token_that_is_not_for_this_cluster_is_refused_and_locks_nobody_else_out() {
-    let (issuer, key) = ("https://id.example", Key::new("1"));
+    let issuer = "https://id.example";
+    let key = Key::new("1");
     let (node, _file) = with_key_file(issuer, &key).await;
     let with = |claim: &str, value: Value| {
         let mut claims = claims(issuer);
@@ -209,7 +211,8 @@ async fn a_token_that_is_not_for_this_cluster_is_refused_and_locks_nobody_else_o
 
 #[tokio::test]
 async fn a_member_of_200_groups_has_their_roles_and_one_of_more_is_refused_with_the_reason() {
-    let (issuer, key) = ("https://id.example", Key::new("1"));
+    let issuer = "https://id.example";
+    let key = Key::new("1");
     let (node, _file) = with_key_file(issuer, &key).await;
     let groups: Vec<_> = (0..200).map(|i| format!("{i:0100}")).collect();
     give(
@@ -250,12 +253,11 @@ async fn a_member_of_200_groups_has_their_roles_and_one_of_more_is_refused_with_
 async fn keys_are_discovered_and_follow_a_rotation_and_an_outage_is_reported() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let issuer = format!("http://{}", listener.local_addr().unwrap());
-    let (old, new) = (Key::new("old"), Key::new("new"));
+    let old = Key::new("old");
+    let new = Key::new("new");
     let published = Arc::new(Mutex::new(old.key_set()));
-    let (metadata, keys) = (
-        json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys")}).to_string(),
-        Arc::clone(&published),
-    );
+    let metadata = json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys")}).to_string();
+    let keys = Arc::clone(&published);
     let router = Router::new()
         .route(
             "/.well-known/openid-configuration",

@@ -49,7 +49,8 @@ async fn with_failures(node: &mut Node, hold_key: bool) -> String {
 async fn dead_letters_are_listed_and_discarded_in_several_pages() {
     let mut node = fast_node().await;
     let interface = with_failures(&mut node, false).await;
-    let (mut listed, mut more) = (Vec::<v1::DeadLetter>::new(), true);
+    let mut listed = Vec::<v1::DeadLetter>::new();
+    let mut more = true;
     while more {
         let request = v1::ListDeadLettersRequest {
             interface: interface.clone(),
@@ -68,7 +69,8 @@ async fn dead_letters_are_listed_and_discarded_in_several_pages() {
     }
     assert!(listed.iter().map(|one| one.sequence).eq(1..=FAILED as u64));
     assert_beyond_the_limit(&listed);
-    let (mut discarded, mut more) = (0, true);
+    let mut discarded = 0;
+    let mut more = true;
     while more {
         let request = v1::DiscardDeadLettersRequest {
             interface: interface.clone(),
@@ -117,7 +119,8 @@ async fn held_keys_come_in_several_pages() {
     let interface = with_failures(&mut node, true).await;
     let released = async { while node.get(&interface).await.held_keys < FAILED as u64 {} };
     tokio::time::timeout(PATIENCE, released).await.unwrap();
-    let (mut held, mut more) = (Vec::<v1::Held>::new(), true);
+    let mut held = Vec::<v1::Held>::new();
+    let mut more = true;
     while more {
         let last = held.last().cloned().unwrap_or_default();
         let request = v1::ListHeldRequest {
@@ -153,7 +156,8 @@ async fn interfaces_with_many_stages_come_in_several_pages() {
     stream::iter(0..INTERFACES)
         .for_each_concurrent(16, create)
         .await;
-    let (mut all, mut more) = (Vec::<v1::Interface>::new(), true);
+    let mut all = Vec::<v1::Interface>::new();
+    let mut more = true;
     while more {
         let request = v1::ListInterfacesRequest {
             after: all.last().map(|last| last.name.clone()).unwrap_or_default(),

@@ -153,7 +153,9 @@ fn every_rpc_has_one_row_and_every_row_an_rpc() {
 
 #[tokio::test]
 async fn every_rpc_admits_exactly_its_roles() {
-    let (secure, methods, expected) = (SecureNode::start().await, methods(), expected());
+    let secure = SecureNode::start().await;
+    let methods = methods();
+    let expected = expected();
     for role in ROLES.map(Some).into_iter().chain([None]) {
         let grants = Vec::from_iter(role.map(|role| grant(role, "")));
         let name = role.map_or("nobody", |role| role.as_str_name());

@@ -163,7 +163,8 @@ async fn a_quarantined_interface_refuses_everything_and_the_others_go_on_until_a
 async fn a_node_starts_again_after_a_redrive_whose_ids_a_producer_has_sent_before() {
     let mut node = node().await;
     node.create("a", stages(&["parse"])).await;
-    let (mut ingest, mut work) = (node.ingest().await, Worker::of(&node).await);
+    let mut ingest = node.ingest().await;
+    let mut work = Worker::of(&node).await;
     ingest.send(batch("a", vec![message(1, b"one")])).await;
     assert_eq!(accepted(&ingest.results(1).await[0]), (1, false));
     let first = work.assignment().await;

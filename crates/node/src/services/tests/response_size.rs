@@ -29,7 +29,8 @@ pub(super) fn for_large_payloads(stage_names: &[&str]) -> v1::InterfaceConfig {
 }
 
 pub(super) async fn accept(node: &Node, interface: &str, messages: Vec<v1::IngestMessage>) {
-    let (mut ingest, count) = (node.ingest().await, messages.len());
+    let mut ingest = node.ingest().await;
+    let count = messages.len();
     ingest.send(batch(interface, messages)).await;
     for result in ingest.results(count).await {
         accepted(&result);

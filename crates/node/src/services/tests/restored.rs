@@ -273,7 +273,8 @@ async fn what_a_receiver_already_has_passes_its_stages_and_is_not_sent() {
 async fn cursors_from_before_a_restore_are_valid_as_far_as_the_cluster_was_restored() {
     let mut node = node().await;
     node.create("a", v1::InterfaceConfig::default()).await;
-    let (ingest, mut deliver) = (node.ingest().await, node.deliver("a").await);
+    let ingest = node.ingest().await;
+    let mut deliver = node.deliver("a").await;
     delivered(&ingest, &mut deliver, 1).await;
     drop((ingest, deliver));
     let rows = |after_incarnation, after_number| v1::ListAuditRowsRequest {

@@ -24,7 +24,8 @@ struct Receiver {
 
 impl Receiver {
     async fn of(node: &Node, interface: &str) -> Self {
-        let (calls, received) = (node.deliver(interface).await, Vec::new());
+        let calls = node.deliver(interface).await;
+        let received = Vec::new();
         Self { calls, received }
     }
 
@@ -373,10 +374,8 @@ async fn originals_go_through_the_stages_again_for_the_named_destinations_only()
         ..stages(&["map", "check"])
     };
     node.create("a", config).await;
-    let (mut worker, mut lab) = (
-        node.work(&["map", "check"], 1).await,
-        Receiver::of(&node, "a").await,
-    );
+    let mut worker = node.work(&["map", "check"], 1).await;
+    let mut lab = Receiver::of(&node, "a").await;
     for n in 1..=3 {
         send(&node, "a", n).await;
         map(&mut worker, Some("wrong"), &[]).await;

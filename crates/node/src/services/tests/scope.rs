@@ -39,7 +39,9 @@ async fn pages_of_interfaces_and_audit_rows_have_exactly_those_in_scope() {
             assert_eq!((&*after, page.more), (*name, number < expected.len()));
         }
     }
-    let (mut names, mut after_number, mut more) = (Vec::new(), 0, true);
+    let mut names = Vec::new();
+    let mut after_number = 0;
+    let mut more = true;
     while more {
         let request = v1::ListAuditRowsRequest {
             after_number,
@@ -129,7 +131,8 @@ async fn only_an_operator_ends_an_order_as_expired() {
         .user("operator", &[grant(Operator, "lab")])
         .await
         .orders();
-    let (interface, order_id) = ("lab".to_owned(), uuid(9));
+    let interface = "lab".to_owned();
+    let order_id = uuid(9);
     let abandon = v1::AbandonOrderRequest {
         interface: interface.clone(),
         order_id: order_id.clone(),

@@ -64,7 +64,8 @@ async fn hits(user: &User, text: &str) -> (Vec<(String, MatchedBy)>, u64) {
         limit: 1,
         ..Default::default()
     };
-    let (mut hits, mut ids_only) = (Vec::new(), 0);
+    let mut hits = Vec::new();
+    let mut ids_only = 0;
     loop {
         let page = client(user).search_messages(request.clone()).await;
         let page = page.unwrap().into_inner();
@@ -90,7 +91,8 @@ async fn a_text_is_tried_in_every_way_that_the_caller_may_use() {
     let secure = two_interfaces().await;
     let all = |by, places: &[&str]| Vec::from_iter(places.iter().map(|it| ((*it).to_owned(), by)));
     let every = ["lab/a 1", "lab/a 2", "lab/b 1", "lab/b 2"];
-    let (root, second) = (&secure.root, ["lab/a 2", "lab/b 2"]);
+    let root = &secure.root;
+    let second = ["lab/a 2", "lab/b 2"];
     let id = uuid::Uuid::from_bytes([2; 16]).to_string();
     assert_eq!(
         hits(root, "MARK-header").await.0,
@@ -221,7 +223,8 @@ async fn dead_letters_are_counted_alike_from_groups_and_from_rows_and_listed_in_
 async fn a_reader_who_declines_contents_leaves_no_row_until_reading_them() {
     let secure = two_interfaces().await;
     let user = secure.user("reader", &[grant(Reader, "")]).await;
-    let (mut admin, interface) = (user.admin(), || "lab/a".to_owned());
+    let mut admin = user.admin();
+    let interface = || "lab/a".to_owned();
     let message = v1::GetMessageRequest {
         interface: interface(),
         sequence: 2,

@@ -85,14 +85,16 @@ impl SecureNode {
     }
 
     pub(super) async fn with(change: impl FnOnce(&mut crate::config::AccessConfig)) -> Self {
-        let (secret, secrets) = (Secret::from_random([7; 32]), tempfile::tempdir().unwrap());
+        let secret = Secret::from_random([7; 32]);
+        let secrets = tempfile::tempdir().unwrap();
         let file = secrets.path().join("admin.token");
         std::fs::write(&file, secret.expose()).unwrap();
         let ahead_ms = Arc::new(AtomicU64::new(0));
         let adjust = |config: &mut Config, seams: &mut Seams| {
             change(&mut config.access);
             config.access.admin_token_file = Some(file);
-            let (wall, ahead_ms) = (Arc::clone(&seams.wall), Arc::clone(&ahead_ms));
+            let wall = Arc::clone(&seams.wall);
+            let ahead_ms = Arc::clone(&ahead_ms);
             seams.wall = Arc::new(move || wall() + ahead_ms.load(Ordering::Relaxed));
             seams.check_invariants = true;
         };

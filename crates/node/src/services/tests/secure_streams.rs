@@ -70,7 +70,8 @@ fn subscribe(first: u32, wanted: &[(&str, &str)]) -> v1::DeliverRequest {
 }
 
 async fn watch(user: &User, prefix: &str) -> Result<Streaming<v1::WatchResponse>, tonic::Status> {
-    let (prefix, cursor) = (prefix.to_owned(), "0".to_owned());
+    let prefix = prefix.to_owned();
+    let cursor = "0".to_owned();
     let mut client = WatchServiceClient::new(user.channel.clone());
     let watch = client.watch(v1::WatchRequest { prefix, cursor }).await?;
     Ok(watch.into_inner())
@@ -268,7 +269,8 @@ async fn nobody_holds_extends_or_reports_for_another_identity() {
     config.stages[0].lease_ms = 3_600_000;
     let node = start(&["lab"], config).await;
     let grants = [grant(Role::Worker, "lab")];
-    let (a, b) = (node.user("a", &grants).await, node.user("b", &grants).await);
+    let a = node.user("a", &grants).await;
+    let b = node.user("b", &grants).await;
     let mut holder = work(&a, hello("lab", 1)).await;
     let assignment = holder.assigned().await;
 
@@ -410,11 +412,10 @@ async fn revocation_expiry_and_a_lost_role_end_every_kind_of_stream() {
     ];
     for (name, reason) in ["a", "b", "c"].into_iter().zip(reasons) {
         let user = node.user(name, &grants).await;
-        let (mut producer, mut consumer) = (produce(&user).await, consume(&user, &[]).await);
-        let (mut worker, mut watch) = (
-            work(&user, hello("lab", 1)).await,
-            watch(&user, "").await.unwrap(),
-        );
+        let mut producer = produce(&user).await;
+        let mut consumer = consume(&user, &[]).await;
+        let mut worker = work(&user, hello("lab", 1)).await;
+        let mut watch = watch(&user, "").await.unwrap();
         let mut mute = before_hello(&user).await;
         match reason {
             Reason::CredentialsRevoked => node.revoke(name).await,
@@ -444,7 +445,8 @@ async fn revocation_expiry_and_a_lost_role_end_every_kind_of_stream() {
 async fn a_stream_that_waits_for_the_machine_ends_too() {
     let node = start(&[], v1::InterfaceConfig::default()).await;
     let user = node.user("a", &[grant(Role::Admin, "lab")]).await;
-    let (mut producer, mut consumer) = (produce(&user).await, consume(&user, &[]).await);
+    let mut producer = produce(&user).await;
+    let mut consumer = consume(&user, &[]).await;
     let metrics = node.node.context().raft.metrics();
     let index = metrics.borrow_watched().last_log_index;
     let (release, blocked) = std::sync::mpsc::channel::<()>();

@@ -37,7 +37,8 @@ async fn clients_pipeline_and_problems_show_the_same_messages() {
     let interface = "lab".to_owned();
     let pipeline = status.get_pipeline(v1::GetPipelineRequest { interface });
     let pipeline = pipeline.await.unwrap().into_inner();
-    let (stage, destination) = (&pipeline.stages[0], &pipeline.destinations[0]);
+    let stage = &pipeline.stages[0];
+    let destination = &pipeline.destinations[0];
     assert_eq!((stage.waiting, stage.in_work, stage.failed), (0, 1, 1));
     assert_eq!((pipeline.ready, pipeline.counted, stage.workers), (1, 3, 1));
     assert_eq!((destination.waiting, destination.in_flight), (0, 1));
@@ -54,7 +55,8 @@ async fn clients_pipeline_and_problems_show_the_same_messages() {
         assert_eq!((page.workers, page.consumers, page.more), (1, 1, more));
         clients.extend(page.clients);
     }
-    let (worker, consumer) = (&clients[0], &clients[1]);
+    let worker = &clients[0];
+    let consumer = &clients[1];
     assert_eq!((&*worker.name, &*worker.stages[0]), ("tester", "check"));
     assert_eq!((&*worker.address, worker.credits), ("127.0.0.1", 4));
     assert_eq!((&*consumer.name, consumer.subscriptions), ("lab", 1));

@@ -42,7 +42,8 @@ async fn received(watch: &mut Streaming<v1::WatchResponse>, count: u8) -> Vec<u6
 async fn a_watch_tells_what_was_decided_before_it_began_and_then_what_comes() {
     let mut node = node().await;
     node.create("a", v1::InterfaceConfig::default()).await;
-    let (ingest, mut deliver) = (node.ingest().await, node.deliver("a").await);
+    let ingest = node.ingest().await;
+    let mut deliver = node.deliver("a").await;
     for n in 1..=MESSAGES {
         delivered(&ingest, &mut deliver, n).await;
     }

@@ -105,8 +105,10 @@ pub(super) async fn check_scope(
     claims: Vec<Claim>,
 ) -> Result<(Vec<Claim>, Denied), Failure> {
     let caller = &stream.caller;
-    let (mut permitted, mut denied) = (Vec::new(), Denied::new());
-    let (mut last, mut view) = (None, None);
+    let mut permitted = Vec::new();
+    let mut denied = Denied::new();
+    let mut last = None;
+    let mut view = None;
     for (at, claim) in claims {
         let id = claim.message.interface;
         if last.replace(id) != Some(id) {
@@ -141,7 +143,8 @@ pub(super) async fn check_holders(
     if claims.is_empty() {
         return Ok(Denied::new());
     }
-    let (context, caller) = (&stream.context, &stream.caller);
+    let context = &stream.context;
+    let caller = &stream.caller;
     let identity = caller.identity().cloned();
     let of_others = move |view: LeaderView<'_>| {
         claims.retain(|(_, claim)| view.is_held_by_another(claim, identity.as_deref()));

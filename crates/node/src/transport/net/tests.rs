@@ -163,7 +163,8 @@ async fn others_run_while_a_connection_has_much_to_read() {
     let mut half = vec![7; READ_IN_A_ROW_BYTES];
     client.write_all(&half.repeat(2)).await.unwrap();
 
-    let (other, begun) = (tokio::spawn(async {}), Instant::now());
+    let other = tokio::spawn(async {});
+    let begun = Instant::now();
     connection.read_exact(&mut half).await.unwrap();
     assert!(!other.is_finished());
     connection.read_exact(&mut half).await.unwrap();
@@ -199,7 +200,8 @@ async fn a_stalled_handshake_delays_nobody_and_holds_one_place_for_ten_seconds()
         dial.send(server).unwrap();
         client
     };
-    let (began, mut stalled) = (Instant::now(), open());
+    let began = Instant::now();
+    let mut stalled = open();
     stalled.write_all(b"\x16\x03").await.unwrap();
     // A probe of the port.
     drop(open());

@@ -18,7 +18,8 @@ impl Sequential {
         }
         destination.holder_epoch = destination.epoch;
         destination.received = destination.checkpoint;
-        let (epoch, checkpoint) = (destination.epoch, destination.checkpoint);
+        let epoch = destination.epoch;
+        let checkpoint = destination.checkpoint;
         let holder = destination.holder;
         // The client library does not always report a grant.
         if holder == 1 || self.chance(0.7) {
@@ -58,7 +59,9 @@ impl Sequential {
                 },
                 Status::Pending => unreachable!("it is released"),
             };
-            let (epoch, holder, message_id) = (destination.epoch, destination.holder, slot.id);
+            let epoch = destination.epoch;
+            let holder = destination.holder;
+            let message_id = slot.id;
             self.destinations.get_mut(&name).unwrap().received = sequence;
             let body = EventBody::Delivered {
                 interface: INTERFACE.into(),
@@ -77,8 +80,10 @@ impl Sequential {
         let names = self.names();
         let name = names[self.random.random_range(0..names.len())].clone();
         let destination = &self.destinations[&name];
-        let (epoch, holder) = (destination.holder_epoch, destination.holder);
-        let (checkpoint, received) = (destination.checkpoint, destination.received);
+        let epoch = destination.holder_epoch;
+        let holder = destination.holder;
+        let checkpoint = destination.checkpoint;
+        let received = destination.received;
         if epoch != destination.epoch || received <= checkpoint {
             return;
         }
@@ -149,7 +154,8 @@ impl Sequential {
         if kind == AnswerKind::Unavailable {
             return true;
         }
-        let (mut event, mut rejected) = (EventKind::DeliveryRetried, false);
+        let mut event = EventKind::DeliveryRetried;
+        let mut rejected = false;
         destination.attempts += 1;
         if kind == AnswerKind::Reject || destination.attempts >= max {
             (event, rejected) = (EventKind::DeliveryRejected, true);

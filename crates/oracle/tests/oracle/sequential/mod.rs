@@ -315,7 +315,8 @@ impl Sequential {
     fn fail(&mut self, sequence: u64, cause: SkipCause, why: DeadLetterCause) {
         let slot = &mut self.slots[sequence as usize - 1];
         slot.status = Status::Failed(cause);
-        let (stage, slot) = (Some(slot.stage), slot.clone());
+        let stage = Some(slot.stage);
+        let slot = slot.clone();
         self.bury(sequence, None, stage, why, slot);
         self.release();
     }

@@ -23,7 +23,8 @@ const STEP_BYTES: u64 = 512 << 20;
 pub(super) fn largest_compaction(files: &[LiveFile]) -> u64 {
     let levels = files.iter().map(|file| file.level);
     let base = levels.filter(|level| *level > 0).min().unwrap_or(0);
-    let (mut upper, mut lower) = (0, 0);
+    let mut upper = 0;
+    let mut lower = 0;
     for file in files {
         if file.level <= base {
             upper += file.size as u64;

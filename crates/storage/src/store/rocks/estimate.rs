@@ -45,7 +45,8 @@ impl RocksEngine {
         let total = self.bytes_before(&END);
         let count = total.div_ceil(RANGE_BYTES).min(RANGES_MAX);
         let mut ranges = Vec::new();
-        let (mut first, mut offset) = (vec![0], 0);
+        let mut first = vec![0];
+        let mut offset = 0;
         for number in 1..=count {
             let end = if number == count {
                 END.to_vec()
@@ -154,7 +155,8 @@ impl RocksEngine {
         reading.set_iterate_upper_bound(to);
         let mut rows = self.db.raw_iterator_opt(reading);
         rows.seek(from);
-        let (mut live_raw, mut keys) = (0, Vec::new());
+        let mut live_raw = 0;
+        let mut keys = Vec::new();
         let mut next_key_at = BYTES_PER_KEY;
         while live_raw < WINDOW_RAW_BYTES_MAX
             && let Some((key, value)) = rows.item()

@@ -217,7 +217,8 @@ fn an_estimate_reads_a_sample_and_holds_until_much_is_deleted() {
         read.set(read.get() + 1);
         false
     });
-    let (ranges, read) = (ranges.unwrap(), read.get());
+    let ranges = ranges.unwrap();
+    let read = read.get();
     assert!((1..ROWS / 8).contains(&read), "{read} rows");
 
     let buffer = WriteBuffer::new(engine, 1 << 30, Driver::Tasks);
@@ -350,7 +351,8 @@ fn a_range_is_deleted_in_what_came_before_and_nowhere_else() {
         engine.write(&mut |batch| batch.put(b"c", b"3")),
     ];
     assert!(written.iter().all(Result::is_ok), "{written:?}");
-    let (mut rows, mut cursor) = (Vec::new(), engine.cursor());
+    let mut rows = Vec::new();
+    let mut cursor = engine.cursor();
     cursor.seek(b"");
     while let Some((key, value)) = cursor.item() {
         rows.push([key, value].concat());

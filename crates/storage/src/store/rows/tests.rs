@@ -986,10 +986,8 @@ fn the_layout_of_the_rows_about_migrations_is_permanent() {
         reason: "r".to_owned(),
     });
     extension.receiver.received_through = Sequence(4);
-    let (key, row) = (
-        Key::Destination(ID, DestinationNumber(0)),
-        Row::Destination(Box::new(destination)),
-    );
+    let key = Key::Destination(ID, DestinationNumber(0));
+    let row = Row::Destination(Box::new(destination));
     let hex = format!("06 {} 04 00 07 0172", "00".repeat(19));
     assert_eq!(bytes_of(&row), from_hex(&hex));
     assert_eq!(format!("{:?}", read_hex(&key, &hex)), format!("{row:?}"));

@@ -54,7 +54,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 fn range(first: &[u8], to: Option<u8>) -> Option<(Vec<u8>, Vec<u8>)> {
-    let (kind, interface) = (first[0], first.get(1..17)?);
+    let kind = first[0];
+    let interface = first.get(1..17)?;
     let last = first.get(17)?;
     let end = match to {
         Some(to) => [&[kind][..], interface, &[last + to]].concat(),

@@ -69,7 +69,8 @@ pub(super) async fn matching(
     let admin = masked(visitor);
     let mut plan = Plan::new(&admin, action, filter.selection()?).await?;
     plan.count_reasons(&admin).await?;
-    let (matching, summary) = (plan.summary.dead_letters, &mut plan.summary);
+    let matching = plan.summary.dead_letters;
+    let summary = &mut plan.summary;
     summary
         .interfaces
         .retain(|there| visitor.may(Role::Operator, &there.interface));
@@ -160,7 +161,9 @@ pub(super) async fn ticked(
         unavailable: count,
         ..Effect::default()
     };
-    let (mut dead_letters, mut rows, mut has_key_order) = (Vec::new(), Vec::new(), true);
+    let mut dead_letters = Vec::new();
+    let mut rows = Vec::new();
+    let mut has_key_order = true;
     for (dead_letter, redrive) in examined {
         let Some(redrive) = redrive else {
             let is_held = u64::from(dead_letter.redriven_as == 0);
@@ -433,8 +436,10 @@ async fn execute(
     from_original: bool,
     dead_letters: Vec<DeadLetter>,
 ) -> Outcome {
-    let (mut effect, mut failures) = (Effect::default(), Vec::<Row>::new());
-    let (mut is_unreachable, mut is_unknown) = (false, false);
+    let mut effect = Effect::default();
+    let mut failures = Vec::<Row>::new();
+    let mut is_unreachable = false;
+    let mut is_unknown = false;
     for dead_letter in &dead_letters {
         let follows_failure = failures
             .iter()
@@ -499,7 +504,8 @@ fn result(
     is_unknown: bool,
     failures: Vec<Row>,
 ) -> Outcome {
-    let (changed, planned) = (number(effect.changed), counted(planned, "dead letter"));
+    let changed = number(effect.changed);
+    let planned = counted(planned, "dead letter");
     let at_least = if is_unknown { "At least " } else { "" };
     let mut lines = vec![format!(
         "{at_least}{changed} of {planned} {}.",

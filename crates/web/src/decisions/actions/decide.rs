@@ -248,7 +248,8 @@ async fn decide(
     decision: Decision,
     edit: Option<MessageEdit>,
 ) -> Result<String, CallError> {
-    let (interface, destination) = (subject.interface.clone(), subject.destination.clone());
+    let interface = subject.interface.clone();
+    let destination = subject.destination.clone();
     let name = subject.name();
     let done = match decision {
         Decision::Skip => format!("{name} was skipped"),

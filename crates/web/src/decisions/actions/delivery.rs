@@ -25,7 +25,9 @@ const MAY_FAIL_AGAIN: &str =
 pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
     let interface = target.read_interface(visitor).await?;
     let there = blocked(&interface, target)?;
-    let (name, destination, turn) = (interface.name.clone(), there.name.clone(), there.turn);
+    let name = interface.name.clone();
+    let destination = there.name.clone();
+    let turn = there.turn;
     let state = match (there.held, there.suspended_ms) {
         (true, _) => "held".to_owned(),
         (false, 0) => {
@@ -40,7 +42,8 @@ pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action,
             ordo_model::span(ms)
         ),
     };
-    let (next, instance) = (there.checkpoint + 1, instance::of(&interface));
+    let next = there.checkpoint + 1;
+    let instance = instance::of(&interface);
     let mut preview = Preview {
         title: format!("Resume the delivery from {name} to {destination}"),
         verb: "Resume".to_owned(),

@@ -15,7 +15,8 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
     let interface = target.read_interface(visitor).await?;
     let there = target.destination_in(&interface)?;
     let there = there.ok_or_else(|| Failure::invalid("The address names no destination."))?;
-    let (name, destination) = (&interface.name, &there.name);
+    let name = &interface.name;
+    let destination = &there.name;
     let open = if target.unmatched {
         there.unmatched_rejections
     } else {

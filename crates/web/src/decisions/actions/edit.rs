@@ -67,7 +67,8 @@ pub(super) async fn open(visitor: Visitor, uri: Uri, _: Posted<Vec<(String, Stri
 
 async fn opened(visitor: &Visitor, uri: &Uri) -> Result<String, Failure> {
     let subject = find(visitor, &parse_query(uri)?).await?;
-    let (interface, destination) = (&subject.interface, &subject.destination);
+    let interface = &subject.interface;
+    let destination = &subject.destination;
     let admin = visitor.admin_because("editing in the console");
     let admin = admin.for_instance(interface, &subject.instance);
     let (payload, headers) = match subject.state {

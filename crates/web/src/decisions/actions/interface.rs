@@ -24,7 +24,8 @@ pub(super) async fn prepare(
             about("interface switch-over", &interface.name, "", "")
         )));
     }
-    let (name, version) = (interface.name, interface.config_version);
+    let name = interface.name;
+    let version = interface.config_version;
     let mut config = interface.config.unwrap_or_default();
     let state = match (config.paused, config.draining) {
         (true, _) => "paused",

@@ -38,7 +38,8 @@ pub(super) const fn when_sent(there: &DestinationState) -> &'static str {
 pub(super) async fn hold(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
     let interface = target.read_interface(visitor).await?;
     let there = named(&interface, target)?;
-    let (name, destination) = (interface.name.clone(), there.name.clone());
+    let name = interface.name.clone();
+    let destination = there.name.clone();
     let already = format!(
         "The delivery from {name} to {destination} is on hold already for this reason, or below feature level 5 for any."
     );
@@ -69,7 +70,9 @@ pub(super) async fn hold(visitor: &Visitor, target: &Target) -> Result<Action, F
 pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
     let interface = target.read_interface(visitor).await?;
     let there = named(&interface, target)?;
-    let (name, destination, turn) = (interface.name.clone(), there.name.clone(), there.turn);
+    let name = interface.name.clone();
+    let destination = there.name.clone();
+    let turn = there.turn;
     let none = format!("The delivery from {name} to {destination} has no such operator hold.");
     let mut holds = OperatorHold::all(there);
     holds.retain(|hold| !hold.is_of_repair);
@@ -141,7 +144,8 @@ fn preview_at(
     command: &str,
     options: &str,
 ) -> Preview {
-    let (name, instance) = (&interface.name, instance::of(interface));
+    let name = &interface.name;
+    let instance = instance::of(interface);
     let options = option("destination", &there.name) + &instance::option(&instance) + options;
     let waiting = interface.watermark.saturating_sub(there.checkpoint);
     Preview {

@@ -198,7 +198,8 @@ impl Subject {
     /// The command for a decision: `resolve` is that of `ordo resolve`, and `dlq` that of `ordo dlq`, if it has one.
     /// Empty if there is none: `ordo resolve` cannot take a name that looks like an option.
     pub(super) fn command(&self, resolve: &str, dlq: Option<&str>) -> String {
-        let (interface, sequence) = (&self.interface, self.sequence);
+        let interface = &self.interface;
+        let sequence = self.sequence;
         let mut options = option("destination", &self.destination);
         if self.turn() != 0 {
             options += &format!(" --turn {}", self.turn());

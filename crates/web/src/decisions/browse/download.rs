@@ -51,7 +51,10 @@ async fn archive(
     let admin = visitor.admin_because("download in the console");
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
     let mut index = Sheet::new(&["interface", "sequence", "file", "missing"]);
-    let (mut selected, mut files, mut bytes, mut missing) = (0, 0, 0, String::new());
+    let mut selected = 0;
+    let mut files = 0;
+    let mut bytes = 0;
+    let mut missing = String::new();
     for (interface, sequences) in selection.read(visitor, Role::Reader).await? {
         // A message may have been edited for the destination that the list is filtered by.
         let mut destinations = interface.destinations.iter();

@@ -31,7 +31,8 @@ impl View {
 
     /// `scanned_ms` is when the search began, or 0 if the list was read for this request.
     pub(super) fn page(&self, listing: &Listing, scanned_ms: u64) -> Page {
-        let (query, empty) = (&self.query, browse::Page::default());
+        let query = &self.query;
+        let empty = browse::Page::default();
         let list = listing.page().unwrap_or(&empty);
         let at = |cursor: &str| (!cursor.is_empty()).then(|| query.at(cursor).link(PATH));
         // Often the key is the patient, who has a column already.
@@ -206,7 +207,8 @@ mod tests {
     #[test]
     fn only_roles_that_can_use_them_get_a_selection_and_filters_by_contents() {
         let html = |may_act| render(view(may_act).page(&listing(2, "c"), 0));
-        let (all, viewer) = (html(true), html(false));
+        let all = html(true);
+        let viewer = html(false);
         for text in ["Resend selected", "Download selected", "name=\"payload\""] {
             assert!(all.contains(text) && !viewer.contains(text), "{text}");
         }

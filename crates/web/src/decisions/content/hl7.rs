@@ -230,7 +230,8 @@ mod tests {
 
     #[test]
     fn a_long_field_is_folded_and_what_follows_it_is_shown() {
-        let (document, report) = ("é".repeat(600_000), "r".repeat(2 * VALUE_BYTES_MAX));
+        let document = "é".repeat(600_000);
+        let report = "r".repeat(2 * VALUE_BYTES_MAX);
         let text = format!("MSH|^~\\&\rOBX|||||^pdf^{document}^end|F\rNTE|||{report}");
         let message = Message::of(text.as_bytes()).unwrap();
         let long = field(&message, "OBX-5");

@@ -212,7 +212,8 @@ pub async fn takeover(case: &Case) -> Result<()> {
     let client = case.client_in_new_driver().await?;
     let mut frozen = client.consumer(&interfaces).await?;
     // Both handlers wait for the suite, so the freeze cannot fall between the library's check and a call.
-    let (returning, waiting) = (frozen.next().await?, frozen.next().await?);
+    let returning = frozen.next().await?;
+    let waiting = frozen.next().await?;
     client.driver.signal(Signal::STOP)?;
 
     let successor = case.client.consumer(&interfaces).await?;

@@ -75,7 +75,8 @@ pub async fn leader_kills(case: &Case) -> Result<()> {
     let mut traffic = Traffic::start(case).await?;
     let mut nodes = case.site.nodes.lock().await;
     for _ in 0..2 {
-        let (leader, before) = (nodes.leader().await, traffic.sent);
+        let leader = nodes.leader().await;
+        let before = traffic.sent;
         let mut sends = traffic.send(15);
         traffic.delivered(before + 1).await?;
         sends.extend(traffic.send(5));

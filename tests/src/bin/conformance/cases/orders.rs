@@ -11,7 +11,8 @@ use ordo_oracle::EventBody;
 /// An order becomes one message with each item once, however often its calls are repeated.
 pub async fn orders(case: &Case) -> Result<()> {
     let interface = case.declare("0", with_stages(&["work"])).await?;
-    let (driver, log) = (&case.client.driver, case.client.log());
+    let driver = &case.client.driver;
+    let log = case.client.log();
     let settings = WorkerSettings {
         stages: vec!["work".to_owned()],
         prefix: case.prefix.clone(),
@@ -44,7 +45,8 @@ pub async fn orders(case: &Case) -> Result<()> {
     late.refused(Reason::UnknownOrder)?;
 
     let order = new_order();
-    let (message_id, digest) = (order.order_id, order_digest(&items));
+    let message_id = order.order_id;
+    let digest = order_digest(&items);
     log.record(EventBody::Order {
         interface: interface.as_str().into(),
         message_id,
@@ -66,7 +68,8 @@ pub async fn orders(case: &Case) -> Result<()> {
             order: None,
             numbered: None,
         });
-        let (order, count) = (order.clone(), items.len() as u64);
+        let order = order.clone();
+        let count = items.len() as u64;
         let reply = driver.ok(Command::FinishOrder { order, count }).await?;
         let result = send_result(&reply)?;
         log.record(EventBody::Sent { call, result });

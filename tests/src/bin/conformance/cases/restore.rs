@@ -67,7 +67,8 @@ pub async fn restore(case: &Case) -> Result<()> {
 
 impl Drill<'_> {
     async fn run(&mut self) -> Result<()> {
-        let (case, journal) = (self.case, self.journal.clone());
+        let case = self.case;
+        let journal = self.journal.clone();
         let [running, restarted] = self.interfaces.clone();
         self.receiver(&running).await?;
         let receiver = self.receiver(&restarted).await?;
@@ -303,7 +304,8 @@ impl Journal {
 
     /// Stores a delivery unless it is a repeat. Sequences of different incarnations cannot be compared.
     fn store(&self, delivery: &Delivery) {
-        let (position, mut positions) = (delivery.position, self.positions.borrow_mut());
+        let position = delivery.position;
+        let mut positions = self.positions.borrow_mut();
         let is_repeat = positions.get(&delivery.interface).is_some_and(|last| {
             last.incarnation == position.incarnation && last.sequence >= position.sequence
         });

@@ -30,7 +30,8 @@ pub async fn watch(case: &Case) -> Result<()> {
 
 /// Reads the first events of the case's interfaces with the suite's own client.
 pub async fn first_events(case: &Case, count: usize) -> Result<Vec<Watched>> {
-    let (mut watch, mut events) = (case.site.cluster.watch(&case.prefix, "0"), Vec::new());
+    let mut watch = case.site.cluster.watch(&case.prefix, "0");
+    let mut events = Vec::new();
     for _ in 0..count {
         events.push(wait("progress", "an outcome", watch.next()).await??.into());
     }

@@ -19,7 +19,8 @@ pub async fn run(cluster: Cluster, bench: Bench) -> Result<Reply, Error> {
     let consumer = cluster.consumer().start().map_err(unsent)?;
     let producer = cluster.producer().start().map_err(unsent)?;
 
-    let (interfaces, left) = (bench.interfaces.clone(), Cell::new(bench.messages));
+    let interfaces = bench.interfaces.clone();
+    let left = Cell::new(bench.messages);
     let numbers: HashMap<_, _> = interfaces.iter().map(|it| (&**it, Cell::new(0))).collect();
     let (end, mut ended) = mpsc::channel(1);
     let handler = async |delivery: &Delivery| {

@@ -85,14 +85,17 @@ impl Handlers {
             builder = builder.extend_max(Duration::ZERO);
         }
         for stage in settings.stages {
-            let (handlers, name) = (self.clone(), name.to_owned());
+            let handlers = self.clone();
+            let name = name.to_owned();
             builder = builder.stage(stage, move |assignment| {
-                let (handlers, name) = (handlers.clone(), name.clone());
+                let handlers = handlers.clone();
+                let name = name.clone();
                 async move { handlers.work(&name, &assignment, settings.items).await }
             });
         }
         let mut worker = builder.start().map_err(unsent)?;
-        let (drainer, name) = (worker.drainer(), name.to_owned());
+        let drainer = worker.drainer();
+        let name = name.to_owned();
         let task = spawn_local(async move {
             if let Err(cause) = worker.ended().await {
                 let error = cause.into();
@@ -131,7 +134,8 @@ impl Handlers {
                     sequence: stored.sequence,
                 });
             }
-            let (handlers, name) = (self.clone(), name.to_owned());
+            let handlers = self.clone();
+            let name = name.to_owned();
             let subscription = consumer.subscribe(to);
             spawn_local(async move {
                 if let Err(cause) = handlers.consume(&name, subscription).await {

@@ -74,7 +74,8 @@ impl<'a> Ward<'a> {
                 .destination(destination)
                 .credits(1),
         );
-        let (ledger, inbox) = (Arc::clone(&self.ledger), Arc::clone(&self.inbox));
+        let ledger = Arc::clone(&self.ledger);
+        let inbox = Arc::clone(&self.inbox);
         self.receivers.spawn(async move {
             let mut position = 0;
             while let Some(Ok(delivery)) = subscription.next().await {
@@ -108,7 +109,8 @@ impl<'a> Ward<'a> {
         if let Some(worker) = self.worker.take() {
             worker.drain().await.unwrap();
         }
-        let (ledger, sets_keys) = (Arc::clone(&self.ledger), self.stage_sets_keys);
+        let ledger = Arc::clone(&self.ledger);
+        let sets_keys = self.stage_sets_keys;
         let worker = self
             .cluster
             .worker()

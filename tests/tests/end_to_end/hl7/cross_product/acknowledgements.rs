@@ -254,7 +254,8 @@ struct MannerCase {
 impl MannerCase {
     /// Opens the laboratory, and puts its orders on the interface before anybody delivers them.
     async fn new(manner: Manner, settings: Settings, number: usize, cluster: &Cluster) -> Self {
-        let (admin, interface) = (cluster.admin(), format!("OUT-{number:03}"));
+        let admin = cluster.admin();
+        let interface = format!("OUT-{number:03}");
         let created = admin.create_interface(&interface, staged(&[])).await;
         created.unwrap();
         let producer = cluster.producer().start().unwrap();
@@ -275,8 +276,9 @@ impl MannerCase {
     }
 
     fn section(&self) -> String {
-        let (interface, address, settings) =
-            (&self.interface, self.lab.address(), self.settings.text());
+        let interface = &self.interface;
+        let address = self.lab.address();
+        let settings = self.settings.text();
         format!("[[send]]\ninterface = \"{interface}\"\naddress = \"{address}\"\n{settings}")
     }
 
@@ -370,7 +372,8 @@ async fn acknowledge(under: impl Iterator<Item = Settings>) {
         "[outbound]\nack_ms = {}\nack_ms_max = {}\nsilence_ms = 200\npause_ms_min = 20\npause_ms_max = 200\n",
         ACK_MS.0, ACK_MS.1
     );
-    let (mut played, mut differ) = (0, Vec::new());
+    let mut played = 0;
+    let mut differ = Vec::new();
     // Settings run one after the other, so that only deliberate delays occur.
     for settings in under {
         let mut cases = Vec::new();

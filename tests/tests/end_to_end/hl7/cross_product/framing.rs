@@ -258,7 +258,9 @@ async fn every_framing_fault_in_every_place_pipelined_or_not() {
     let settings = "[[listen]]\naddress = \"127.0.0.1:0\"\ninterface = \"IN\"\n";
     let gateway = gateway(&nodes, settings).await.unwrap();
     let (_consumer, arrivals) = consume(&cluster, &["IN"]).unwrap();
-    let (mut played, mut passed, mut differ) = (0, Vec::new(), Vec::new());
+    let mut played = 0;
+    let mut passed = Vec::new();
+    let mut differ = Vec::new();
     for fault in FAULTS {
         for place in PLACES {
             for pipelined in [false, true] {

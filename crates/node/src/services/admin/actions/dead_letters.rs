@@ -98,7 +98,8 @@ impl Operator {
         request: v1::RedriveDeadLettersRequest,
         disclosure: &Disclosure,
     ) -> Result<v1::RedriveDeadLettersResponse, Failure> {
-        let (name, filter) = (&request.interface, request.filter);
+        let name = &request.interface;
+        let filter = request.filter;
         let search = disclosure.dead_letter_search(filter.as_ref())?;
         let (interface, selected) = self
             .idle(name, filter, (request.limit, true), found)
@@ -168,7 +169,8 @@ impl Operator {
     ) -> Result<v1::DiscardDeadLettersResponse, Failure> {
         let discarded: Convert<Discarded> =
             |interface, at, dead_letter| (at, dead_letter_to_proto(interface, at, dead_letter));
-        let (name, filter) = (&request.interface, request.filter);
+        let name = &request.interface;
+        let filter = request.filter;
         let search = disclosure.dead_letter_search(filter.as_ref())?;
         let (interface, mut selected) = self
             .idle(name, filter, (request.limit, false), discarded)

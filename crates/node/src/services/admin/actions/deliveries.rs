@@ -95,7 +95,8 @@ impl Operator {
         &self,
         request: v1::MarkReceivedRequest,
     ) -> Result<v1::MarkReceivedResponse, Failure> {
-        let (name, through) = (&request.interface, Sequence(request.through_sequence));
+        let name = &request.interface;
+        let through = Sequence(request.through_sequence);
         let (interface, destination) = self.reader.place(name, &request.destination).await?;
         self.require_level_3("marking messages as received").await?;
         let may_skip = move |there: &Interface, _: &LeaderView<'_>| {

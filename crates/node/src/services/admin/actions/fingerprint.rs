@@ -105,7 +105,8 @@ mod tests {
     #[test]
     fn only_a_call_that_repeats_the_order_has_no_difference() {
         let key = MessageKey::new(b"patient");
-        let (one, two) = (Digest([1; 16]), Digest([2; 16]));
+        let one = Digest([1; 16]);
+        let two = Digest([2; 16]);
         let fingerprint = of(
             &[7; 32],
             &[],

@@ -15,7 +15,8 @@ impl Operator {
         &self,
         request: v1::HoldDeliveryRequest,
     ) -> Result<v1::HoldDeliveryResponse, Failure> {
-        let (name, reason) = (&request.interface, hold_reason_of(request.reason)?);
+        let name = &request.interface;
+        let reason = hold_reason_of(request.reason)?;
         let (interface, destination) = self.reader.find(name, &request.destination).await?;
         let hold = HoldDelivery {
             interface,
@@ -33,7 +34,8 @@ impl Operator {
         &self,
         request: v1::EndDeliveryHoldRequest,
     ) -> Result<v1::EndDeliveryHoldResponse, Failure> {
-        let (name, turn) = (&request.interface, hold_turn_of(&request)?);
+        let name = &request.interface;
+        let turn = hold_turn_of(&request)?;
         let (interface, destination) = self.reader.find(name, &request.destination).await?;
         let reason = request.reason.clone().map(hold_reason_of).transpose()?;
         if reason.is_some() {

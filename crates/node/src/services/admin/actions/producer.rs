@@ -111,7 +111,8 @@ impl Producer {
     ) -> Result<v1::AddItemsResponse, Failure> {
         let order = order_of(&request.order_id)?;
         let view = self.interface_of(&request.interface).await?;
-        let (interface, bytes) = (view.id, request.encoded_len() as u64);
+        let interface = view.id;
+        let bytes = request.encoded_len() as u64;
         let bytes_max = view.config().payload_bytes_max;
         if bytes > 2 * u64::from(bytes_max) + REQUEST_BYTES {
             let text = format!(
@@ -242,7 +243,8 @@ impl Producer {
             Found::Open(there) => there,
             Found::Unknown => return Err(Failure::from(&Refusal::UnknownOrder(order))),
         };
-        let (given, items) = (request.items, there.items.len() as u64);
+        let given = request.items;
+        let items = there.items.len() as u64;
         if !self.reader.context.rules.is_whole(given, items) {
             let there = items;
             return Err(Failure::from(&Refusal::OrderItems { given, there }));

@@ -15,10 +15,8 @@ impl Operator {
         request: v1::ReleaseInterfacesRequest,
     ) -> Result<v1::ReleaseInterfacesResponse, Failure> {
         check_release(&request)?;
-        let (scope, dry_run) = (
-            Scope::seen_by(&self.caller, &request.prefix),
-            request.dry_run,
-        );
+        let scope = Scope::seen_by(&self.caller, &request.prefix);
+        let dry_run = request.dry_run;
         let look = move |view: LeaderView<'_>| {
             let mut batch = Batch::new(request.ingest, request.delivery);
             match request.name.as_str() {

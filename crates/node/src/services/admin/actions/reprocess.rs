@@ -42,7 +42,8 @@ impl Operator {
         request: v1::ReprocessMessagesRequest,
     ) -> Result<v1::ReprocessMessagesResponse, Failure> {
         self.require_level_5("reprocessing").await?;
-        let (name, count) = (&request.interface, request.destinations.len());
+        let name = &request.interface;
+        let count = request.destinations.len();
         if !(1..=DESTINATIONS_MAX).contains(&count) {
             let text =
                 format!("destinations has {count} names; 1 to {DESTINATIONS_MAX} are allowed");
@@ -202,7 +203,8 @@ impl Operator {
         id: InterfaceId,
         sequences: &[Sequence],
     ) -> Result<Vec<Vec<ResendMessage>>, Failure> {
-        let (mut blocks, mut total) = (Vec::new(), 0);
+        let mut blocks = Vec::new();
+        let mut total = 0;
         for some in sequences.chunks(MESSAGES_AT_ONCE) {
             let some = some.to_vec();
             let look = move |there: &Interface, _: &LeaderView<'_>| {
@@ -234,7 +236,8 @@ impl Operator {
                 Some((gone, _)) => Err(gone.sequence),
                 None => Ok(sized),
             };
-            let (mut block, mut bytes) = (Vec::new(), 0);
+            let mut block = Vec::new();
+            let mut bytes = 0;
             for (message, size) in self
                 .reader
                 .read_interface(name, true, look)

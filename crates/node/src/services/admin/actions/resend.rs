@@ -22,13 +22,15 @@ impl Operator {
         request: v1::ResendMessagesRequest,
     ) -> Result<v1::ResendMessagesResponse, Failure> {
         let (field, sequences) = named_sequences(&request)?;
-        let (from, through) = (sequences[0], sequences[sequences.len() - 1]);
+        let from = sequences[0];
+        let through = sequences[sequences.len() - 1];
         let name = destination_or_default(&request.destination);
         let (interface, destination) = self.reader.place(&request.interface, name).await?;
         let named = sequences.clone();
         let look = move |there: &Interface, _: &LeaderView<'_>| {
             let state = there.destination(destination).cloned().unwrap_or_default();
-            let (checkpoint, finished) = (state.checkpoint, there.finished_through());
+            let checkpoint = state.checkpoint;
+            let finished = there.finished_through();
             // Another destination may not be done with the last ones.
             let unfinished = named
                 .into_iter()

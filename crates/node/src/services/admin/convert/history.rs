@@ -123,7 +123,8 @@ pub(crate) fn history(
     };
     let mut from = after_last(&events, edited);
     for (number, after) in past.stage_times.iter().enumerate() {
-        let (at_ms, name) = (past.accepted_at + u64::from(*after), stage(number));
+        let at_ms = past.accepted_at + u64::from(*after);
+        let name = stage(number);
         from = from.max(after_last(&events, |it| {
             is_of_stage(it.kind()) && it.place == name && !name.is_empty()
         }));

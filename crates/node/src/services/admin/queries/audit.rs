@@ -66,7 +66,8 @@ impl Reader {
         let filters = [&request.actor, &request.action, &request.interface_prefix];
         let takes_all = caller.may(Role::Viewer, "") && filters.iter().all(|it| it.is_empty());
         let seen = Scope::seen_by(caller, "");
-        let (mut rows, mut examined) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut examined = 0;
         while !unread.is_empty() && rows.len() < limit && examined < LIST_MAX as usize {
             let count = if takes_all {
                 limit - rows.len()

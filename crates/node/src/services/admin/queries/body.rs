@@ -31,10 +31,8 @@ impl Reader {
         &self,
         request: &v1::ReadMessageRequest,
     ) -> Result<v1::ReadMessageResponse, Failure> {
-        let (name, sequence) = (
-            &request.interface,
-            sequence_of("sequence", request.sequence)?,
-        );
+        let name = &request.interface;
+        let sequence = sequence_of("sequence", request.sequence)?;
         let part = MessagePart::try_from(request.part).map_err(|_| {
             let text = format!("part is {}, which this node does not know", request.part);
             Failure::field("part", text)

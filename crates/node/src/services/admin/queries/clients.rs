@@ -66,7 +66,8 @@ impl Reader {
 
     /// The workers that may serve an interface in the scope.
     async fn workers(&self, scope: Scope) -> Option<Vec<WorkerState>> {
-        let (context, mut after) = (&self.context, SessionId(0));
+        let context = &self.context;
+        let mut after = SessionId(0);
         let workers = context.in_slices(Vec::new(), move |found, view, slice| {
             for worker in view.workers_after(after) {
                 after = worker.session;

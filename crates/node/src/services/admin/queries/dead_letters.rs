@@ -37,7 +37,8 @@ impl Reader {
             found.ok_or_else(|| Failure::from(&Refusal::UnknownDeadLetter(key)))?;
         let read = move |store: &StateStore| {
             let body = store.body(id, stored.body, stored.header_rows)?;
-            let (at, details) = ((id, key.sequence), stored.details.as_deref());
+            let at = (id, key.sequence);
+            let details = stored.details.as_deref();
             let rows = events_of(store, at, stored.redrive_of, details)?;
             Ok((stored, body, rows))
         };

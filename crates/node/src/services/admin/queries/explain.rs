@@ -89,7 +89,8 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
         ..Default::default()
     };
     response.sentences.extend(interface.quarantine_text());
-    let (head, now) = (interface.watermark.next(), view.cluster_time());
+    let head = interface.watermark.next();
+    let now = view.cluster_time();
     let mut tried = None;
     match interface.slot(head) {
         None if !interface.has_had_messages() => {
@@ -191,7 +192,8 @@ fn late_rejections(name: &str, destination: &Destination) -> Option<String> {
 
 /// Says why producers are refused, if there is too much in the interface.
 fn full(interface: &Interface) -> Option<String> {
-    let (window, backlog) = (interface.window(), interface.backlog());
+    let window = interface.window();
+    let backlog = interface.backlog();
     let config = &interface.config;
     if backlog >= config.backlog {
         Some(format!(
@@ -229,7 +231,8 @@ fn closed(interface: &Interface) -> Option<String> {
         return None;
     }
     let undelivered = interface.window() + interface.backlog();
-    let (dead_letters, orders) = (interface.dead_letters.len(), interface.orders.len());
+    let dead_letters = interface.dead_letters.len();
+    let orders = interface.orders.len();
     let left = [
         (undelivered, "undelivered message"),
         (dead_letters as u64, "dead letter"),
@@ -291,7 +294,8 @@ fn held_keys_sentence(interface: &Interface, view: &LeaderView<'_>) -> Option<St
 
 /// "2 orders were left open for too long, for an operator to finish or abandon: `ordo order list lab --expired`"
 fn expired_orders(interface: &Interface) -> Option<String> {
-    let (count, name) = (interface.expired_orders as u64, &interface.name);
+    let count = interface.expired_orders as u64;
+    let name = &interface.name;
     (count > 0).then(|| {
         format!(
             "{} left open for too long, for an operator to finish or abandon: `ordo order list {name} --expired`",
@@ -456,7 +460,8 @@ fn failed_text(interface: &Interface, message: &v1::Message, view: &LeaderView<'
 
 /// Says why the time for which failures are held does not end the hold, if that is not plain from the configuration.
 fn why_for_good(interface: &Interface) -> String {
-    let (failures, config) = (interface.failures_in_a_row + 1, &interface.config);
+    let failures = interface.failures_in_a_row + 1;
+    let config = &interface.config;
     if config.halt_after_failures > 0 && failures >= config.halt_after_failures {
         return format!(", since it is failure {failures} in a row");
     }
@@ -500,7 +505,8 @@ fn operator_hold(
         .operator_holds
         .iter()
         .map(|it| it.reason.as_str());
-    let (watermark, checkpoint) = (interface.watermark.0, destination.checkpoint.0);
+    let watermark = interface.watermark.0;
+    let checkpoint = destination.checkpoint.0;
     if interface.repair_hold(destination).is_some() {
         return Some(format!(
             "destination {} is held by an unfinished repair, which `ordo repair show` explains; {}",

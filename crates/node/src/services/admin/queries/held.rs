@@ -83,7 +83,8 @@ impl Reader {
 
     /// Counts the interfaces of a scope that have an operator hold.
     async fn count_operator_holds(&self, scope: &Scope) -> Result<u64, Failure> {
-        let (scope, mut after) = (scope.clone(), Arc::<str>::from(""));
+        let scope = scope.clone();
+        let mut after = Arc::<str>::from("");
         let counted = self.context.in_slices(0_u64, move |count, view, slice| {
             let from = Arc::clone(&after);
             for interface in scope.interfaces_after(view.state, &from) {
@@ -128,7 +129,8 @@ impl List {
     /// Looks at some interfaces, from a position on. Returns the next position, if there is anything left to look at.
     /// Allocates nothing for an interface in which nothing is held.
     fn look_at_some(&mut self, view: &LeaderView<'_>, mut from: Position) -> Option<Position> {
-        let (scope, first) = (self.scope.clone(), Arc::clone(&from.interface));
+        let scope = self.scope.clone();
+        let first = Arc::clone(&from.interface);
         let interfaces = scope.interfaces_from(view.state, &first);
         let enough = self.response.held.len() + LISTED_AT_ONCE;
         for (looked_at, interface) in interfaces.enumerate() {
@@ -387,7 +389,8 @@ mod tests {
         state: &TestState,
         request: v1::ListHeldRequest,
     ) -> v1::ListHeldResponse {
-        let (view, scope) = (state.view(), Scope::with_prefix(&request.prefix));
+        let view = state.view();
+        let scope = Scope::with_prefix(&request.prefix);
         let (mut list, from) = List::begin(request, scope, Scope::with_prefix(readable));
         let mut next = Some(from);
         while let Some(from) = next {
@@ -449,7 +452,8 @@ mod tests {
         assert_eq!((listed.as_slice(), all.more), (&expected[..], false));
         assert_eq!(all.held[2].expired_orders, 2);
         for limit in 1..=7 {
-            let (mut after, mut after_key) = (String::new(), Bytes::new());
+            let mut after = String::new();
+            let mut after_key = Bytes::new();
             let mut held = Vec::new();
             loop {
                 let next = page(
@@ -486,7 +490,8 @@ mod tests {
         let expected = [1, 4, 0, 1, 2, 3, 1].into_iter().chain(1..=100);
         let expected: Vec<u64> = expected.collect();
         for limit in [1, 2, 33, 50, 1_000] {
-            let (mut held, mut more) = (Vec::<v1::Held>::new(), true);
+            let mut held = Vec::<v1::Held>::new();
+            let mut more = true;
             while more {
                 let last = held.last().cloned().unwrap_or_default();
                 let request = v1::ListHeldRequest {

@@ -116,7 +116,8 @@ impl Reader {
             });
             stored.collect::<Result<Vec<_>, StoreError>>()
         };
-        let (mut messages, skips_forgotten) = (Vec::new(), purpose != Purpose::One);
+        let mut messages = Vec::new();
+        let skips_forgotten = purpose != Purpose::One;
         for (known, stored) in self.read_store(read).await? {
             match describe(&self.context, known, stored, purpose).await {
                 Ok(message) => messages.push(message),
@@ -258,7 +259,8 @@ struct Stored {
 
 impl Stored {
     fn read(store: &StateStore, known: &Known, purpose: Purpose) -> Result<Self, StoreError> {
-        let (interface, sequence) = (known.interface, Sequence(known.message.sequence));
+        let interface = known.interface;
+        let sequence = Sequence(known.message.sequence);
         let record = match known.slot {
             Some(_) => None,
             None => store.record(interface, sequence)?,
@@ -351,7 +353,8 @@ async fn describe(
         ..
     } = known;
     let sequence = Sequence(message.sequence);
-    let (rows, dead_letter) = (stored.events, stored.dead_letter.as_ref());
+    let rows = stored.events;
+    let dead_letter = stored.dead_letter.as_ref();
     let kept = known.slot.as_ref().map(Kept::Slot);
     if let Some(kept) = kept.or(stored.record.as_ref().map(Kept::Record)) {
         let recipients = known.recipients.iter().zip(&stored.replies);
@@ -386,7 +389,8 @@ async fn describe(
             (record.body_of(sequence), record.header_rows)
         }
     };
-    let (mut body, mut rows) = (body, header_rows);
+    let mut body = body;
+    let mut rows = header_rows;
     if let Some(dead_letter) = dead_letter {
         describe_dead_letter(&mut message, dead_letter, &config);
         (body, rows) = (dead_letter.body, dead_letter.header_rows);

@@ -55,7 +55,8 @@ impl Reader {
             }),
             ..v1::ListItemsResponse::default()
         };
-        let (mut listed, mut bytes) = (Vec::new(), 0);
+        let mut listed = Vec::new();
+        let mut bytes = 0;
         for (key, item) in there.in_order().into_iter().skip(after) {
             let size = item.payload_bytes as usize;
             if request.with_payloads && bytes > 0 && bytes + size > ITEMS_BYTES {

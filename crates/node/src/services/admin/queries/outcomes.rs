@@ -134,7 +134,8 @@ fn families(
     interface: InterfaceId,
     related: &[(Sequence, Sequence)],
 ) -> Result<BTreeMap<Sequence, Family>, StoreError> {
-    let (mut families, mut followed) = (BTreeMap::<Sequence, Family>::new(), 0);
+    let mut families = BTreeMap::<Sequence, Family>::new();
+    let mut followed = 0;
     for &(origin, sequence) in related {
         let family = families.entry(origin).or_default();
         let mut open = vec![(sequence, false), (origin, false)];
@@ -298,7 +299,8 @@ mod tests {
 
     /// The outcomes of one sequence of a family whose members are numbered from 1.
     fn of(sequence: u64, members: &[Member<'_>]) -> String {
-        let (mut family, mut standings) = (Family::default(), BTreeMap::new());
+        let mut family = Family::default();
+        let mut standings = BTreeMap::new();
         for (at, &(is_routed, statuses)) in (1..).map(Sequence).zip(members) {
             let statuses = statuses.iter().map(|&(name, it)| (name.to_owned(), it));
             let statuses = statuses.collect();

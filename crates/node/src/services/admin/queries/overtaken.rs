@@ -71,7 +71,8 @@ impl Reader {
             .await?;
         let limit = (LOOKED_AT / earliest.len()).max(LOOKED_AT_EACH);
         let find = move |store: &StateStore| {
-            let (mut sequences, mut before) = (Vec::new(), BTreeMap::new());
+            let mut sequences = Vec::new();
+            let mut before = BTreeMap::new();
             for (key, origin) in earliest {
                 let mut found = store.messages_with(
                     interface,

@@ -28,7 +28,8 @@ struct Counting {
 impl Reader {
     pub(crate) async fn pipeline(&self, name: &str) -> Result<v1::GetPipelineResponse, Failure> {
         self.confirm().await?;
-        let (context, wanted) = (&self.context, name.to_owned());
+        let context = &self.context;
+        let wanted = name.to_owned();
         let allowed = context.admission.dead_letter_cap.allowed();
         let standstills = context.overview.standstills.borrow().clone();
         let counted = context.in_slices(None::<Counting>, move |counting, view, slice| {

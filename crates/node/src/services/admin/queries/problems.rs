@@ -29,7 +29,8 @@ impl Reader {
         check_bytes("prefix", &request.prefix, NAME_BYTES_MAX)?;
         let only = ProblemId::of_request(&request.problem_id)?;
         let survey = self.survey().await?;
-        let (surveyed_at_ms, limit) = (survey.at_ms, page_of(request.limit));
+        let surveyed_at_ms = survey.at_ms;
+        let limit = page_of(request.limit);
         let group = move |_: &StateStore| {
             let rows = survey.rows.iter().filter(|row| scope.contains(&row.name));
             let rows: Vec<_> = rows.collect();
@@ -51,13 +52,15 @@ impl Reader {
         scope: Scope,
         request: v1::QueryInterfacesRequest,
     ) -> Result<v1::QueryInterfacesResponse, Failure> {
-        let (offset, limit) = (request.offset, page_of(request.limit));
+        let offset = request.offset;
+        let limit = page_of(request.limit);
         let query = Query::new(request)?;
         let survey = self.survey().await?;
         let select = move |_: &StateStore| {
             let rows = query.select(survey.rows.iter().filter(|row| scope.contains(&row.name)));
             let skipped = usize::try_from(offset).unwrap_or(usize::MAX);
-            let (mut page, mut listed) = (Vec::new(), Vec::new());
+            let mut page = Vec::new();
+            let mut listed = Vec::new();
             for row in rows.iter().skip(skipped).take(limit) {
                 let status = v1::InterfaceStatus {
                     problems: row.problem_count() as u32,
@@ -130,7 +133,8 @@ impl Reader {
         items: Vec<A>,
         convert: fn(A, &LeaderView<'_>) -> B,
     ) -> Result<Vec<B>, Failure> {
-        let (context, mut left) = (&self.context, items.into_iter());
+        let context = &self.context;
+        let mut left = items.into_iter();
         let converted = context.in_slices(Vec::new(), move |done, view, slice| {
             for item in left.by_ref() {
                 done.push(convert(item, view));
@@ -145,7 +149,8 @@ impl Reader {
 }
 
 fn locate(listed: Listed, view: &LeaderView<'_>) -> Located {
-    let (mut problem, id) = (listed.problem, listed.interface);
+    let mut problem = listed.problem;
+    let id = listed.interface;
     problem.can_be_repaired = match problem.kind() {
         v1::ProblemKind::RejectedLate => view.state.level() >= FeatureLevel::V6,
         v1::ProblemKind::DeadLetters => view.state.level() >= FeatureLevel::V7,

@@ -31,7 +31,8 @@ impl Batch {
         if command.changes(interface) {
             command.interfaces.push(interface.id);
         }
-        let (ingest, delivery) = (interface.is_ingest_held(), interface.is_delivery_held());
+        let ingest = interface.is_ingest_held();
+        let delivery = interface.is_delivery_held();
         let ahead = interface.destinations.iter().filter_map(Destination::ahead);
         counts.interfaces += 1;
         counts.ingest_released += u64::from(ingest && command.ingest);

@@ -13,7 +13,8 @@ pub(super) type Name = (String, u64, String, String);
 pub(super) fn parse(
     form: &[(String, String)],
 ) -> Result<(DeadLetterAction, BTreeSet<Name>), String> {
-    let (mut action, mut names) = (None, BTreeSet::new());
+    let mut action = None;
+    let mut names = BTreeSet::new();
     for (field, value) in form {
         match (field.as_str(), value.as_str()) {
             ("action", "redrive" | FROM_ORIGINAL) => action = Some(DeadLetterAction::Redrive),

@@ -211,7 +211,9 @@ impl Planner<'_> {
         let is_guarded = self.request.kind() == RepairKind::Reprocess
             && self.request.selection() != RepairSelection::Named;
         let decision = standings.iter().filter_map(Standing::decision).min();
-        let (mut copies, mut reasons, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+        let mut copies = Vec::new();
+        let mut reasons = Vec::new();
+        let mut warnings = Vec::new();
         for standing in standings
             .iter()
             .filter(|it| self.named.contains(it.target.number))

@@ -255,7 +255,8 @@ impl<'a> Standing<'a> {
     /// may have been sent and was not refused, or an earlier copy may have arrived before a repair withdrew it. A copy
     /// that was created during the current operator hold cannot have been sent.
     pub(super) fn may_have_been_sent(&self, copy: &WaitingCopy) -> bool {
-        let (state, sequence) = (&self.target.state, copy.at.sequence);
+        let state = &self.target.state;
+        let sequence = copy.at.sequence;
         let member = self.members().find(|it| it.message.sequence == sequence);
         let came_during_hold = member
             .zip(state.operator_hold())
@@ -501,7 +502,8 @@ impl<'a> Standing<'a> {
     }
 
     fn has_outcome(&self, selection: RepairSelection) -> bool {
-        let (state, sequence) = (&self.target.state, self.newest.message.sequence);
+        let state = &self.target.state;
+        let sequence = self.newest.message.sequence;
         let attempts = if sequence == state.checkpoint.next() {
             state.head_attempts()
         } else {

@@ -173,7 +173,8 @@ fn a_refusal_that_holds_a_destination_is_reported_as_such() {
     let mut config = InterfaceConfig::default();
     config.destinations[0].on_failure = OnFailure::Hold { ms: 60_000 };
     let mut state = state(config);
-    let (interface, destination) = (id(LAB), DestinationNumber(0));
+    let interface = id(LAB);
+    let destination = DestinationNumber(0);
     state.done(Command::Grant(Grant {
         interface,
         destination,

@@ -63,7 +63,8 @@ pub(crate) async fn account(
         walk.count().await?;
         response.interfaces_total = walk.total;
     }
-    let (mut sequences, mut size) = (0, ResponseSize::page());
+    let mut sequences = 0;
+    let mut size = ResponseSize::page();
     while walk.goes_on() && sequences < SEQUENCES_PER_CALL && !size.is_full() {
         let from = walk.next.clone();
         let parts = walk.slice(Vec::new(), visit).await?;
@@ -102,7 +103,8 @@ fn with_records(
     store: &StateStore,
     parts: Vec<(String, Part)>,
 ) -> Result<(Vec<v1::InterfaceAccount>, Gaps), StoreError> {
-    let (mut accounts, mut gaps) = (Vec::new(), Vec::new());
+    let mut accounts = Vec::new();
+    let mut gaps = Vec::new();
     for (interface, part) in parts {
         let id = part.interface;
         let part = part.with_records(store)?;

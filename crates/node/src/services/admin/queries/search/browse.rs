@@ -96,7 +96,8 @@ impl Browser {
         request: &v1::BrowseMessagesRequest,
         shown: &Scope,
     ) -> Result<v1::BrowseMessagesResponse, Failure> {
-        let (reader, criteria) = (&walk.reader.clone(), Criteria::of(request)?);
+        let reader = &walk.reader.clone();
+        let criteria = Criteria::of(request)?;
         let (direction, from) = read_cursor(&request.cursor, walk.only.as_deref())?;
         if walk.only.is_some() && !request.destination.is_empty() {
             reader
@@ -178,7 +179,8 @@ impl Browser {
         let merge = merge.end_at(reader, until).await?;
         add_progress(&merge, &mut response);
         if request.count {
-            let (criteria, listed) = (&merge.plan.criteria, response.messages.len() as u64);
+            let criteria = &merge.plan.criteria;
+            let listed = response.messages.len() as u64;
             let is_ordered = merge.streams.iter().all(|it| it.source.disorder_ms == 0);
             (response.matches, response.matches_exact) = if criteria.count() == 0 && is_ordered {
                 (response.messages_total, true)
@@ -240,7 +242,8 @@ async fn describe(
     for some in Vec::from_iter(by_stream).chunks(DESCRIBED_AT_ONCE) {
         let mut reads = Vec::new();
         for (at, sequences) in some {
-            let (id, sequences) = (merge.streams[*at].source.id, sequences.clone());
+            let id = merge.streams[*at].source.id;
+            let sequences = sequences.clone();
             reads.push(reader.listed_messages(id, sequences));
         }
         for ((at, _), read) in some.iter().zip(try_join_all(reads).await?) {

@@ -185,7 +185,9 @@ pub(crate) async fn list(
         let filter = scan.filter_for(interface, visit)?;
         scan.add(interface, filter, visit)
     };
-    let (mut dead_letters, mut rows, mut size) = (Vec::new(), 0, ResponseSize::page());
+    let mut dead_letters = Vec::new();
+    let mut rows = 0;
+    let mut size = ResponseSize::page();
     let mut last: Option<Position> = None;
     'call: while walk.goes_on() && rows < ROWS_PER_CALL {
         let scan = walk.slice(Scan::new(filter), visitor).await?;

@@ -73,7 +73,8 @@ impl Filter {
             );
             Failure::field("filter.cause", text)
         })?;
-        let (from_ms, before_ms) = (filter.failed_from_ms, filter.failed_before_ms);
+        let from_ms = filter.failed_from_ms;
+        let before_ms = filter.failed_before_ms;
         if before_ms != 0 && before_ms <= from_ms {
             let text = format!(
                 "filter.failed_before_ms is {before_ms}; it has to be greater than failed_from_ms, which is {from_ms}"
@@ -147,7 +148,8 @@ impl Filter {
     /// True if all dead letters of a group failed within its times, false if none did, and `None` if their rows must tell.
     pub(super) fn spans_group(&self, group: &DeadLetterGroup) -> Option<bool> {
         let times = self.failed_from_ms..self.failed_before_ms.unwrap_or(u64::MAX);
-        let (first, last) = (group.first_failed_at.0, group.last_failed_at.0);
+        let first = group.first_failed_at.0;
+        let last = group.last_failed_at.0;
         if times.contains(&first) && times.contains(&last) {
             return Some(true);
         }

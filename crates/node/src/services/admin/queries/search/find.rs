@@ -44,12 +44,17 @@ impl Reader {
         &self,
         request: v1::FindMessagesRequest,
     ) -> Result<v1::FindMessagesResponse, Failure> {
-        let (name, query) = (&request.interface, Query::of_find(&request)?);
-        let (limit, accepted) = (page_of(request.limit), query.accepted.clone());
+        let name = &request.interface;
+        let query = Query::of_find(&request)?;
+        let limit = page_of(request.limit);
+        let accepted = query.accepted.clone();
         let after = Sequence(request.after_sequence.min(u64::MAX - 1));
-        let (id, origin, from_ms) = (query.id, query.origin, accepted.start);
+        let id = query.id;
+        let origin = query.origin;
+        let from_ms = accepted.start;
         let look = move |there: &Interface, _: &LeaderView<'_>| {
-            let (finished, disorder_ms) = (there.finished_through(), there.time_disorder_ms());
+            let finished = there.finished_through();
+            let disorder_ms = there.time_disorder_ms();
             let from_ms = from_ms.saturating_sub(disorder_ms);
             let first_original = |mut range: Range<u64>| {
                 Ok::<_, Infallible>(range.find_map(|at| Some((at, time_of_slot(there, at)?))))
@@ -87,7 +92,8 @@ impl Reader {
         let query = Arc::new(query);
         self.add_outlived(name, &mut there, &query, after, limit + 1)
             .await?;
-        let (last, is_by_time) = (there.last, query.is_by_time());
+        let last = there.last;
+        let is_by_time = query.is_by_time();
         let disorder_ms = there.disorder_ms;
         let from_ms = from_ms.saturating_sub(disorder_ms);
         let find = move |store: &StateStore| {
@@ -209,7 +215,8 @@ impl Searched {
             }
             Ok(None)
         };
-        let (from, end) = (self.forgotten.max(after).next(), self.finished.next());
+        let from = self.forgotten.max(after).next();
+        let end = self.finished.next();
         let border = bisect(from.0..end.0, u64::MAX, first_original, |_, ms| {
             ms >= from_ms
         })?;
@@ -234,7 +241,8 @@ fn not_indexed(header: &v1::Header, interface: &str, config: &InterfaceConfig) -
         [] => "none".to_owned(),
         indexed => indexed.join(", "),
     };
-    let (name, interface) = (quoted(&header.name), quoted(interface));
+    let name = quoted(&header.name);
+    let interface = quoted(interface);
     let text =
         format!("header.name is {name}; indexed_headers of interface {interface}: {indexed}");
     Failure::field("header.name", text)

@@ -102,7 +102,9 @@ async fn by_terms(
     limit: usize,
     response: &mut v1::SearchMessagesResponse,
 ) -> Result<Vec<(Position, Match)>, Failure> {
-    let (mut found, mut lookups, mut rows) = (Vec::<(Position, Match)>::new(), 0, 0);
+    let mut found = Vec::<(Position, Match)>::new();
+    let mut lookups = 0;
+    let mut rows = 0;
     while walk.goes_on() && lookups < LOOKUPS_PER_CALL && rows < ROWS_PER_CALL {
         let slice = Slice {
             query: Arc::clone(query),
@@ -146,7 +148,8 @@ async fn by_terms(
 
 impl Slice {
     fn visit(&mut self, interface: &Interface, visit: &mut Visit) -> Option<Sequence> {
-        let (query, after) = (&self.query, visit.position.after);
+        let query = &self.query;
+        let after = visit.position.after;
         if interface.last_sequence < interface.first_sequence.max(after.next()) {
             return None;
         }
@@ -189,7 +192,9 @@ impl Slice {
     /// Adds what the store has, and returns the number of lookups. Each interface gets its first `wanted` matches, until
     /// that many are found in all.
     fn read(&mut self, store: &StateStore, wanted: usize) -> Result<usize, StoreError> {
-        let (mut lookups, mut matches, mut hashed) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let mut lookups = Vec::new();
+        let mut matches = Vec::new();
+        let mut hashed = BTreeMap::new();
         for probe in &self.probes {
             let terms = if probe.hours.is_empty() {
                 Vec::new()
@@ -310,7 +315,8 @@ async fn by_time(
         }
         None
     };
-    let (mut hits, mut searched) = (Vec::new(), 0);
+    let mut hits = Vec::new();
+    let mut searched = 0;
     while walk.goes_on() && searched < BY_TIME_PER_CALL / 2 {
         let positions = walk.slice(Vec::new(), with_messages).await?;
         searched += positions.len();

@@ -50,7 +50,8 @@ impl Query {
         check(request)?;
         let accepted = range_of(request.accepted_from_ms, request.accepted_before_ms);
         if request.text.is_empty() {
-            let (key, id) = (message_key_of(&request.key)?, id_of(&request.message_id)?);
+            let key = message_key_of(&request.key)?;
+            let id = id_of(&request.message_id)?;
             let header = request.header.clone().map(|it| (Some(it.name), it.value));
             return Ok(Self::new(id, key, header, accepted));
         }
@@ -66,7 +67,8 @@ impl Query {
 
     /// Reads a search in one interface.
     pub(super) fn of_find(request: &v1::FindMessagesRequest) -> Result<Self, Failure> {
-        let (id, key) = (id_of(&request.message_id)?, message_key_of(&request.key)?);
+        let id = id_of(&request.message_id)?;
+        let key = message_key_of(&request.key)?;
         let header = request.header.clone().map(|it| (Some(it.name), it.value));
         let origin = (request.origin > 0).then_some(Sequence(request.origin));
         check_one_of([

@@ -44,7 +44,10 @@ impl Candidates {
         filter: Filter,
         is_enough: impl Fn(usize, usize) -> bool,
     ) -> Self {
-        let (mut keys, mut examined, mut last, mut through) = (Vec::new(), 0, position.after, None);
+        let mut keys = Vec::new();
+        let mut examined = 0;
+        let mut last = position.after;
+        let mut through = None;
         let summaries = interface
             .dead_letters
             .iter_from(Sequence(last.0.saturating_add(1)));
@@ -90,7 +93,9 @@ impl Rows {
         wanted: usize,
         row: impl Fn(InterfaceId, DeadLetterKey) -> Result<Option<DeadLetter>, StoreError>,
     ) -> Result<Self, StoreError> {
-        let (mut count, mut found, mut rest) = (0, 0, None);
+        let mut count = 0;
+        let mut found = 0;
+        let mut rest = None;
         'all: for candidates in &mut all {
             for of_sequence in candidates.keys.chunk_by(|a, b| a.sequence == b.sequence) {
                 if found > wanted {
@@ -158,7 +163,8 @@ impl Scan {
         filter: Filter,
         visit: &mut Visit,
     ) -> Option<Sequence> {
-        let (position, left) = (visit.position.clone(), visit.work);
+        let position = visit.position.clone();
+        let left = visit.work;
         let work = |examined: usize, candidates: usize| examined + ROW_WORK * candidates;
         let is_enough = |examined, candidates| work(examined, candidates) >= left;
         let candidates = Candidates::collect(interface, position, filter, is_enough);

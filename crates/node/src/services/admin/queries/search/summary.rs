@@ -76,7 +76,8 @@ pub(crate) async fn summarize(
         continued: begun.map(|it| Arc::clone(&it.name)),
         ..Sums::default()
     };
-    let (mut rows, mut size) = (0, ResponseSize::page());
+    let mut rows = 0;
+    let mut size = ResponseSize::page();
     while walk.goes_on() && rows < ROWS_PER_CALL && !size.is_full() {
         let slice = Slice {
             scan: Scan::new(filter),
@@ -229,7 +230,8 @@ impl Sums {
     }
 
     fn add_rows(&mut self, candidates: Candidates, size: &mut ResponseSize) {
-        let (name, config) = (&candidates.position.name, &*candidates.config);
+        let name = &candidates.position.name;
+        let config = &*candidates.config;
         for (at, dead_letter) in candidates.found {
             let part = DeadLetterGroup {
                 id: DeadLetterGroupKey::of(at, &dead_letter).id(config),

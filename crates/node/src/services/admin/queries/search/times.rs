@@ -30,8 +30,10 @@ pub(super) fn bisect<E>(
     mut first_original: impl FnMut(Range<u64>) -> Result<Option<(u64, u64)>, E>,
     is_later: impl Fn(u64, u64) -> bool,
 ) -> Result<Border, E> {
-    let (mut low, mut high) = (sequences.start.max(1), sequences.end);
-    let (mut earliest_ms, mut copies_end) = (0, high.max(low));
+    let mut low = sequences.start.max(1);
+    let mut high = sequences.end;
+    let mut earliest_ms = 0;
+    let mut copies_end = high.max(low);
     while low < high {
         // The number with the most trailing zeros.
         let zeros = ((low - 1) ^ (high - 1)).ilog2();

@@ -126,7 +126,8 @@ impl Walk {
         let Some(from) = self.next.take() else {
             return Ok(state);
         };
-        let (scope, only) = (self.scope.clone(), self.only.clone());
+        let scope = self.scope.clone();
+        let only = self.only.clone();
         let look = move |view: LeaderView<'_>| {
             let interfaces = scope.interfaces_from(view.state, &from.name);
             let interfaces =
@@ -162,7 +163,8 @@ impl Walk {
 
     /// Counts the interfaces from the position on, which stays where it is.
     pub(super) async fn count(&mut self) -> Result<(), Failure> {
-        let (next, slices) = (self.next.clone(), self.slices);
+        let next = self.next.clone();
+        let slices = self.slices;
         let count: Visitor<u64> = |total, _, _| {
             *total += 1;
             None
@@ -185,7 +187,8 @@ impl Walk {
         else {
             return String::new();
         };
-        let (pass, total) = (u8::from(self.is_second_pass), self.total);
+        let pass = u8::from(self.is_second_pass);
+        let total = self.total;
         format!("{pass}.{total}.{passed}.{}.{name}", after.0)
     }
 }
@@ -198,7 +201,10 @@ fn read_cursor(cursor: &str) -> Option<(bool, u64, Position)> {
     let mut parts = cursor.splitn(5, '.');
     // No count or sequence is that high, and so none can overflow.
     let mut number = || parts.next()?.parse().ok().filter(|it: &u64| *it < 1 << 63);
-    let (pass, total, passed, after) = (number()?, number()?, number()?, Sequence(number()?));
+    let pass = number()?;
+    let total = number()?;
+    let passed = number()?;
+    let after = Sequence(number()?);
     let name = parts
         .next()
         .filter(|name| name.len() <= INTERFACE_NAME_BYTES_MAX)?

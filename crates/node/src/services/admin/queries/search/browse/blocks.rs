@@ -67,7 +67,8 @@ impl Blocks {
         if self.term != Some(term) || !self.read.contains(&at) {
             let window = direction.ordered(blocks.clone()).take(LIMITS.window);
             let read = direction.through(&blocks, window.last().unwrap_or(at));
-            let (after, count) = (Sequence(start_of(read.start) - 1), length(&read) as usize);
+            let after = Sequence(start_of(read.start) - 1);
+            let count = length(&read) as usize;
             let found = reading.store.messages_with(source.id, term, after, count)?;
             *work += LOOKUP_WORK + found.len();
             let is_found = |block: u64| found.binary_search(&Sequence(block * INDEX_BLOCK)).is_ok();

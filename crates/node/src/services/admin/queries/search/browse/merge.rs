@@ -86,7 +86,8 @@ type Steps = fn(&mut Merge, &StateStore) -> Result<bool, StoreError>;
 impl Merge {
     /// Takes what the state says of the interfaces, and finds the time range in each.
     pub(super) async fn begin(walk: &mut Walk, plan: Plan) -> Result<Self, Failure> {
-        let (plan, mut sources) = (Arc::new(plan), Vec::new());
+        let plan = Arc::new(plan);
+        let mut sources = Vec::new();
         while walk.next.is_some() {
             // The last one may continue in this slice.
             let slice = (Arc::clone(&plan), Vec::from_iter(sources.pop()));
@@ -205,8 +206,10 @@ impl Merge {
     }
 
     fn find_range(&mut self, store: &StateStore, at: usize) -> Result<(), Stop> {
-        let (plan, stream) = (&*self.plan, &mut self.streams[at]);
-        let (source, asked) = (&mut stream.source, &plan.criteria.accepted);
+        let plan = &*self.plan;
+        let stream = &mut self.streams[at];
+        let source = &mut stream.source;
+        let asked = &plan.criteria.accepted;
         let accepted = asked.start.saturating_sub(source.disorder_ms)
             ..asked.end.saturating_add(source.disorder_ms);
         let start = source.first_at(store, accepted.start)?;
@@ -229,7 +232,8 @@ impl Merge {
     }
 
     fn find_passed(&mut self, store: &StateStore, at: usize) -> Result<(), Stop> {
-        let (plan, stream) = (&*self.plan, &mut self.streams[at]);
+        let plan = &*self.plan;
+        let stream = &mut self.streams[at];
         let begun = stream.beyond(store, plan.from.as_ref(), plan.direction)?;
         let not_ended = stream.beyond(store, self.until.as_ref(), plan.direction.opposite())?;
         stream.passed = overlap(&begun, &not_ended);
@@ -237,10 +241,8 @@ impl Merge {
     }
 
     fn count_window(&mut self, store: &StateStore, at: usize) -> Result<(), Stop> {
-        let (reading, stream) = (
-            self.plan.reading(store, self.outcomes_indexed_after),
-            &mut self.streams[at],
-        );
+        let reading = self.plan.reading(store, self.outcomes_indexed_after);
+        let stream = &mut self.streams[at];
         let new = || Scan::new(Direction::Newer, stream.range.clone(), LIMITS.window);
         let scan = stream.counting.get_or_insert_with(new);
         if self.work > 0 && !scan.rest.is_empty() {
@@ -375,7 +377,9 @@ impl Stream {
         reading: Reading<'_>,
         work: &mut usize,
     ) -> Result<(Vec<Rank>, Option<Rank>), Stop> {
-        let (criteria, store, wanted) = (&plan.criteria, reading.store, plan.limit + 1);
+        let criteria = &plan.criteria;
+        let store = reading.store;
+        let wanted = plan.limit + 1;
         let scan = match &mut self.scan {
             Some(scan) => scan,
             None => {

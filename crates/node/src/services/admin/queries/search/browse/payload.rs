@@ -121,10 +121,8 @@ impl Pattern {
         let number = path.numbers[0] - usize::from(path.segment == "MSH");
         let segments = message.segments();
         let named = segments.filter(|segment| segment.name() == path.segment.as_bytes());
-        let (escape, subcomponent) = (
-            char::from(encoding.escape),
-            char::from(encoding.subcomponent),
-        );
+        let escape = char::from(encoding.escape);
+        let subcomponent = char::from(encoding.subcomponent);
         let fits = |text: &str| {
             self.fits(text) || text.contains(escape) && self.fits(&unescaped(text, escape, escapes))
         };
@@ -204,7 +202,8 @@ mod tests {
         OBR|1|||GLU\nOBR|2|||CBC^Cells \\T\\ more";
 
     fn pattern(field: &str, value: &str, exact: bool) -> Result<Pattern, Failure> {
-        let (field, value) = (field.to_owned(), value.to_owned());
+        let field = field.to_owned();
+        let value = value.to_owned();
         Pattern::of(&v1::PayloadFilter {
             field,
             value,

@@ -123,7 +123,8 @@ pub(super) fn read_cursor(
                 .ok()
                 .filter(|it: &u64| *it < u64::MAX - 1)
         };
-        let (time_ms, sequence) = (number()?, number()?);
+        let time_ms = number()?;
+        let sequence = number()?;
         let name = parts.next()?;
         let fits = only.is_none_or(|only| only == name && time_ms == 0);
         let place = Place {

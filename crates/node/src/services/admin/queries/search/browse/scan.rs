@@ -81,7 +81,8 @@ impl Scan {
         reading: Reading<'_>,
         wanted: usize,
     ) -> Result<Vec<u64>, Stop> {
-        let (criteria, direction) = (reading.criteria, self.direction);
+        let criteria = reading.criteria;
+        let direction = self.direction;
         let Some(first) = direction.first(&self.rest) else {
             return Ok(Vec::new());
         };
@@ -153,7 +154,8 @@ impl Scan {
         term: Option<IndexKey>,
         part: Range<u64>,
     ) -> Result<Window<Candidate>, StoreError> {
-        let (blocks, work) = (&mut self.blocks, &mut self.work);
+        let blocks = &mut self.blocks;
+        let work = &mut self.work;
         let run = if term.is_none() || self.is_term_common {
             blocks.first_run(source, reading, self.direction, part.clone(), work)?
         } else {
@@ -301,7 +303,8 @@ impl Scan {
         let are_far = length(&covered) / FAR_APART > sequences.len() as u64;
         self.work += sequences.len() * if are_far { LOOKUP_WORK } else { 1 };
         let sequences = Vec::from_iter(sequences.into_iter().map(Sequence));
-        let (there, mut candidates) = ((&*source.config, &source.destinations[..]), Vec::new());
+        let there = (&*source.config, &source.destinations[..]);
+        let mut candidates = Vec::new();
         for (sequence, record) in self
             .direction
             .ordered(store.records(source.id, &sequences)?.into_iter())

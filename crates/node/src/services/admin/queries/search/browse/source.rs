@@ -88,7 +88,8 @@ impl Source {
         criteria: &Criteria,
         visit: &mut Visit,
     ) -> Option<Self> {
-        let (from_ms, latest_ms) = (criteria.accepted.start, latest_ms(interface));
+        let from_ms = criteria.accepted.start;
+        let latest_ms = latest_ms(interface);
         if interface.last_sequence < interface.first_sequence || latest_ms < from_ms {
             return None;
         }
@@ -213,7 +214,8 @@ impl Source {
             Need::Slots(range, direction, wanted) => {
                 let range = overlap(&range, &unfinished);
                 let there = (&*interface.config, &interface.destinations[..]);
-                let (mut covered, mut found) = (0..0, BTreeMap::new());
+                let mut covered = 0..0;
+                let mut found = BTreeMap::new();
                 for sequence in direction
                     .ordered(range.clone())
                     .take(LIMITS.slots_at_once as usize)
@@ -306,7 +308,8 @@ impl Source {
         store: &StateStore,
         is_later: impl Fn(u64, u64) -> bool,
     ) -> Result<Border, Stop> {
-        let (sequences, latest_ms) = (self.sequences(), self.latest_ms);
+        let sequences = self.sequences();
+        let latest_ms = self.latest_ms;
         bisect(
             sequences,
             latest_ms,
@@ -320,7 +323,8 @@ impl Source {
         store: &StateStore,
         range: Range<u64>,
     ) -> Result<Option<(u64, u64)>, Stop> {
-        let (mut at, mut count) = (range.start, 1);
+        let mut at = range.start;
+        let mut count = 1;
         while at < range.end {
             match self
                 .originals
@@ -383,7 +387,8 @@ impl Source {
         if let Some(known) = self.outcomes_from {
             return Ok(known);
         }
-        let (mut low, mut high) = (self.recorded_from, self.unfinished_from.min(self.end));
+        let mut low = self.recorded_from;
+        let mut high = self.unfinished_from.min(self.end);
         // Mostly the first one is.
         let mut at = low;
         while low < high {

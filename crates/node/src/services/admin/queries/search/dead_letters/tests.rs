@@ -54,7 +54,8 @@ fn redrive(state: &mut TestState, sequence: u64) {
 
 /// Runs a search, and returns the number of questions that it takes.
 fn search(state: &TestState, selection: &mut Selection<u64>) -> usize {
-    let (mut next, mut questions) = (Some(Sequence::ZERO), 0);
+    let mut next = Some(Sequence::ZERO);
+    let mut questions = 0;
     while let Some(after) = next {
         let candidates = selection.candidates(lab(state), after);
         let rest = candidates.through;
