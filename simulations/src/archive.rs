@@ -60,7 +60,11 @@ impl Archive {
         if let Some(backup) = backups.unreadable.first() {
             notes.violation("archive_is_readable", &backup.error);
         }
-        let newest = backups.readable.last().filter(|_| is_pruned);
+        let newest = if is_pruned {
+            backups.readable.last()
+        } else {
+            None
+        };
         let pruned = newest.map_or(0, |it| it.snapshot.index);
         let is_excused = |index: u64| {
             index <= pruned || gaps.iter().any(|it| (it.first..=it.last).contains(&index))

@@ -477,7 +477,7 @@ impl Watch {
             for (stage, state) in &interface.stages {
                 let key = (interface.id, *stage);
                 let now = state.generation;
-                let before = node.pauses.get(&key).filter(|_| leads);
+                let before = if leads { node.pauses.get(&key) } else { None };
                 if let Some((before, tried)) = before
                     && *before != now
                     && !tried

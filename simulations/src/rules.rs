@@ -73,7 +73,11 @@ impl Rules for FaultyRules {
     }
 
     fn known(&self, sequence: Option<Sequence>) -> Option<Sequence> {
-        sequence.filter(|_| !has(Bug::DuplicateTakenAsNew))
+        if has(Bug::DuplicateTakenAsNew) {
+            None
+        } else {
+            sequence
+        }
     }
 
     fn same_payload(&self, known: Option<Digest>, given: Digest) -> bool {
@@ -197,7 +201,11 @@ impl Rules for FaultyRules {
     }
 
     fn known_item<'a>(&self, item: Option<&'a OrderItem>) -> Option<&'a OrderItem> {
-        item.filter(|_| !has(Bug::ItemCountedTwice))
+        if has(Bug::ItemCountedTwice) {
+            None
+        } else {
+            item
+        }
     }
 
     fn is_whole(&self, given: u64, there: u64) -> bool {

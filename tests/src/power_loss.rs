@@ -254,9 +254,11 @@ impl Power {
                     self.disk,
                 )?,
                 // A leader's own disk may be behind the entries that it has replicated and committed.
-                acknowledged: known
-                    .filter(|_| place != leader)
-                    .map(|node| node.matched_index),
+                acknowledged: if place != leader {
+                    known.map(|node| node.matched_index)
+                } else {
+                    None
+                },
             });
         }
         Ok(dead)

@@ -200,7 +200,11 @@ impl Traffic {
                 }
                 _ => continue,
             };
-            times.extend(sent.filter(|_| now >= mark).map(|sent| now - sent));
+            if let Some(sent) = sent
+                && now >= mark
+            {
+                times.push(now - sent);
+            }
         }
         accepted.sort_unstable();
         arrived.sort_unstable();

@@ -171,7 +171,9 @@ fn hint(error: &anyhow::Error, connection: Option<&Connection>) -> String {
         return String::new();
     };
     let skipped = connection.and_then(|it| it.skipped_context.as_ref());
-    if let Some(name) = skipped.filter(|_| refusal.is_about_credentials()) {
+    if let Some(name) = skipped
+        && refusal.is_about_credentials()
+    {
         return format!(
             "\n      the context {name} was not used, because --cluster has other addresses; add --context {name} to use \
              its credentials there"

@@ -138,7 +138,9 @@ impl Dialer {
 
     /// Resolves the name of a node now, since DNS may be down by the time that it leads.
     pub(crate) fn prefetch(&self, address: &str) {
-        if let Some(name) = name_in(address).filter(|_| self.custom.is_none()) {
+        if let Some(name) = name_in(address)
+            && self.custom.is_none()
+        {
             self.resolver.prefetch(&name);
         }
     }
@@ -261,7 +263,10 @@ fn is_local(address: &str, uri: &Uri) -> bool {
 
 /// The DNS name in an address, if it has one.
 fn name_in(address: &str) -> Option<String> {
-    let endpoint = endpoint(address).ok().filter(|_| !is_unix(address))?;
+    if is_unix(address) {
+        return None;
+    }
+    let endpoint = endpoint(address).ok()?;
     let host = host(endpoint.uri());
     host.parse::<IpAddr>().is_err().then(|| host.to_owned())
 }

@@ -166,7 +166,11 @@ impl LeaderFinder {
             last.text += &format!("; the leader cannot be reached: {cause}");
         }
         let lasting = self.handshakes.values().find(|refusal| is_lasting(refusal));
-        let any = self.handshakes.values().next().filter(|_| last.unsent);
+        let any = if last.unsent {
+            self.handshakes.values().next()
+        } else {
+            None
+        };
         self.refused_token
             .as_ref()
             .or(lasting)

@@ -104,7 +104,9 @@ impl IdIndex {
             let there = self.take(at, &id_of);
             self.put_with_capacity(at, &there, capacity);
         }
-        self.len += usize::from(self.tables[at].insert(hash, id, place));
+        if self.tables[at].insert(hash, id, place) {
+            self.len += 1;
+        }
     }
 
     /// Takes everything out of a table.
@@ -135,8 +137,10 @@ impl IdIndex {
     pub(crate) fn remove(&mut self, id: MessageId, place: u32) {
         let hash = hash(id);
         let at = self.table_of(hash);
-        if let Some(table) = self.tables.get_mut(at) {
-            self.len -= usize::from(table.remove(hash, id, place));
+        if let Some(table) = self.tables.get_mut(at)
+            && table.remove(hash, id, place)
+        {
+            self.len -= 1;
         }
     }
 
@@ -258,7 +262,9 @@ impl Table {
                 true
             }
             None => {
-                bucket.elsewhere += u32::from(self.elsewhere.insert((id, place)));
+                if self.elsewhere.insert((id, place)) {
+                    bucket.elsewhere += 1;
+                }
                 false
             }
         }
@@ -279,7 +285,9 @@ impl Table {
                 true
             }
             None => {
-                bucket.elsewhere -= u32::from(self.elsewhere.remove(&(id, place)));
+                if self.elsewhere.remove(&(id, place)) {
+                    bucket.elsewhere -= 1;
+                }
                 false
             }
         }

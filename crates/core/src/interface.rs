@@ -217,7 +217,11 @@ impl Interface {
         let newest = || self.slots.get(self.slots.len().wrapping_sub(1));
         let slot = self.slot(sequence).or_else(newest).map_or(0, read_slot);
         let is_named = sequence != Sequence::ZERO;
-        let destination = self.destinations.first().filter(|_| !is_named);
+        let destination = if is_named {
+            None
+        } else {
+            self.destinations.first()
+        };
         let checkpoint = destination.map_or(0, |destination| destination.checkpoint.0);
         let lengths = self.config.stages.len() ^ self.dead_letters.len();
         let is_quarantined = self.quarantine.is_some();
@@ -243,7 +247,11 @@ impl Interface {
             Command::Answer(command) => {
                 // One more that is finished takes the place of the oldest one.
                 let is_full = self.remembered.len() >= self.config.dedup_messages as usize;
-                let oldest = self.remembered.iter().next().filter(|_| is_full);
+                let oldest = if is_full {
+                    self.remembered.iter().next()
+                } else {
+                    None
+                };
                 let oldest = oldest.map_or(0, |(_, there)| ids(there.message_id));
                 slot(command.sequence) ^ oldest ^ session() ^ self.read_name()
             }
@@ -511,7 +519,11 @@ impl Interface {
             .destinations
             .iter()
             .all(|there| there.operator_hold().is_some());
-        let held = self.destinations.last().filter(|_| are_all_held);
+        let held = if are_all_held {
+            self.destinations.last()
+        } else {
+            None
+        };
         let shared_holds = held.map_or(&[][..], |there| &there.extension.operator_holds);
         let state_of = |name: &str| match self.config.destination_number(name) {
             Some(number) => {

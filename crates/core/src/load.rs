@@ -140,7 +140,9 @@ impl Loader {
                 self.unreceived(id, sequence, row)?
             }
             (Key::Variant(id, sequence), Row::Variant(row)) => {
-                self.state.totals.discarded += u64::from(row.retained_since.is_some());
+                if row.retained_since.is_some() {
+                    self.state.totals.discarded += 1;
+                }
                 self.get(id)?.rare.variants.insert(sequence, *row);
             }
             (Key::Quarantine(id), Row::Quarantine(row)) => {
@@ -158,7 +160,9 @@ impl Loader {
             }
             (Key::Order(id, order), Row::Order(row)) => {
                 let interface = self.get(id)?;
-                interface.rare.expired_orders += usize::from(row.expired_at.is_some());
+                if row.expired_at.is_some() {
+                    interface.rare.expired_orders += 1;
+                }
                 interface.rare.orders.insert(order, Order::new(row));
             }
             (Key::OrderItem(id, order, _), Row::OrderItem(key, item)) => {

@@ -469,8 +469,11 @@ impl Record {
     #[must_use]
     pub fn undelivered(&self, destination: DestinationNumber) -> Option<Undelivered> {
         let details = self.details.as_deref();
-        Undelivered::of(self.status, self.rejected, details, destination)
-            .filter(|_| self.destinations.contains(destination))
+        if self.destinations.contains(destination) {
+            Undelivered::of(self.status, self.rejected, details, destination)
+        } else {
+            None
+        }
     }
 
     /// The same for all destinations; an outcome may come several times.
@@ -623,7 +626,11 @@ impl EventRow {
     pub fn copy(&self) -> Option<Sequence> {
         use EventKind::{Corrected, Redriven, Reprocessed, Resent};
         let makes_copy = matches!(self.kind, Redriven | Resent | Reprocessed | Corrected);
-        related_sequence(self.copy, &self.reason).filter(|_| makes_copy)
+        if makes_copy {
+            related_sequence(self.copy, &self.reason)
+        } else {
+            None
+        }
     }
 }
 

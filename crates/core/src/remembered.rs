@@ -82,7 +82,9 @@ impl Remembered {
             self.from = sequence.0;
         }
         self.ring.push_back(finished);
-        self.counted += usize::from(finished.tag != DERIVED);
+        if finished.tag != DERIVED {
+            self.counted += 1;
+        }
     }
 
     /// Removes the oldest message.
@@ -90,7 +92,9 @@ impl Remembered {
         let finished = self.ring.pop_front()?;
         let sequence = self.from;
         self.from += 1;
-        self.counted -= usize::from(finished.tag != DERIVED);
+        if finished.tag != DERIVED {
+            self.counted -= 1;
+        }
         if self.ring.is_empty() {
             *self = Self::default();
         }

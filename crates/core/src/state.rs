@@ -74,15 +74,27 @@ pub struct HeldInterfaces {
 
 impl HeldInterfaces {
     pub(crate) fn add(&mut self, interface: &Interface) {
-        self.ingest += u64::from(interface.is_ingest_held());
-        self.delivery += u64::from(interface.is_delivery_held());
-        self.any += u64::from(interface.is_held());
+        if interface.is_ingest_held() {
+            self.ingest += 1;
+        }
+        if interface.is_delivery_held() {
+            self.delivery += 1;
+        }
+        if interface.is_held() {
+            self.any += 1;
+        }
     }
 
     pub(crate) fn remove(&mut self, interface: &Interface) {
-        self.ingest -= u64::from(interface.is_ingest_held());
-        self.delivery -= u64::from(interface.is_delivery_held());
-        self.any -= u64::from(interface.is_held());
+        if interface.is_ingest_held() {
+            self.ingest -= 1;
+        }
+        if interface.is_delivery_held() {
+            self.delivery -= 1;
+        }
+        if interface.is_held() {
+            self.any -= 1;
+        }
     }
 }
 

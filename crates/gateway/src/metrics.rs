@@ -454,7 +454,7 @@ impl LabelValues {
     fn of(&self, name: &str, added: impl FnOnce(&Arc<str>)) -> Arc<str> {
         let mut names = lock(&self.0);
         let is_full = names.len() >= INTERFACES_MAX;
-        let others = || names.get(OTHERS).filter(|_| is_full);
+        let others = || if is_full { names.get(OTHERS) } else { None };
         if let Some(value) = names.get(name).or_else(others) {
             return Arc::clone(value);
         }

@@ -53,7 +53,10 @@ impl Tls {
         });
         let listen = listen.collect();
         let send = config.send.iter().enumerate().map(|(i, send)| {
-            let tls = send.tls.as_ref().filter(|_| send.webhook.is_none())?;
+            if send.webhook.is_some() {
+                return None;
+            }
+            let tls = send.tls.as_ref()?;
             let settings = &tls.settings;
             let table = format!("send[{i}].tls");
             Some(Arc::new(TlsClient {

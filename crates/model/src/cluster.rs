@@ -248,7 +248,11 @@ impl Status {
         problems.extend(rivals::problems(&answers, &whole));
         let examine = |leader| voters::examine(leader, &answers, &mut nodes, &mut problems);
         let tolerance = confirmed.as_ref().map(examine);
-        let hidden = voters::unreachable_leader(&answers, &nodes).filter(|_| confirmed.is_none());
+        let hidden = if confirmed.is_none() {
+            voters::unreachable_leader(&answers, &nodes)
+        } else {
+            None
+        };
         // Of an older and a newer node that say the same, the one that names a kind counts.
         problems.sort_by(|a, b| a.text.cmp(&b.text).then(b.kind.cmp(&a.kind)));
         problems.dedup_by(|a, b| a.text == b.text);
@@ -639,10 +643,11 @@ impl Card for Status {
         let problems = (!self.problems.is_empty()).then(|| self.problems.join("\n"));
         let unreachable = self.nodes.iter().filter_map(|node| {
             let Some(why) = node.unreachable.as_deref().map(one_line) else {
-                return node
-                    .unhealthy
-                    .clone()
-                    .filter(|_| node.cause == Some(Cause::Behind));
+                return if node.cause == Some(Cause::Behind) {
+                    node.unhealthy.clone()
+                } else {
+                    None
+                };
             };
             let only_here = if node.reached_by_other_nodes {
                 " from this machine"

@@ -261,7 +261,9 @@ impl ControlPlan {
                 is_held_otherwise |= at.has_others;
                 destinations.extend(changes.then_some(at));
             }
-            held_otherwise += u64::from(is_held_otherwise);
+            if is_held_otherwise {
+                held_otherwise += 1;
+            }
             let (is_needed, refusal) = match control {
                 Control::Hold { .. } | Control::EndHold { .. } | Control::SetFirstSequence => {
                     (!destinations.is_empty(), None)

@@ -140,9 +140,11 @@ impl CountQuery {
                 break;
             }
         }
-        let end = Timestamp::from_millisecond(complete_from_ms as i64)
-            .ok()
-            .filter(|_| !total.complete);
+        let end = if total.complete {
+            None
+        } else {
+            Timestamp::from_millisecond(complete_from_ms as i64).ok()
+        };
         let note = end.map_or_else(String::new, |end| {
             let end = end.to_zoned_datetime(zone.clone());
             format!("Records before {} have expired (setting: keep_records), so earlier counts may be too low.", end.strftime(MINUTE_FORMAT))

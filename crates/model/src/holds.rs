@@ -87,7 +87,11 @@ impl HoldSelection {
         };
         loop {
             let page = admin.list_held(request.clone()).await?;
-            let last = page.held.last().filter(|_| page.more).cloned();
+            let last = if page.more {
+                page.held.last().cloned()
+            } else {
+                None
+            };
             for held in page.held {
                 if !self.selects(&holds.problem, &heads, &held) {
                 } else if holds.held.len() < limit {

@@ -26,10 +26,12 @@ impl Names {
         let mut errors = FileErrors::default();
         let file = listed::read(bytes, &mut errors);
         let is_name = |cell: &str| cell.contains(char::is_alphabetic);
-        for row in file.rows.iter().filter(|_| file.headings.is_empty()) {
-            if (1..row.width()).any(|at| is_name(row.cell(at))) {
-                let text = "the row has several texts; write one name in each row, or head their column `interface`";
-                errors.add(row.line, "", text);
+        if file.headings.is_empty() {
+            for row in &file.rows {
+                if (1..row.width()).any(|at| is_name(row.cell(at))) {
+                    let text = "the row has several texts; write one name in each row, or head their column `interface`";
+                    errors.add(row.line, "", text);
+                }
             }
         }
         let names = file.rows.iter().map(|it| it.cell(file.names).to_owned());

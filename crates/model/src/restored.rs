@@ -57,7 +57,9 @@ pub fn shorten_receivers_ahead(held: &mut Vec<proto::Held>, prefix: &str) -> Opt
             return true;
         };
         count += 1;
-        related += u64::from(!ahead.unrelated);
+        if !ahead.unrelated {
+            related += 1;
+        }
         count <= AHEAD_SHOWN_MAX
     });
     if count == 0 {

@@ -211,13 +211,17 @@ impl ResumePlan {
             let states = interface.destinations.into_iter();
             for state in states.filter(|it| destination.is_empty() || it.name == destination) {
                 is_known = true;
-                plan.operator_holds += u64::from(state.operator_hold.is_some());
+                if state.operator_hold.is_some() {
+                    plan.operator_holds += 1;
+                }
                 if state.behind.is_some() != selection.behind_holds {
                     if state.behind.is_some() {
                         plan.behind += 1;
                     }
                 } else if state.ahead.is_some() != selection.position_holds {
-                    plan.ahead += u64::from(state.ahead.is_some());
+                    if state.ahead.is_some() {
+                        plan.ahead += 1;
+                    }
                 } else if state.held || state.suspended_ms > 0 {
                     plan.deliveries.push(BlockedDelivery {
                         interface: interface.name.clone(),

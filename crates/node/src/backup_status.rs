@@ -197,9 +197,11 @@ impl BackupStatus {
     pub(crate) fn gap_to_check(&self) -> Option<u64> {
         let state = self.lock();
         let is_settled = !state.is_due(&self.config) && state.running_on(self.own).is_none();
-        state
-            .unchecked_gap
-            .filter(|_| is_settled && state.report.is_connected)
+        if is_settled && state.report.is_connected {
+            state.unchecked_gap
+        } else {
+            None
+        }
     }
 
     /// Notes that the repository has a backup after the gap that ends at `last_index`.

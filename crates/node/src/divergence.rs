@@ -106,7 +106,11 @@ impl Divergence {
     pub(crate) fn store(&self) -> Result<(), IdentityError> {
         let due = {
             let state = self.lock();
-            state.own.diverged_index.filter(|_| !state.is_stored)
+            if state.is_stored {
+                None
+            } else {
+                state.own.diverged_index
+            }
         };
         if let (Some(index), Some(cluster_id)) = (due, self.identity.cluster_id()) {
             let marker = Diverged {

@@ -115,9 +115,9 @@ impl<'a> Chain<'a> {
             flaws.extend(purposes.iter().filter_map(|it| purpose(certificate, *it)));
             if depth == 0 {
                 flaws.extend(may_not_sign(certificate));
-                flaws.extend(
-                    only_common_name(certificate).filter(|_| purposes.contains(&Purpose::Server)),
-                );
+                if purposes.contains(&Purpose::Server) {
+                    flaws.extend(only_common_name(certificate));
+                }
             }
             findings.extend(flaws.into_iter().map(|(flaw, text)| Finding {
                 flaw,
@@ -163,7 +163,9 @@ impl<'a> Chain<'a> {
             if !certificate.is_ca() {
                 flaws.extend(may_not_sign(certificate));
                 let may_serve = purpose(certificate, Purpose::Server).is_none();
-                flaws.extend(only_common_name(certificate).filter(|_| may_serve));
+                if may_serve {
+                    flaws.extend(only_common_name(certificate));
+                }
             }
             let texts = flaws.into_iter().map(|(_, text)| format!("it {text}"));
             texts.collect::<Vec<_>>()

@@ -88,9 +88,12 @@ impl Checked {
         // A partner whose certificate is pinned here probably pins ours.
         let is_pinned = protocol != Protocol::Grpc
             && (chain.is_self_signed() || !settings.fingerprints.is_empty());
-        let loud = doubts.iter().filter(|_| !is_pinned);
         let warning = |it: &Finding| refusal(settings, &it.text).text;
-        let mut warnings: Vec<_> = loud.map(warning).collect();
+        let mut warnings = if is_pinned {
+            Vec::new()
+        } else {
+            doubts.iter().map(warning).collect()
+        };
         let mut doubt = |flaw, text| {
             doubts.push(Finding {
                 flaw,
@@ -113,7 +116,11 @@ impl Checked {
         }
         // The CA of a partner's server says nothing about the certificates that this partner accepts.
         let is_own_ca = purpose == Purpose::Server || protocol == Protocol::Grpc;
-        let roots_of_own = material.roots.as_ref().filter(|_| is_own_ca);
+        let roots_of_own = if is_own_ca {
+            material.roots.as_ref()
+        } else {
+            None
+        };
         if !roots_of_own.is_some_and(|roots| is_trusted(&key.cert, roots, purpose)) {
             doubt(Flaw::Untrusted, untrusted(settings, &chain, now_ms));
         }

@@ -116,12 +116,15 @@ fn check_meaning(request: &Request) -> Result<(), Problem> {
     let unsupported = UNSUPPORTED
         .into_iter()
         .find(|name| request.headers().contains_key(*name));
-    match unsupported.filter(|_| !request.method().is_safe()) {
-        Some(name) => Err(Problem::invalid(
+    if let Some(name) = unsupported
+        && !request.method().is_safe()
+    {
+        Err(Problem::invalid(
             name,
             "this header is not supported; remove it",
-        )),
-        None => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

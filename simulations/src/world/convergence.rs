@@ -16,7 +16,10 @@ impl<C> World<'_, C> {
     /// The term of that leader, and the leader.
     pub(super) fn leadership(&self) -> Option<(u64, usize)> {
         let leaders = self.hosts.iter().enumerate().filter_map(|(at, host)| {
-            let context = host.running().filter(|_| !self.outside.contains(&at))?;
+            if self.outside.contains(&at) {
+                return None;
+            }
+            let context = host.running()?;
             let metrics = context.raft.metrics();
             let metrics = metrics.borrow_watched();
             metrics

@@ -225,7 +225,9 @@ pub(super) async fn compressed(at: Target, stop: CancellationToken) -> String {
         while heads < 2 {
             let next = tokio::time::timeout(PATIENCE, raw.next()).await.unwrap();
             let (kind, ..) = next.unwrap();
-            heads += u32::from(kind == HEADERS);
+            if kind == HEADERS {
+                heads += 1;
+            }
         }
         times += 1;
     }

@@ -86,7 +86,9 @@ pub(super) async fn continuations(at: Target, stop: CancellationToken) -> String
                 0 => frame(HEADERS, 0, 1, &more),
                 _ => frame(CONTINUATION, 0, 1, &more),
             };
-            ends += u32::from(raw.flood(bytes, 1_000, &stop).await.is_some());
+            if raw.flood(bytes, 1_000, &stop).await.is_some() {
+                ends += 1;
+            }
         }
         ends
     };

@@ -349,7 +349,10 @@ async fn reclaim(admin: &Admin, status: &Status, only: Option<u64>, output: Outp
             Err(error) => failed.push(format!("node {node_id}: {error:#}")),
         }
     }
-    if let Some(node_id) = only.filter(|_| done.is_empty() && failed.is_empty()) {
+    if let Some(node_id) = only
+        && done.is_empty()
+        && failed.is_empty()
+    {
         return Err(NotFound(format!("node {node_id} is not a member of this cluster")).into());
     }
     output.rows(&done, "no node has reclaimed disk space")?;

@@ -170,7 +170,9 @@ async fn consume(
         let sequence = delivery.sequence();
         let is_done = answer == Answer::Ack;
         let reported = receiver.report(&delivery, &answer);
-        done += u64::from(is_done);
+        if is_done {
+            done += 1;
+        }
         if let Err(error) = delivery.answer(answer.clone()) {
             // It comes again under the next grant.
             tracing::debug!(%error, "answer not given");

@@ -198,10 +198,13 @@ impl Exec {
         if !matches!(timeout(OUTPUT_GRACE, pipes.read()).await, Ok(Ok(()))) {
             pipes.read_buffered();
         }
-        let Some(status) = status.filter(|_| !pipes.is_too_large()) else {
-            return Verdict::Reject(format!(
-                "the program wrote more than {PAYLOAD_BYTES_MAX} bytes"
-            ));
+        let status = match status {
+            Some(status) if !pipes.is_too_large() => status,
+            _ => {
+                return Verdict::Reject(format!(
+                    "the program wrote more than {PAYLOAD_BYTES_MAX} bytes"
+                ));
+            }
         };
         let verdict = verdict(
             status,

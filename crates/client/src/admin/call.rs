@@ -177,7 +177,9 @@ impl Admin {
     ) -> Result<Bytes, Status> {
         let send = |call: &Call| call.send(channel.clone(), self.operator());
         let instance = self.operator.instance.as_deref();
-        if let Some((name, expected)) = instance.filter(|_| kind != Kind::ReadAnywhere) {
+        if let Some((name, expected)) = instance
+            && kind != Kind::ReadAnywhere
+        {
             let expected = Instance::parse(instance::FIELD, expected)?;
             let read = send(&Call::of(&GetInterfaceRequest { name: name.clone() })).await?;
             let interface = GetInterfaceResponse::from_frame(read)?.interface;

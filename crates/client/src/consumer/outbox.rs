@@ -160,7 +160,11 @@ impl Outbox {
 
     /// Time of the oldest unanswered heartbeat or, if the next one can't be sent, of the last.
     pub(super) fn silent_since(&self) -> Option<Instant> {
-        let unsent = self.heartbeat_sent_at.filter(|_| self.heartbeat_due);
+        let unsent = if self.heartbeat_due {
+            self.heartbeat_sent_at
+        } else {
+            None
+        };
         self.heartbeats.front().map(|oldest| oldest.at).or(unsent)
     }
 

@@ -261,7 +261,9 @@ pub(super) fn action_of(access: &Access, command: &ChangeAccess) -> (&'static st
                 detail += &format!(", keeps {}", grants_text(grants));
             }
             let evicts = access.token(identity).is_none() && access.tokens.len() >= TOKENS_MAX;
-            if let Some(evicted) = access.evictable(command.now).filter(|_| evicts) {
+            if let Some(evicted) = access.evictable(command.now)
+                && evicts
+            {
                 detail += &format!(", evicts {evicted}");
             }
             ("token-create", detail)

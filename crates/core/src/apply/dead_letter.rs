@@ -220,11 +220,8 @@ impl InterfaceContext<'_> {
                 slot.details_mut().lineage.clone_from(&edited.lineage);
             }
             // A redrive from the original has none.
-            if let Some((own, kept)) = slot
-                .details
-                .as_mut()
-                .zip(dead_letter.details)
-                .filter(|_| is_level_5)
+            if let Some((own, kept)) = slot.details.as_mut().zip(dead_letter.details)
+                && is_level_5
             {
                 own.defer_state = kept.defer_state;
             }

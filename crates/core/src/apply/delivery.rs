@@ -150,9 +150,12 @@ pub fn note_text(code: &str, text: &str) -> String {
 /// The code and the text in what [`note_text`] has written. `code` is empty in older rows, and from older nodes.
 #[must_use]
 pub fn split_note<'a>(code: &'a str, note: &'a str) -> (&'a str, &'a str) {
-    match note.strip_prefix(code).filter(|_| !code.is_empty()) {
-        Some(rest) => (code, rest.strip_prefix(": ").unwrap_or(rest)),
-        None => note.split_once(": ").unwrap_or((note, "")),
+    if let Some(rest) = note.strip_prefix(code)
+        && !code.is_empty()
+    {
+        (code, rest.strip_prefix(": ").unwrap_or(rest))
+    } else {
+        note.split_once(": ").unwrap_or((note, ""))
     }
 }
 

@@ -97,9 +97,12 @@ impl InterfaceContext<'_> {
             self.broken(UNFINISHED);
             return Screened::Blocks;
         };
-        let Some(key) = slot.key().filter(|_| slot.is_message_for(number)) else {
+        let Some(key) = slot.key() else {
             return Screened::Passes;
         };
+        if !slot.is_message_for(number) {
+            return Screened::Passes;
+        }
         let at = DeadLetterKey {
             sequence,
             destination: scope,

@@ -60,7 +60,9 @@ impl CommandContext<'_> {
                     .destination(number)
                     .change_details(|details| details.extension.vacant_since = now);
             }
-            if let Some(head) = command.lost.filter(|_| context.level >= FeatureLevel::V3) {
+            if let Some(head) = command.lost
+                && context.level >= FeatureLevel::V3
+            {
                 context.lose_consumer(number, head, &holder, command.excused);
             }
         }

@@ -138,7 +138,7 @@ impl InterfaceContext<'_> {
         if self.rules.parks(interface.parks(slot)) {
             self.park(sequence);
         } else if failed {
-            if let Some(key) = slot.key().filter(|_| hold_key).cloned() {
+            if hold_key && let Some(key) = slot.key().cloned() {
                 self.hold_key(None, key, sequence);
             }
         } else if hold_key && self.level >= FeatureLevel::V3 && interface.overtakes(slot) {
@@ -401,9 +401,12 @@ impl InterfaceContext<'_> {
     /// reports about that sequence are refused from now on.
     pub(super) fn leave(&mut self, sequence: Sequence) {
         let is_released = sequence <= self.interface.watermark;
-        let Some(slot) = self.interface.slot_mut(sequence).filter(|_| !is_released) else {
+        let Some(slot) = self.interface.slot_mut(sequence) else {
             return;
         };
+        if is_released {
+            return;
+        }
         let stage = slot.stage;
         let turn = slot.turn;
         slot.status = Status::Parked;

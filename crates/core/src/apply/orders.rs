@@ -201,7 +201,11 @@ impl InterfaceContext<'_> {
     /// The sequence that an order has, unless it is open again to be corrected or compared.
     fn finished_as(&self, id: MessageId) -> Option<Sequence> {
         let sequence = self.interface.newest_of(id);
-        sequence.filter(|_| !self.interface.orders.contains_key(&id))
+        if self.interface.orders.contains_key(&id) {
+            None
+        } else {
+            sequence
+        }
     }
 
     /// An order that can still be changed: by its producer while its time is not over, later only `by_hand`.

@@ -49,8 +49,11 @@ impl InterfaceContext<'_> {
         sequence: Sequence,
     ) {
         let mut branches = self.interface.branches().iter().copied();
-        let branch = branches.find(|branch| branch.incarnation == incarnation);
-        let branch = branch.filter(|_| !self.interface.has_forked(incarnation));
+        let branch = if self.interface.has_forked(incarnation) {
+            None
+        } else {
+            branches.find(|branch| branch.incarnation == incarnation)
+        };
         let counted = branch.map_or(Sequence::ZERO, |branch| {
             self.rules.old_position_counts(branch.watermark, sequence)
         });

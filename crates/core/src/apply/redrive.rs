@@ -56,10 +56,11 @@ impl CommandContext<'_> {
         for message in &command.messages {
             let interface = &*context.interface;
             let follows_held = |scope| {
-                let key = message
-                    .key
-                    .as_ref()
-                    .filter(|_| context.level >= FeatureLevel::V3);
+                let key = if context.level >= FeatureLevel::V3 {
+                    message.key.as_ref()
+                } else {
+                    None
+                };
                 key.is_some_and(|key| interface.follows_held(scope, key, message.body.origin()))
             };
             if follows_held(None) || follows_held(Some(command.destination)) {
@@ -254,10 +255,11 @@ impl InterfaceContext<'_> {
     ) -> Slot {
         let details = Details {
             resend_of: Some(message.sequence),
-            key: message
-                .key
-                .clone()
-                .filter(|_| self.level >= FeatureLevel::V3),
+            key: if self.level >= FeatureLevel::V3 {
+                message.key.clone()
+            } else {
+                None
+            },
             lineage: message.lineage.clone().map(|mut lineage| {
                 lineage.planned_as = Sequence::ZERO;
                 lineage

@@ -21,9 +21,12 @@ impl InterfaceContext<'_> {
             .interface
             .waiting_copy(at)
             .is_some_and(|it| it.place == WaitingPlace::Released);
-        let Some(number) = at.destination.filter(|_| is_released) else {
+        let Some(number) = at.destination else {
             return;
         };
+        if !is_released {
+            return;
+        }
         let now = self.clock.wall_time;
         let destination = self.destination(number);
         // If the message is the head and has counted attempts, `withdraw_delivery` records those. Otherwise, record one
@@ -130,17 +133,13 @@ impl InterfaceContext<'_> {
                 self.copied(at.sequence, kind, String::new(), next);
             }
             let held_key = self.key_held_with(at);
-            match at
-                .destination
-                .filter(|_| waiting.place == WaitingPlace::Released)
+            if let Some(number) = at.destination
+                && waiting.place == WaitingPlace::Released
             {
-                Some(number) => {
-                    self.withdraw_delivery(number, at.sequence, |details| &mut details.parked_for)
-                }
-                None => {
-                    self.leave(at.sequence);
-                    self.remove_dead_letter(at);
-                }
+                self.withdraw_delivery(number, at.sequence, |details| &mut details.parked_for)
+            } else {
+                self.leave(at.sequence);
+                self.remove_dead_letter(at);
             }
             if let Some(key) = held_key {
                 self.end_empty_hold(at.destination, key);
@@ -216,9 +215,8 @@ impl InterfaceContext<'_> {
             return;
         };
         let destination = self.destination(number);
-        if let Some(edited) = destination
-            .edited
-            .filter(|_| destination.checkpoint.next() == sequence)
+        if let Some(edited) = destination.edited
+            && destination.checkpoint.next() == sequence
         {
             slot.set_contents(edited);
             if self.level >= FeatureLevel::V7 {

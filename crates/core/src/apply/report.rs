@@ -177,7 +177,9 @@ impl InterfaceContext<'_> {
             return Err(Refusal::HeadersFull { count, bytes });
         }
         let mut chosen = destinations.iter().copied().collect::<DestinationSet>();
-        if let Some(named) = slot.only_for().filter(|_| !destinations.is_empty()) {
+        if let Some(named) = slot.only_for()
+            && !destinations.is_empty()
+        {
             chosen = chosen.intersection(named);
             if chosen == DestinationSet::NONE {
                 let turn = slot.turn;

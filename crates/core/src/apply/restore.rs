@@ -183,9 +183,12 @@ impl InterfaceContext<'_> {
     fn mark_forked(&mut self, incarnation: Incarnation) {
         let mut branches = self.interface.branches().iter();
         let place = branches.position(|it| it.incarnation == incarnation);
-        let Some(place) = place.filter(|_| !self.interface.has_forked(incarnation)) else {
+        let Some(place) = place else {
             return;
         };
+        if self.interface.has_forked(incarnation) {
+            return;
+        }
         self.change_restored(|restored| {
             restored.forked.push(incarnation);
             restored.branches[place].watermark = Sequence::ZERO;

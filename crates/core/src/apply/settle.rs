@@ -208,7 +208,10 @@ impl InterfaceContext<'_> {
     ) {
         let has_any = !reply.code.is_empty() || !reply.body.is_empty();
         let number = self.destination(number).number_at(sequence, number);
-        if let Some(number) = number.filter(|_| self.level >= FeatureLevel::V5 && has_any) {
+        if let Some(number) = number
+            && self.level >= FeatureLevel::V5
+            && has_any
+        {
             let row = ReplyRow {
                 kind,
                 code: reply.code,

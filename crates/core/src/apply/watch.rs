@@ -135,7 +135,11 @@ impl InterfaceContext<'_> {
         let head = self.interface.watermark.next();
         let slot = self.interface.slot(head)?;
         let is_failed = matches!(slot.status, Status::Failed(_));
-        let wait = self.interface.wait_of(slot).filter(|_| is_failed);
+        let wait = if is_failed {
+            self.interface.wait_of(slot)
+        } else {
+            None
+        };
         matches!(wait, Some(Wait::Operator | Wait::Until(_))).then_some(head)
     }
 

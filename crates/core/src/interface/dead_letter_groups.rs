@@ -77,7 +77,10 @@ impl DeadLetterGroupId {
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let is_valid = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let id = u64::from_str_radix(text, 16).ok().filter(|_| is_valid)?;
+        if !is_valid {
+            return None;
+        }
+        let id = u64::from_str_radix(text, 16).ok()?;
         Some(Self(id))
     }
 

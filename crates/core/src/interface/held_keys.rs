@@ -150,9 +150,12 @@ impl Interface {
     }
 
     pub(crate) fn unindex_parked(&mut self, at: DeadLetterKey, dead_letter: &DeadLetter) {
-        let Some(key) = dead_letter.key().filter(|_| dead_letter.parked) else {
+        let Some(key) = dead_letter.key() else {
             return;
         };
+        if !dead_letter.parked {
+            return;
+        }
         let Some(of_scope) = self.rare.parked.get_mut(&at.destination) else {
             return;
         };

@@ -71,7 +71,9 @@ impl Interface {
     pub(crate) fn remove_order(&mut self, order: MessageId) -> Option<Order> {
         let order = self.rare.orders.remove(&order)?;
         self.rare.order_bytes -= order.bytes;
-        self.rare.expired_orders -= usize::from(order.row.expired_at.is_some());
+        if order.row.expired_at.is_some() {
+            self.rare.expired_orders -= 1;
+        }
         Some(order)
     }
 }

@@ -23,7 +23,10 @@ pub(crate) struct Reentered<C> {
 impl<C: Copy> Reentered<C> {
     fn of(class: C, sequence: Sequence, slot: &Slot) -> Option<Self> {
         let origin = slot.origin();
-        let key = slot.key().filter(|_| origin != sequence)?.clone();
+        if origin == sequence {
+            return None;
+        }
+        let key = slot.key()?.clone();
         Some(Self {
             class,
             key,
@@ -61,7 +64,11 @@ impl Interface {
     ) -> Option<Reentered<DestinationNumber>> {
         let number = slot.redrive_of()?.destination?;
         let is_ahead = sequence > self.destination(number)?.reported_through();
-        Reentered::of(number, sequence, slot).filter(|_| is_ahead)
+        if is_ahead {
+            Reentered::of(number, sequence, slot)
+        } else {
+            None
+        }
     }
 
     /// Adds a message to the indexes in which it belongs.
@@ -146,9 +153,11 @@ impl Interface {
             .redelivered
             .range(Reentered::before(number, key, slot.origin()));
         any_or_too_many(earlier.map(|entry| {
-            let slot = self
-                .slot(entry.sequence)
-                .filter(|_| entry.sequence > sequence);
+            let slot = if entry.sequence > sequence {
+                self.slot(entry.sequence)
+            } else {
+                None
+            };
             slot.is_some_and(|slot| slot.is_message_for(number) || slot.status == Status::Pending)
         }))
     }
@@ -187,9 +196,12 @@ impl Interface {
     /// The last sequence that may be sent to a destination: the watermark, unless its messages are screened for keys.
     #[must_use]
     pub fn sendable_through(&self, number: DestinationNumber) -> Sequence {
-        match self.destination(number).filter(|_| self.screens(number)) {
-            Some(there) => there.extension.screened_through.max(there.checkpoint),
-            None => self.watermark,
+        if let Some(there) = self.destination(number)
+            && self.screens(number)
+        {
+            there.extension.screened_through.max(there.checkpoint)
+        } else {
+            self.watermark
         }
     }
 }

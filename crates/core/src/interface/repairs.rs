@@ -269,7 +269,11 @@ impl Interface {
         let slot = self
             .slot(at.sequence)
             .filter(|it| it.is_message_for(number))?;
-        let edited = destination.edited.filter(|_| at.sequence == head);
+        let edited = if at.sequence == head {
+            destination.edited
+        } else {
+            None
+        };
         (head..=self.watermark).contains(&at.sequence).then(|| {
             copy(
                 edited.map_or(slot.body, |it| it.body),

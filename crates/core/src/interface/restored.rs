@@ -132,7 +132,11 @@ impl Interface {
     /// True while a destination is held by the restore of a forked incarnation, or by a position of one.
     #[must_use]
     pub fn is_held_after_fork(&self, destination: &Destination) -> bool {
-        let ended = self.branches().last().filter(|_| self.is_delivery_held());
+        let ended = if self.is_delivery_held() {
+            self.branches().last()
+        } else {
+            None
+        };
         ended.is_some_and(|it| self.has_forked(it.incarnation))
             || destination
                 .ahead()

@@ -43,7 +43,10 @@ impl Slot {
     #[must_use]
     pub fn undelivered(&self, destination: DestinationNumber) -> Option<Undelivered> {
         let details = self.details.as_deref();
-        Undelivered::of(self.status, self.rejected, details, destination)
-            .filter(|_| self.destinations.contains(destination))
+        if self.destinations.contains(destination) {
+            Undelivered::of(self.status, self.rejected, details, destination)
+        } else {
+            None
+        }
     }
 }

@@ -109,7 +109,11 @@ impl Interface {
                 };
                 (holds(&self.config) && !holds(config)).then(|| there.checkpoint.next())
             });
-        let head = holds(&self.config).filter(|_| holds(config).is_none());
+        let head = if holds(config).is_none() {
+            holds(&self.config)
+        } else {
+            None
+        };
         head.into_iter().chain(refused).next()
     }
 
@@ -182,10 +186,10 @@ impl Interface {
         refused: Refused,
     ) -> Option<u64> {
         let halts = self.halts_under(config, number);
-        let config = config
-            .destinations
-            .get(usize::from(number.0))
-            .filter(|_| !halts)?;
+        if halts {
+            return None;
+        }
+        let config = config.destinations.get(usize::from(number.0))?;
         match config.on_failure.wait(refused.at_ms) {
             None => Some(refused.at_ms),
             Some(Wait::Until(until_ms)) => Some(until_ms),

@@ -84,10 +84,12 @@ impl Model {
                 next.denied.extend(denied.then_some(serial));
             }
             AccessChange::FirstAdmins { admins } => {
-                for (identity, hash) in admins.into_iter().filter(|_| !self.admins(now)[0]) {
-                    next.tokens
-                        .extend(hash.map(|hash| (identity.clone(), token(hash, None))));
-                    next.grants.insert((identity, ADMIN));
+                if !self.admins(now)[0] {
+                    for (identity, hash) in admins {
+                        next.tokens
+                            .extend(hash.map(|hash| (identity.clone(), token(hash, None))));
+                        next.grants.insert((identity, ADMIN));
+                    }
                 }
             }
             AccessChange::Recover {

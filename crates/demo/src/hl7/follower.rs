@@ -280,7 +280,9 @@ impl<'a> Follower<'a> {
             return Ok(());
         }
         self.reported += 1;
-        self.done += u64::from(is_first);
+        if is_first {
+            self.done += 1;
+        }
         self.screen.progress(self.done, self.total);
         self.interfaces[index].finish(sequence);
         if skipped.is_none() {

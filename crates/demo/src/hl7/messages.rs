@@ -121,7 +121,11 @@ impl Messages {
 
     fn generate(args: &Args) -> Self {
         let count = args.messages as usize;
-        let story = Story::among(count / INTERFACES.len()).filter(|_| !args.no_faults);
+        let story = if args.no_faults {
+            None
+        } else {
+            Story::among(count / INTERFACES.len())
+        };
         let mut generators: Vec<_> = INTERFACES
             .iter()
             .zip(args.seed..)

@@ -368,7 +368,9 @@ fn disorder(filed: &[String], evidence: &Evidence<'_>) -> u64 {
             Vec::new()
         };
         let furthest = furthest.entry(patient).or_default();
-        late += u64::from(*place < *furthest);
+        if *place < *furthest {
+            late += 1;
+        }
         *furthest = (*furthest).max(*place);
     }
     late

@@ -87,7 +87,9 @@ fn every_message_can_be_answered_in_the_mode_it_asks_for() {
     let mut enhanced = 0;
     for (name, bytes) in &messages {
         let msh = Msh::scan(bytes).unwrap();
-        enhanced += usize::from(AckMode::of(&msh) == AckMode::Always);
+        if AckMode::of(&msh) == AckMode::Always {
+            enhanced += 1;
+        }
         let ack = acknowledge(&msh, &Outcome::Accepted, Hl7Time::from_unix_ms(0), "1").unwrap();
         let read = ReceivedAck::read(&ack).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert!(read.answers(&msh), "{name}");

@@ -51,11 +51,12 @@ impl From<&Attention> for Check {
             Some(Severity::Critical) => CheckState::Critical,
         };
         let others = attention.problems.len().saturating_sub(1) as u64 + attention.problems_omitted;
-        let text = match attention
-            .problems
-            .first()
-            .filter(|_| state != CheckState::Ok)
-        {
+        let worst = if state == CheckState::Ok {
+            None
+        } else {
+            attention.problems.first()
+        };
+        let text = match worst {
             None => attention.summary(),
             Some(worst) if others == 0 => worst.sentence.clone(),
             Some(worst) => format!(

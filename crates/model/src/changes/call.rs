@@ -32,9 +32,12 @@ pub(super) async fn change(
             _ => None,
         })
         .collect();
-    let Some(updates) = updates.filter(|_| is_unknown && !dry_run) else {
+    let Some(updates) = updates else {
         return first;
     };
+    if !is_unknown || dry_run {
+        return first;
+    }
     let Ok(mut results) = call().await else {
         return first;
     };

@@ -50,11 +50,11 @@ pub(super) fn own_answers<'a>(
         let answer = answers
             .get(&member.public_address)
             .and_then(|it| it.as_ref().ok());
-        let own = match (answer.filter(|_| member.own.is_some()), &member.unreachable) {
-            (Some(answer), _) => Ok(answer),
+        let own = match (answer, &member.unreachable) {
+            (Some(answer), _) if member.own.is_some() => Ok(answer),
             _ if member.reached_by_other_nodes && !are_needed => return None,
-            (None, Some(why)) => Err(format!("is unreachable: {why}")),
-            (None, None) => Err(
+            (_, Some(why)) => Err(format!("is unreachable: {why}")),
+            (_, None) => Err(
                 "has been replaced: another node or data directory is at its address".to_owned(),
             ),
         };

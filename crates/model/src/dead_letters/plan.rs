@@ -188,8 +188,12 @@ impl Plan {
         while let Some(result) = results.next().await {
             progress(targets[outcome.interfaces.len()].dead_letters);
             outcome.total.add(result.effect);
-            outcome.failed += u64::from(!result.error.is_empty());
-            outcome.unknown += u64::from(result.unknown);
+            if !result.error.is_empty() {
+                outcome.failed += 1;
+            }
+            if result.unknown {
+                outcome.unknown += 1;
+            }
             outcome.interfaces.push(result);
         }
         let needed = outcome
@@ -317,15 +321,23 @@ impl Effect {
     /// Counts one redrive, which `overtaken_by_key` later messages of its key are delivered before.
     pub fn count_redrive(&mut self, in_place: bool, overtaken_by_key: u64) {
         self.changed += 1;
-        self.in_place += u64::from(in_place);
-        self.at_tail += u64::from(!in_place);
-        self.overtaken_by_key += u64::from(overtaken_by_key > 0);
+        if in_place {
+            self.in_place += 1;
+        }
+        if !in_place {
+            self.at_tail += 1;
+        }
+        if overtaken_by_key > 0 {
+            self.overtaken_by_key += 1;
+        }
     }
 
     /// Counts the discard of a dead letter at `turn`, which is 0 once its message is released.
     pub fn count_discard(&mut self, turn: u32) {
         self.changed += 1;
-        self.unblocks += u64::from(turn != 0);
+        if turn != 0 {
+            self.unblocks += 1;
+        }
     }
 
     /// A sentence for each effect on order, and for each reason why dead letters are left out. `messages` formats a

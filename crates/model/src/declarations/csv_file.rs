@@ -84,7 +84,9 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) -> Vec<String> {
     // The line after the previous row, if that is under the current header.
     let mut next_line = None;
     let mut is_apart = false;
-    while let Some((offset, row)) = rows.next().filter(|_| !reader.is_finished()) {
+    while let Some((offset, row)) = rows.next()
+        && !reader.is_finished()
+    {
         let line = line_at(offset);
         let header = later.as_ref().unwrap_or(&first);
         let end = rows.peek().map_or(body.len(), |(next, _)| *next);

@@ -66,7 +66,8 @@ fn column_of_names(headings: &[String]) -> Option<usize> {
             !is_about_sequences(&headings[*at])
         }
     });
-    columns.next().filter(|_| columns.next().is_none())
+    let first = columns.next()?;
+    columns.next().is_none().then_some(first)
 }
 
 /// Reads the rows, and reports those without a valid name to `errors`.

@@ -73,10 +73,11 @@ pub(super) fn read(text: &str, errors: &mut FileErrors) -> Table {
 fn row_count(line: &str) -> Option<usize> {
     let (number, words) = line.trim().trim_start_matches('(').split_once(" row")?;
     let end = words.trim_start_matches("(s)").trim_start_matches('s');
-    number
-        .parse()
-        .ok()
-        .filter(|_| [")", " affected)", " selected."].contains(&end))
+    if [")", " affected)", " selected."].contains(&end) {
+        number.parse().ok()
+    } else {
+        None
+    }
 }
 
 fn is_rule(line: &str) -> bool {
@@ -135,12 +136,12 @@ fn under_header(lines: &[&str], at: usize, errors: &mut FileErrors) -> Vec<Strin
                     .trim()
                     .strip_prefix('|')
                     .and_then(|it| it.strip_suffix('|'));
-                framed
-                    .filter(|_| has_frame)
-                    .unwrap_or(line)
-                    .split(separator)
-                    .map(str::to_owned)
-                    .collect()
+                let cells = if has_frame {
+                    framed.unwrap_or(line)
+                } else {
+                    line
+                };
+                cells.split(separator).map(str::to_owned).collect()
             }
             None if is_padded || columns == 1 => cut_at_gaps(line, rule),
             None => line.split(' ').map(str::to_owned).collect(),

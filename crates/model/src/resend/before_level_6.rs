@@ -99,7 +99,9 @@ async fn add_resends(
                 destination.already_delivered += 1;
             }
         }
-        response.messages += u64::from(sent.len() > before);
+        if sent.len() > before {
+            response.messages += 1;
+        }
     }
     Ok(())
 }

@@ -129,8 +129,11 @@ impl Caller {
 
     /// Counts the call against its identity's limits, for as long as the result is kept.
     pub(crate) fn begin(&self, connection: u64) -> Result<Option<CallPermit>, Failure> {
-        let identity = self.identity.as_ref();
-        let identity = identity.filter(|_| self.gate.mode != AccessMode::Off);
+        let identity = if self.gate.mode != AccessMode::Off {
+            self.identity.as_ref()
+        } else {
+            None
+        };
         match identity.map(|identity| self.gate.begin(identity, connection)) {
             Some(Err(failure)) => self.deny(|| failure).map(|()| None),
             permit => permit.transpose(),

@@ -162,7 +162,7 @@ impl<'a> Checker<'a> {
         self.uploader.reopen();
         let error = self.uploader.run(CHECK_WITHIN, write).await.err();
         let has_failed_before = std::mem::replace(&mut self.has_write_failed, error.is_some());
-        let error = error.filter(|_| has_failed_before);
+        let error = if has_failed_before { error } else { None };
         self.status
             .set_write_error(error.map(|it| it.text()).as_deref());
         !self.has_write_failed
@@ -243,18 +243,19 @@ impl<'a> Checker<'a> {
     /// Looks for the backup that another node's check has found, if it `looks`. Returns false if it is not there.
     async fn confirm(&mut self, looks: bool) -> bool {
         (self.known, self.repair) = (ordo_backup::Checker::default(), None);
-        let found = match self.status.checked_backup().filter(|_| looks) {
-            None => Ok(()),
-            Some(id) => {
-                let look = |writer: Writer| async move {
-                    if writer.directory().has_backup_since(&id).await? {
-                        Ok(())
-                    } else {
-                        Err(BackupError::OtherRepository(writer.directory().to_string()))
-                    }
-                };
-                self.uploader.run(CHECK_WITHIN, look).await
-            }
+        let found = if let Some(id) = self.status.checked_backup()
+            && looks
+        {
+            let look = |writer: Writer| async move {
+                if writer.directory().has_backup_since(&id).await? {
+                    Ok(())
+                } else {
+                    Err(BackupError::OtherRepository(writer.directory().to_string()))
+                }
+            };
+            self.uploader.run(CHECK_WITHIN, look).await
+        } else {
+            Ok(())
         };
         match found {
             Ok(()) => {

@@ -51,11 +51,11 @@ impl Uploader {
         Ok(Self {
             status,
             identity: Arc::clone(&context.identity),
-            lasting: context
-                .config
-                .lasting_backups()
-                .filter(|_| given.is_none())
-                .map(PathBuf::from),
+            lasting: if given.is_none() {
+                context.config.lasting_backups().map(PathBuf::from)
+            } else {
+                None
+            },
             given,
             writer: None,
             runtime,

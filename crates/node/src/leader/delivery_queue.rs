@@ -472,9 +472,11 @@ fn delivery(
             dead_letter,
         }
     };
-    let edited = destination
-        .edited
-        .filter(|_| sequence == destination.checkpoint.next());
+    let edited = if sequence == destination.checkpoint.next() {
+        destination.edited
+    } else {
+        None
+    };
     let contents = edited.unwrap_or_else(|| slot.contents());
     let resend_of = slot
         .details

@@ -466,7 +466,11 @@ impl Dispatcher {
         let reserved = self.reserved.iter().map(|(_, until)| *until);
         let more = !self.touched.is_empty() || !self.woken.is_empty();
         let more = (opens.is_none() && more).then_some(now.cluster);
-        let stages = self.stage_timers.next().filter(|_| opens.is_none());
+        let stages = if opens.is_none() {
+            self.stage_timers.next()
+        } else {
+            None
+        };
         let due = self.deadlines.next().into_iter().chain(delayed).chain(more);
         let due = due.chain(stages);
         (opens, due.chain(reserved).min())
@@ -612,7 +616,9 @@ impl Dispatcher {
             };
             let frame = std::mem::take(&mut worker.frame);
             worker.frame_before = frame.len();
-            if let Some(push) = worker.push.as_ref().filter(|_| !frame.is_empty()) {
+            if let Some(push) = worker.push.as_ref()
+                && !frame.is_empty()
+            {
                 // A stream that has ended reports that itself.
                 let _ = push.send(WorkPush::Assignments(frame));
             }

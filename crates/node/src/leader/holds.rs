@@ -83,7 +83,7 @@ impl Holds {
     pub(super) fn next(&self) -> Option<ClusterTime> {
         // While many are on their way, their results bring the next look.
         let is_full = self.proposed.len() >= PLACES_AT_ONCE;
-        self.ends.next().filter(|_| !is_full)
+        if is_full { None } else { self.ends.next() }
     }
 }
 
@@ -135,8 +135,11 @@ fn time_up(state: &State, (id, period): Place, now: ClusterTime) -> Vec<Command>
         }
         Period::Message => (None, overdue(interface, now)),
         Period::Delivery(number) => {
-            let there = interface.destination(number);
-            let there = there.filter(|_| !interface.dead_letters_full());
+            let there = if interface.dead_letters_full() {
+                None
+            } else {
+                interface.destination(number)
+            };
             let head = there.map(|there| (there.checkpoint.next(), there.turn));
             (Some(number), head.into_iter().collect())
         }

@@ -293,17 +293,16 @@ pub(super) fn due(
     let after = |at: ClusterTime| {
         now.instant + Duration::from_millis(at.0.saturating_sub(now.cluster.0).max(1))
     };
-    let by_cluster_time = by_cluster_time
-        .into_iter()
-        .chain(suspended)
-        .filter(|_| has_quorum)
-        .map(after);
-    let lapsed = (!has_quorum).then(|| now.instant + QUORUM_RECHECK);
-    work.into_iter()
-        .chain(deliveries)
-        .chain(by_cluster_time)
-        .chain(lapsed)
-        .min()
+    let next_check = if has_quorum {
+        by_cluster_time
+            .into_iter()
+            .chain(suspended)
+            .map(after)
+            .min()
+    } else {
+        Some(now.instant + QUORUM_RECHECK)
+    };
+    work.into_iter().chain(deliveries).chain(next_check).min()
 }
 
 /// The message of which an effect says that it is to be assigned.

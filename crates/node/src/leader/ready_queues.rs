@@ -156,7 +156,9 @@ impl ReadyQueues {
     /// Adds a ready message. Returns true if it may be assigned, and nothing of its interface could be before.
     pub(crate) fn push(&mut self, interface: &Interface, sequence: Sequence) -> bool {
         let queue = queue_of(&mut self.queues, interface);
-        self.count += usize::from(queue.ready.insert(sequence));
+        if queue.ready.insert(sequence) {
+            self.count += 1;
+        }
         queue.place.is_none()
             && assignable(interface, &self.name).includes(sequence)
             && queue.line_up(interface.id, &mut self.pools)
@@ -167,7 +169,9 @@ impl ReadyQueues {
     pub(crate) fn push_all(&mut self, interface: &Interface, sequences: Vec<Sequence>) -> bool {
         let queue = queue_of(&mut self.queues, interface);
         for sequence in sequences {
-            self.count += usize::from(queue.ready.insert(sequence));
+            if queue.ready.insert(sequence) {
+                self.count += 1;
+            }
         }
         assignable(interface, &self.name) == Assignable::All
             && queue.line_up(interface.id, &mut self.pools)

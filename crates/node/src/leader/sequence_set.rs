@@ -44,14 +44,18 @@ impl SequenceSet {
         };
         let is_new = *word & bit == 0;
         *word |= bit;
-        self.len += usize::from(is_new);
+        if is_new {
+            self.len += 1;
+        }
         is_new
     }
 
     pub(crate) fn remove(&mut self, sequence: Sequence) {
         let (number, bit) = place_of(sequence);
         if number == self.number {
-            self.len -= usize::from(self.lowest & bit != 0);
+            if self.lowest & bit != 0 {
+                self.len -= 1;
+            }
             self.lowest &= !bit;
             if self.lowest == 0
                 && let Some(next) = self.others.pop_first()
@@ -63,7 +67,9 @@ impl SequenceSet {
         let Entry::Occupied(mut word) = self.others.entry(number) else {
             return;
         };
-        self.len -= usize::from(*word.get() & bit != 0);
+        if *word.get() & bit != 0 {
+            self.len -= 1;
+        }
         *word.get_mut() &= !bit;
         if *word.get() == 0 {
             word.remove();

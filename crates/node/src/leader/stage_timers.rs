@@ -39,7 +39,11 @@ impl StageTimers {
 
     /// The time of the next look.
     pub(super) fn next(&self) -> Option<ClusterTime> {
-        self.due.next().filter(|_| !self.proposing)
+        if self.proposing {
+            None
+        } else {
+            self.due.next()
+        }
     }
 
     /// True if [`Self::wait`] would note something about a message.

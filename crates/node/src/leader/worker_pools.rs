@@ -61,14 +61,18 @@ impl WorkerPools {
                 ..WorkerPool::default()
             }
         });
-        self.workers += usize::from(pool.workers.insert(session));
+        if pool.workers.insert(session) {
+            self.workers += 1;
+        }
     }
 
     pub(crate) fn leave(&mut self, prefix: &Arc<str>, session: SessionId) {
         let Some(pool) = self.pools.get_mut(prefix) else {
             return;
         };
-        self.workers -= usize::from(pool.workers.remove(&session));
+        if pool.workers.remove(&session) {
+            self.workers -= 1;
+        }
         pool.free.remove(&session);
         if !pool.workers.is_empty() || prefix.is_empty() {
             return;

@@ -133,7 +133,8 @@ impl Held {
                 .iter()
                 .position(|it| *it == number)
         };
-        if let Some(running) = running.filter(|_| self.chain)
+        if let Some(running) = running
+            && self.chain
             && let Some(number) = config.stage_number(&running.name)
             && position(number) > self.running.and_then(position)
         {

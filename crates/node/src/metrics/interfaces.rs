@@ -168,7 +168,9 @@ impl Survey {
 
     fn look_at(&mut self, interface: &Interface, now: ClusterTime) {
         self.dead_letters += interface.dead_letters.len() as u64;
-        self.forwarding += u64::from(interface.forwarding);
+        if interface.forwarding {
+            self.forwarding += 1;
+        }
         let destinations = interface.destinations.iter();
         let holds = destinations.filter_map(|it| Some(it.operator_hold()?.since.0));
         self.oldest_hold_ms = holds.chain(self.oldest_hold_ms).min();
@@ -183,7 +185,9 @@ impl Survey {
             return;
         }
         for (count, (_, is_so)) in self.counts.iter_mut().zip(blocked.causes()) {
-            *count += u64::from(is_so);
+            if is_so {
+                *count += 1;
+            }
         }
         self.held_keys += interface.held_key_count() as u64;
         self.parked += interface.parked_total() as u64;

@@ -313,7 +313,10 @@ impl Examination<'_> {
         let waiting = self.interface.window();
         let is_blocking = waiting > 0 && !interface.is_work_stopped();
         let outages = interface.suspended_stages().filter_map(move |number| {
-            let outage = interface.outage(number).filter(|_| is_blocking)?;
+            if !is_blocking {
+                return None;
+            }
+            let outage = interface.outage(number)?;
             let since_ms = self.view.time_ms(outage.since);
             let finding = Finding::new(ProblemKind::StageSuspended, since_ms, waiting);
             Some(Finding {
@@ -570,7 +573,9 @@ impl Examination<'_> {
             let scope =
                 Some(group.place).filter(|it| matches!(it, DeadLetterPlace::Destination(_)));
             let hold = found[holds.clone()].iter_mut().find(|it| it.place == scope);
-            if let Some(hold) = hold.filter(|_| group.cause == FailCause::HeldKey) {
+            if let Some(hold) = hold
+                && group.cause == FailCause::HeldKey
+            {
                 hold.waiting += group.count;
                 continue;
             }

@@ -63,9 +63,15 @@ pub(crate) fn totals_of(rows: &[&Row]) -> v1::InterfaceTotals {
     let mut totals = v1::InterfaceTotals::default();
     for row in rows {
         totals.interfaces += 1;
-        totals.troubled += u64::from(row.severity() >= Severity::Warning);
-        totals.paused += u64::from(row.config.paused);
-        totals.draining += u64::from(row.config.draining);
+        if row.severity() >= Severity::Warning {
+            totals.troubled += 1;
+        }
+        if row.config.paused {
+            totals.paused += 1;
+        }
+        if row.config.draining {
+            totals.draining += 1;
+        }
         totals.unreleased += row.unreleased;
         totals.backlog += row.backlog;
         totals.dead_letters += row.dead_letters;

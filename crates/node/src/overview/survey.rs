@@ -117,8 +117,12 @@ impl Survey {
             let mut kinds_seen = 0_u64;
             for finding in &row.findings {
                 let index = finding.kind as usize - 1;
-                counts[index].problems += u64::from(seen.insert(finding.id, ()).is_none());
-                counts[index].interfaces += u64::from(kinds_seen & (1 << index) == 0);
+                if seen.insert(finding.id, ()).is_none() {
+                    counts[index].problems += 1;
+                }
+                if kinds_seen & (1 << index) == 0 {
+                    counts[index].interfaces += 1;
+                }
                 kinds_seen |= 1 << index;
             }
         }

@@ -89,9 +89,12 @@ impl Stretch {
 impl WallTimes {
     /// A recorded time by the present clock, in milliseconds since 1970. 0, which stands for none, stays.
     pub(crate) fn translate(&self, WallTime(at_ms): WallTime) -> u64 {
-        let Some((_, first_shift_ms)) = self.stretches.first().filter(|_| at_ms > 0) else {
+        let Some((_, first_shift_ms)) = self.stretches.first() else {
             return at_ms;
         };
+        if at_ms == 0 {
+            return at_ms;
+        }
         // Apply keeps a time that is slightly later than the leader's.
         let has = |it: &Stretch| (it.first_ms..=it.last_ms + CLOCK_TOLERANCE_MS).contains(&at_ms);
         let translated_ms = match self.stretches.iter().rfind(|(it, _)| has(it)) {

@@ -145,7 +145,7 @@ impl Recent {
 impl Stall {
     fn update(&mut self, position: u64, has_work: bool) {
         let has_moved = std::mem::replace(&mut self.position, position) != position;
-        let since = self.since.filter(|_| !has_moved);
+        let since = if has_moved { None } else { self.since };
         self.since = has_work.then(|| since.unwrap_or_else(Instant::now));
     }
 
@@ -368,7 +368,10 @@ impl Link {
 
     /// The node's recent account of itself.
     fn report(&self) -> Option<&ProbeResponse> {
-        let (_, report) = self.response.as_ref().filter(|_| self.responds())?;
+        if !self.responds() {
+            return None;
+        }
+        let (_, report) = self.response.as_ref()?;
         report.as_ref()
     }
 

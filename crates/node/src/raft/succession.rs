@@ -65,7 +65,9 @@ impl Succession {
     pub(crate) fn asked_by(&self, candidate: u64, last: Option<LogId>) {
         let is_silent = self.liveness.unled_for() >= self.lease();
         let leader = self.raft.server_metrics().borrow_watched().current_leader;
-        if let Some(leader) = leader.filter(|_| is_silent && !self.raft.is_leader())
+        if let Some(leader) = leader
+            && is_silent
+            && !self.raft.is_leader()
             && last < self.raft.data_metrics().borrow_watched().last_log
         {
             self.stand_after(leader, Duration::ZERO, Some(candidate));

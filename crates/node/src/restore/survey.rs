@@ -130,10 +130,13 @@ pub fn survey(directories: &[PathBuf]) -> Survey {
         ));
     }
     // Reversed, so that the first of equal ones wins.
-    let best = nodes()
-        .rev()
-        .max_by_key(|(_, node)| (node.distrust().is_none(), node.last));
-    let best = best.filter(|_| is_comparable);
+    let best = if is_comparable {
+        nodes()
+            .rev()
+            .max_by_key(|(_, node)| (node.distrust().is_none(), node.last))
+    } else {
+        None
+    };
     Survey {
         most_advanced: best.map(|(best, _)| best.directory.clone()),
         directories,

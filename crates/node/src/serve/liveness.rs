@@ -187,7 +187,11 @@ async fn give_way(context: &Context) {
     let mut throttle = LogThrottle::default();
     loop {
         let successor = lasting(context, || {
-            liveness.successor().filter(|_| context.rules.gives_way())
+            if context.rules.gives_way() {
+                liveness.successor()
+            } else {
+                None
+            }
         })
         .await;
         liveness.gives_way();

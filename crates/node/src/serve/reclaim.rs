@@ -226,7 +226,11 @@ impl Reclaimer {
             return Ok(());
         }
         let freed = self.compact(vec![everything()]).await?;
-        let futile_after = self.held_back.as_ref().filter(|_| freed < gain_min);
+        let futile_after = if freed < gain_min {
+            self.held_back.as_ref()
+        } else {
+            None
+        };
         self.held_back = Some(Attempt::ended(applied_index, futile_after));
         Ok(())
     }

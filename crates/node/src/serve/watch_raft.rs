@@ -26,9 +26,12 @@ pub(super) async fn watch_raft(
             peers
                 .candidacy
                 .update(&raft, members, &metrics.committed_membership_config);
-            peers
-                .batching
-                .set_voters(members.voter_ids().filter(|_| is_settled).collect());
+            let voters = if is_settled {
+                members.voter_ids().collect()
+            } else {
+                Default::default()
+            };
+            peers.batching.set_voters(voters);
             (metrics.current_leader, metrics.vote.leader_id.term)
         };
         if last != Some((leader, term)) {

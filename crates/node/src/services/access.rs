@@ -90,7 +90,9 @@ impl AccessControl {
                 let mut interfaces = scope.interfaces_from(view.state, &from);
                 for interface in interfaces.by_ref().take(MATCHED_AT_ONCE) {
                     counts.0 += 1;
-                    counts.1 += u64::from(has_part(interface, &grant));
+                    if has_part(interface, &grant) {
+                        counts.1 += 1;
+                    }
                 }
                 (counts, interfaces.next().map(|it| Arc::clone(&it.name)))
             };
@@ -250,13 +252,14 @@ impl AccessControl {
         let mut response = v1::ListGrantsResponse::default();
         if !request.identity.is_empty() {
             let identity = identity_of("identity", &request.identity)?;
-            let grants = access
-                .grants_of(&identity)
-                .filter(|_| identity > request.after_identity);
-            let grants = grants.into_iter().flat_map(|grants| grants.iter());
-            response.grants = grants
-                .map(|grant| grant_to_proto(&identity, grant))
-                .collect();
+            if identity > request.after_identity
+                && let Some(grants) = access.grants_of(&identity)
+            {
+                response.grants = grants
+                    .iter()
+                    .map(|grant| grant_to_proto(&identity, grant))
+                    .collect();
+            }
             return Ok(Response::new(response));
         }
         let limit = limit_of(request.limit);

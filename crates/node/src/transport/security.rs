@@ -66,9 +66,12 @@ impl Security {
         let paths = |it: &Settings| [it.certificate.clone(), it.key.clone(), it.ca.clone()];
         for acceptor in self.files.acceptors.values() {
             let is_shared = paths(acceptor.settings()) == paths(&self.config.tls.peer);
-            match peer_files.filter(|_| is_shared) {
-                Some(files) => acceptor.load(files),
-                None => acceptor.reload(),
+            if let Some(files) = peer_files
+                && is_shared
+            {
+                acceptor.load(files)
+            } else {
+                acceptor.reload()
             };
         }
         if let Some((connector, files)) = self.files.connector.as_ref().zip(peer_files) {

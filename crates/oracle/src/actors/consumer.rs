@@ -319,9 +319,12 @@ impl Server {
         let sequence = delivery.sequence();
         let is_rejected =
             delivery.message().is_some() && sequence.is_multiple_of(REJECTED_LATE_EVERY);
-        let Some(until) = self.plan.rejects_late_until.clone().filter(|_| is_rejected) else {
+        let Some(until) = self.plan.rejects_late_until.clone() else {
             return;
         };
+        if !is_rejected {
+            return;
+        }
         let note = proto::NoteDeliveryRequest {
             interface: self.interface.to_string(),
             destination: self.destination.to_string(),

@@ -214,9 +214,12 @@ async fn read_dead_letters(
                 redriven_as: dead_letter.redriven_as,
             });
         }
-        match page.dead_letters.last().filter(|_| page.more) {
-            Some(dead_letter) => after = dead_letter.sequence,
-            None => return Ok(()),
+        if let Some(dead_letter) = page.dead_letters.last()
+            && page.more
+        {
+            after = dead_letter.sequence;
+        } else {
+            return Ok(());
         }
     }
 }

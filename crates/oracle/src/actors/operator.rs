@@ -123,7 +123,9 @@ pub async fn operate(
             () = stop.cancelled() => return,
             acted = acting => acted,
         };
-        actions += u32::from(acted);
+        if acted {
+            actions += 1;
+        }
     }
 }
 

@@ -34,7 +34,9 @@ pub(super) async fn watch_again(
             let event = watch.next().await?;
             let interface = Name::from(event.interface.as_str());
             let event = WatchEvent::of(&event);
-            left -= u64::from(event.outcome().is_some());
+            if event.outcome().is_some() {
+                left -= 1;
+            }
             last.clone_from(&event.cursor);
             received.entry(interface).or_default().push(event);
         }

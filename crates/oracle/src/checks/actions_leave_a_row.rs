@@ -40,9 +40,12 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         // The dead letters that were redriven together share a row.
         let is_part = many.contains(&operate.at) && !redrives_many(&operate);
         let answered = operate.counted().filter(|answered| *answered < audit.at);
-        let Some(answered) = answered.filter(|_| !is_part && has_changed(operate)) else {
+        let Some(answered) = answered else {
             continue;
         };
+        if is_part || !has_changed(operate) {
+            continue;
+        }
         let (action, sequence) = row_of(operate);
         for sequence in with_and_without(sequence) {
             let left = rows.entry((action, sequence)).or_default();

@@ -56,7 +56,9 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                 .find(|it| matches!(it, EventKind::RejectedLate | EventKind::Dismissed));
             if last == Some(EventKind::RejectedLate) {
                 open += 1;
-                sent_again += u64::from(history.came_again(sequence));
+                if history.came_again(sequence) {
+                    sent_again += 1;
+                }
             }
         }
         let counted = status.late_rejections;

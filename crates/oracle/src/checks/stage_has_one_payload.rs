@@ -40,7 +40,9 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     for (sequence, turns) in turns {
         let mut returns = 0;
         for ((_, (at, first)), (_, (later_at, later))) in turns.iter().zip(turns.iter().skip(1)) {
-            returns += usize::from(first.0 > later.0);
+            if first.0 > later.0 {
+                returns += 1;
+            }
             ensure!(
                 returns == 0 || returns <= history.restarts_in_place(sequence),
                 [*at, *later_at],

@@ -46,7 +46,11 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             due.cursor
         );
     }
-    let left = all.next().filter(|_| !history.watched.is_empty());
+    let left = if history.watched.is_empty() {
+        None
+    } else {
+        all.next()
+    };
     ensure!(
         left.is_none(),
         [],

@@ -175,7 +175,7 @@ fn names_are_right(history: &InterfaceHistory<'_>, events: &[WatchEvent]) -> Res
         let is_its = history.origin(sequence).is_none_or(|there| there == origin);
         // What is sent once more may be so old that the interface has forgotten its id.
         let is_known = !history.may_be_forgotten(origin, last);
-        let sent_as = sent.get(&origin).filter(|_| is_known);
+        let sent_as = if is_known { sent.get(&origin) } else { None };
         ensure!(
             is_its && sent_as.is_none_or(|there| *there == id),
             [],

@@ -245,7 +245,9 @@ impl Interface {
                     let expected = (position.1 > restore.branch_point).then_some(position.1);
                     require(ahead == expected, Rule::ReceiversAheadAreHeld);
                 }
-                findings.receivers_ahead += u64::from(ahead.is_some());
+                if ahead.is_some() {
+                    findings.receivers_ahead += 1;
+                }
             }
             InterfaceEvent::ReleasingIngest => restore.ingest_held = false,
             InterfaceEvent::ReleasingDelivery => restore.delivery_held = false,
@@ -278,7 +280,9 @@ impl Interface {
         };
         let earlier = message.keys.insert(stage.clone(), (key, self.restores));
         let (earlier_key, restores) = earlier.unwrap_or((key, self.restores));
-        findings.keys_kept += u64::from(earlier_key == key && restores < self.restores);
+        if earlier_key == key && restores < self.restores {
+            findings.keys_kept += 1;
+        }
         self.require(
             earlier_key == key,
             Rule::EffectsHappenOnce,
@@ -306,7 +310,9 @@ impl Interface {
         let number = message.number;
         let was_stored = std::mem::replace(&mut message.is_stored, true);
         let had_arrived = std::mem::replace(&mut message.has_arrived, true);
-        findings.repeated += u64::from(had_arrived && !was_stored);
+        if had_arrived && !was_stored {
+            findings.repeated += 1;
+        }
         let numbers = self.numbers.entry(message.sender.clone()).or_default();
         let (highest, last) = std::mem::replace(numbers, (numbers.0.max(number), number));
         self.require(
@@ -351,7 +357,9 @@ impl Interface {
                 let keys = std::mem::take(&mut message.keys).into_values();
                 self.retired_keys.extend(keys.map(|(key, _)| key));
                 message.tail_sequence = (sequence <= last_sequence).then_some(sequence);
-                findings.lost += u64::from(sequence > last_sequence);
+                if sequence > last_sequence {
+                    findings.lost += 1;
+                }
             }
         }
         for (_, last) in self.numbers.values_mut() {

@@ -80,7 +80,10 @@ impl InterfaceHistory<'_> {
     pub fn keyed_deliveries(&self) -> BTreeMap<((&Name, Digest), u64), usize> {
         let messages = self.delivered.iter().filter_map(|delivered| {
             let is_message = matches!(delivered.content, Content::Message { .. });
-            let key = self.key(delivered.sequence).filter(|_| is_message)?;
+            if !is_message {
+                return None;
+            }
+            let key = self.key(delivered.sequence)?;
             let line = (delivered.destination, key);
             Some(((line, delivered.sequence), delivered.at))
         });

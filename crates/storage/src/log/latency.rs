@@ -44,9 +44,12 @@ impl Stopwatch {
     /// Ends a step of the writer. One that has not `synced` anything says nothing about the disk.
     pub fn stop(&self, synced: bool) {
         let mut times = lock(&self.times);
-        let Some(began) = times.current.take().filter(|_| synced) else {
+        let Some(began) = times.current.take() else {
             return;
         };
+        if !synced {
+            return;
+        }
         let took = began.elapsed();
         times.first_slow = (took >= SLOW).then(|| times.first_slow.unwrap_or(began));
         times.last = Some(began);

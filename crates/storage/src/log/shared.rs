@@ -269,9 +269,12 @@ impl State {
             .index
             .partition_point(|entry| entry.first_index <= index);
         let entry = self.index.get(at.saturating_sub(1));
-        let Some(entry) = entry.filter(|_| index < self.next_index) else {
+        let Some(entry) = entry else {
             return 0;
         };
+        if index >= self.next_index {
+            return 0;
+        }
         let start = entry.position;
         let end = self.written_end;
         let segments = self.segments.iter();

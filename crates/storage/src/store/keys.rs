@@ -332,9 +332,10 @@ pub fn decode(bytes: &[u8]) -> Result<Key, KeyError> {
         length: bytes.len(),
     };
     let mut rest = KeyReader(bytes);
-    decode_parts(&mut rest)
-        .filter(|_| rest.0.is_empty())
-        .ok_or(error)
+    match decode_parts(&mut rest) {
+        Some(key) if rest.0.is_empty() => Ok(key),
+        _ => Err(error),
+    }
 }
 
 fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {

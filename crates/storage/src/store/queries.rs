@@ -273,7 +273,9 @@ impl StateStore {
             let mut taken = Vec::new();
             let mut cursor = engine.cursor();
             cursor.seek(&first);
-            while let Some((key, value)) = cursor.item().filter(|_| taken.len() < limit) {
+            while let Some((key, value)) = cursor.item()
+                && taken.len() < limit
+            {
                 let (key, row) = self.decode(key, value)?;
                 let Some(row) = take(key, row) else {
                     break;

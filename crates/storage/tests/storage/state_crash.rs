@@ -195,7 +195,9 @@ async fn a_process_killed_at_any_moment_comes_back_as_a_replica_that_was_not() {
         );
         assert_same(&both.running, &both.script).await;
         replayed += both.script.index - both.applied_at_start;
-        begun_late += u64::from(both.applied_at_start > 0);
+        if both.applied_at_start > 0 {
+            begun_late += 1;
+        }
         // Leaving without `stop` is a crash that closes its files: half of the rounds end cleanly.
         match round % 2 {
             0 => both.running.stop().await,

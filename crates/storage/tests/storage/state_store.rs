@@ -521,7 +521,11 @@ async fn many_waiting_messages_are_handed_over_in_parts_to_the_end() {
         StateStore::open_with(Arc::new(MemoryState::default()), directory.path(), options).unwrap();
     let saved = Arc::new(Mutex::new(0));
     let count = Arc::clone(&saved);
-    let watch = move |step: Step, _| *count.lock().unwrap() += usize::from(step == Step::Save);
+    let watch = move |step: Step, _| {
+        if step == Step::Save {
+            *count.lock().unwrap() += 1;
+        }
+    };
     let options = MachineOptions {
         // Percent of 64 KiB: a part alone has more than those.
         first_saved_at: 2_000,

@@ -105,9 +105,12 @@ impl Chains {
             let config = there.config.stage(next.stage);
             let is_open = config.is_some_and(|it| it.chained) && there.outage(next.stage).is_none();
             let slot = there.slot(report.sequence);
-            let Some(slot) = slot.filter(|_| is_open && report.outcome.is_complete()) else {
+            let Some(slot) = slot else {
                 break;
             };
+            if !is_open || !report.outcome.is_complete() {
+                break;
+            }
             (report.stage, report.turn, report.outcome) = (next.stage, slot.turn, next.outcome);
             if apply(driver, Command::Report(report.clone()), Replica::Gathers) != Reply::Done {
                 break;

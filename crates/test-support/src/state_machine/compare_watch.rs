@@ -98,8 +98,12 @@ impl Account {
             "{reported:?} out of order"
         );
         ends.last = reported.event.sequence;
-        ends.delivered += u64::from(is_delivered);
-        ends.skipped += u64::from(!is_delivered);
+        if is_delivered {
+            ends.delivered += 1;
+        }
+        if !is_delivered {
+            ends.skipped += 1;
+        }
     }
 
     /// What was reported adds up to what each destination counts. One that goes takes its counters with it.

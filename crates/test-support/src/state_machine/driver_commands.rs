@@ -492,7 +492,11 @@ fn order(
             interface,
             order,
             ttl_ms: 40,
-            key: MessageKey::new(&[b'a' + id % 2]).filter(|_| by_hand),
+            key: if by_hand {
+                MessageKey::new(&[b'a' + id % 2])
+            } else {
+                None
+            },
             reopens: id.is_multiple_of(3),
         }),
         Part::Add(item, other) => {
@@ -634,7 +638,10 @@ fn dead_letter_key(there: &Interface, which: u16, off: bool) -> Option<DeadLette
 /// Sometimes names a turn of the message, if that is not released.
 fn dead_letter_turn(there: &Interface, key: DeadLetterKey, which: u16) -> Option<Turn> {
     let slot = there.slot(key.sequence);
-    let slot = slot.filter(|_| key.is_in_place(there.watermark))?;
+    if !key.is_in_place(there.watermark) {
+        return None;
+    }
+    let slot = slot?;
     let named = match which % 4 {
         0 => Named::Old,
         1 => Named::Current,

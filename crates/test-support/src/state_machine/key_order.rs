@@ -202,9 +202,12 @@ impl KeyOrder {
             let slot = before.slot(sequence).expect("it is not finished");
             let is_message =
                 slot.destinations.contains(number) && slot.status_for(number) == Status::Ready;
-            let Some(key) = slot.key().filter(|_| is_message) else {
+            let Some(key) = slot.key() else {
                 continue;
             };
+            if !is_message {
+                continue;
+            }
             let place = (
                 before.id,
                 before.destination_name(number).to_owned(),

@@ -58,11 +58,14 @@ impl Model {
             Command::DeleteInterface(c) => return self.delete(c),
             Command::Operate(c) => {
                 let reply = self.run(&c.command, follows, wall)?;
-                self.actions += u64::from(match &reply {
+                let leaves_row = match &reply {
                     Reply::OperatorHolds { destinations, .. } => !destinations.is_empty(),
                     Reply::Dismissed { dismissed, .. } => *dismissed > 0,
                     _ => true,
-                });
+                };
+                if leaves_row {
+                    self.actions += 1;
+                }
                 return Ok(reply);
             }
             Command::RecordAction(_) => {
@@ -644,7 +647,9 @@ impl InterfaceModel {
         let may_discard = c.discard && self.level >= FeatureLevel::V3;
         if may_discard && stay.contains(&false) && stages(&c.config) == stages(&self.config) {
             self.discard_for_removed(&stay, now)?;
-        } else if let Some(change) = change.filter(|_| undelivered > 0 || dead_letters > 0) {
+        } else if let Some(change) = change
+            && (undelivered > 0 || dead_letters > 0)
+        {
             return Err(Refusal::NotDrained {
                 change: change.to_owned(),
                 undelivered,

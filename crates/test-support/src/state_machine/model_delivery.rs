@@ -114,8 +114,11 @@ impl InterfaceModel {
 
     /// The time at which a refused head is given up; `None` if only an operator does that.
     pub fn refused_until(&self, config: &InterfaceConfig, number: usize, at: u64) -> Option<u64> {
-        held_until(config.destinations[number].on_failure, at)
-            .filter(|_| !self.halts(config, number))
+        if self.halts(config, number) {
+            None
+        } else {
+            held_until(config.destinations[number].on_failure, at)
+        }
     }
 
     /// A consumer has vanished, and may have got the head.
@@ -134,7 +137,9 @@ impl InterfaceModel {
         there.repeats += 1;
         there.tries.push((TryKind::Lost, wall, reason.clone()));
         there.reason.clone_from(&reason);
-        there.losses += u32::from(!c.excused);
+        if !c.excused {
+            there.losses += 1;
+        }
         if !c.excused && (1..=there.losses).contains(&self.config.destinations[number].max_losses) {
             let attempts = there.attempts;
             let failure = (FailCause::DeliveryLosses, &reason);
@@ -168,7 +173,9 @@ impl InterfaceModel {
         if reason.is_empty() {
             destination.reason = "no reason given".to_owned();
         }
-        destination.repeats += u32::from(kind == TryKind::Sent);
+        if kind == TryKind::Sent {
+            destination.repeats += 1;
+        }
         let said = destination.reason.clone();
         destination.tries.push((kind, wall, said));
         destination.turn += 1;

@@ -214,8 +214,12 @@ impl InterfaceModel {
             if to == End::Delivered {
                 self.destinations[destination].failures = 0;
             }
-            self.destinations[destination].delivered += u64::from(to == End::Delivered);
-            self.destinations[destination].skipped += u64::from(to == End::Skipped);
+            if to == End::Delivered {
+                self.destinations[destination].delivered += 1;
+            }
+            if to == End::Skipped {
+                self.destinations[destination].skipped += 1;
+            }
         }
         self.moved_on(destination, now);
     }

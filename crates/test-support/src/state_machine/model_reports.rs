@@ -259,7 +259,9 @@ impl InterfaceModel {
             return Ok(Reply::Done);
         }
         message.losses += 1;
-        message.timeouts += u32::from(c.timed_out);
+        if c.timed_out {
+            message.timeouts += 1;
+        }
         message.events.push(if c.timed_out {
             EventKind::TimedOut
         } else {
@@ -400,11 +402,14 @@ impl InterfaceModel {
         let suspended = self.stages.get(stage).is_some_and(|there| {
             there.generation == c.generation && there.outage.as_ref().is_some_and(due)
         });
-        let Some(turn) = turn.filter(|_| suspended && self.probe(stage).is_none()) else {
-            return Err(Refusal::Stale {
-                given: Turn(turn.unwrap_or(0)),
-                stage: c.stage.0,
-            });
+        let turn = match turn {
+            Some(turn) if suspended && self.probe(stage).is_none() => turn,
+            _ => {
+                return Err(Refusal::Stale {
+                    given: Turn(turn.unwrap_or(0)),
+                    stage: c.stage.0,
+                });
+            }
         };
         self.message_mut(c.sequence.0).turn += 1;
         let outage = self.stages[stage].outage.as_mut();

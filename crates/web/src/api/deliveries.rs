@@ -155,8 +155,11 @@ async fn resume_all(caller: Caller, body: ResumeDeliveries) -> BulkAnswer<Delive
 }
 
 fn unless_all_failed(mut outcome: ResumeOutcome) -> Result<ResumeOutcome, Problem> {
-    let is_unchanged = outcome.resumed + outcome.retried == 0;
-    match outcome.error.take().filter(|_| is_unchanged) {
+    let error = outcome.error.take();
+    if outcome.resumed + outcome.retried > 0 {
+        return Ok(outcome);
+    }
+    match error {
         None => Ok(outcome),
         Some(CallError::Refused(_)) => {
             let failures = outcome.failures.into_iter().map(|it| {

@@ -84,19 +84,23 @@ async fn list_holds(caller: Caller, Json(body): Json<ListHolds>) -> Answer<HoldP
         after_generation: after.generation,
     };
     let page = caller.admin().list_held(request).await?;
-    let next = page.held.last().filter(|_| page.more).map(|last| {
-        let key = (!last.key.is_empty()).then(|| ordo_format::values::key_text(&last.key));
-        HoldCursor {
-            interface: last.interface.clone(),
-            destination: if key.is_some() {
-                last.destination.clone()
-            } else {
-                String::new()
-            },
-            key,
-            generation: last.generation,
-        }
-    });
+    let next = if page.more {
+        page.held.last().map(|last| {
+            let key = (!last.key.is_empty()).then(|| ordo_format::values::key_text(&last.key));
+            HoldCursor {
+                interface: last.interface.clone(),
+                destination: if key.is_some() {
+                    last.destination.clone()
+                } else {
+                    String::new()
+                },
+                key,
+                generation: last.generation,
+            }
+        })
+    } else {
+        None
+    };
     Ok(Json(HoldPage {
         holds: values::list(page.held),
         next,

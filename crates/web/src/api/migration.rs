@@ -303,7 +303,11 @@ async fn control_all(caller: Caller, body: ControlInterfaces) -> BulkAnswer<Inte
 }
 
 fn unless_all_failed(mut outcome: ControlOutcome) -> Result<ControlOutcome, Problem> {
-    match outcome.error.take().filter(|_| outcome.changed == 0) {
+    let error = outcome.error.take();
+    if outcome.changed > 0 {
+        return Ok(outcome);
+    }
+    match error {
         None => Ok(outcome),
         Some(CallError::Refused(_)) => {
             let failures = outcome.failures.into_iter();

@@ -133,7 +133,11 @@ impl<'a> Frame<'a> {
             may_log_out: visitor.is_logged_in(),
             may_view,
             may_read: visitor.may_somewhere(Role::Reader),
-            navigation: NAVIGATION.iter().filter(|_| may_view).collect(),
+            navigation: if may_view {
+                NAVIGATION.iter().collect()
+            } else {
+                Vec::new()
+            },
         }
     }
 }

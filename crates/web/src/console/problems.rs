@@ -95,7 +95,11 @@ fn capitalized(text: &str) -> String {
 }
 
 fn buttons(problem: &Problem) -> Vec<Button> {
-    let only = problem.examples.first().filter(|_| problem.interfaces == 1);
+    let only = if problem.interfaces == 1 {
+        problem.examples.first()
+    } else {
+        None
+    };
     let interface = ("interface", only.map_or("", |only| &only.interface));
     let sequence = only.map(|only| only.sequence.to_string());
     let message = [interface, ("sequence", sequence.as_deref().unwrap_or(""))];
@@ -111,7 +115,11 @@ fn buttons(problem: &Problem) -> Vec<Button> {
     };
     let button = |label, path: &str, parameters: &[(&str, &str)]| {
         let changes = path.starts_with("/actions/");
-        let instance = only.filter(|_| changes).map_or("", |only| &only.instance);
+        let instance = if changes {
+            only.map_or("", |only| &only.instance)
+        } else {
+            ""
+        };
         Button {
             label,
             href: link(path, &[parameters, &[("instance", instance)]].concat()),

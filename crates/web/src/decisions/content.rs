@@ -140,7 +140,9 @@ fn indented(json: &str) -> String {
         }
         text.push(character);
         just_opened = matches!(character, '{' | '[');
-        depth += usize::from(just_opened);
+        if just_opened {
+            depth += 1;
+        }
         match character {
             '"' => in_string = true,
             ':' => text.push(' '),

@@ -182,11 +182,17 @@ fn unescaped(line: &str, charset: Option<Charset>) -> Result<Vec<u8>, String> {
             let byte = digit()
                 .zip(digit())
                 .map(|(high, low)| (high * 16 + low) as u8);
-            let byte = byte.filter(|_| characters.next() == Some(CLOSE));
+            let byte = if characters.next() == Some(CLOSE) {
+                byte
+            } else {
+                None
+            };
             bytes.push(byte.ok_or_else(|| {
                 format!("has {OPEN} without two hex digits and {CLOSE}; a byte is written as {OPEN}E9{CLOSE}")
             })?);
-        } else if let Some(charset) = charset.filter(|_| !character.is_ascii()) {
+        } else if let Some(charset) = charset
+            && !character.is_ascii()
+        {
             bytes.extend(charset.encode(character).ok_or_else(|| {
                 format!(
                     "has a character that the message's character set lacks, or that set is not declared; write \

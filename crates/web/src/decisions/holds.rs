@@ -169,7 +169,11 @@ fn group_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_js
 fn operator_hold_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_json::Value> {
     let row = |problem: &proto::Problem| {
         let mut examples = problem.examples.iter();
-        let only = problem.examples.first().filter(|_| problem.interfaces == 1);
+        let only = if problem.interfaces == 1 {
+            problem.examples.first()
+        } else {
+            None
+        };
         json!({
             "problem": problem.id,
             "destination": problem.destination,
@@ -203,7 +207,7 @@ fn page(
         list.more &= list.held.len() == listed;
         list.operator_held = 0;
     }
-    let last = list.held.last().filter(|_| list.more);
+    let last = if list.more { list.held.last() } else { None };
     let next = last.map(|held| json!({ "after": held.interface, "generation": held.generation }));
     let rows = list.held.into_iter().map(|held| {
         json!({

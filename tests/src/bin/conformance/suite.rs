@@ -106,7 +106,9 @@ async fn run_in_turn(jobs: Vec<&Job>) -> Result<usize> {
             None => Rc::new(Site::start("").await?),
         };
         let has_passed = job.run(Rc::clone(&site)).await;
-        passed += usize::from(has_passed);
+        if has_passed {
+            passed += 1;
+        }
         // A case that ends early may leave nodes killed or frozen.
         healthy = (has_passed && job.expected.is_none()).then_some(site);
     }
@@ -133,8 +135,10 @@ impl Job {
         let word = if passed { "ok" } else { "FAILED" };
         let seconds = started.elapsed().as_secs_f64();
         println!("{word:<7}{name:<22}{seconds:>5.1} s{note}");
-        for failure in failures.iter().filter(|_| !passed) {
-            println!("    {}", failure.to_string().replace('\n', "\n    "));
+        if !passed {
+            for failure in &failures {
+                println!("    {}", failure.to_string().replace('\n', "\n    "));
+            }
         }
         passed
     }

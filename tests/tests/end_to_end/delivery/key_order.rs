@@ -21,7 +21,9 @@ async fn receive(cluster: &Cluster, count: usize, refused: &[&str]) -> Vec<Strin
         let delivery = subscription.next().await.unwrap().unwrap();
         let text = String::from_utf8(delivery.payload().to_vec()).unwrap();
         last = delivery.sequence();
-        seen += usize::from(delivery.message().is_some());
+        if delivery.message().is_some() {
+            seen += 1;
+        }
         if refused.contains(&text.as_str()) {
             delivery.reject("unknown test").unwrap();
             continue;

@@ -105,7 +105,9 @@ async fn export(admin: &Admin, args: &Args, mut cursor: Option<AuditCursor>) -> 
         }
         let reached = AuditCursor::new(pages.incarnation, pages.after_number);
         cursor = Some(reached);
-        if let Some(path) = args.cursor_file.as_deref().filter(|_| saved != cursor) {
+        if let Some(path) = args.cursor_file.as_deref()
+            && saved != cursor
+        {
             StagedFile::create(path, true)?.commit(&reached.to_string())?;
             saved = cursor;
         }
@@ -146,7 +148,11 @@ fn check_continuity(cursor: u64, page: &ListAuditRowsResponse) -> Result<()> {
         )));
     }
     // Rows may also expire while the node reads the page.
-    let first = page.rows.first().filter(|_| !page.filtered);
+    let first = if page.filtered {
+        None
+    } else {
+        page.rows.first()
+    };
     let gone = first
         .map_or(0, |row| row.number.saturating_sub(1))
         .max(page.anchor_number);

@@ -73,7 +73,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
 }
 
 async fn recover(mut recovery: Recovery<'_>, args: &Args, watch: &Watch) -> Result<LossReport> {
-    if let Some(earlier) = recovery.earlier().filter(|_| !args.again) {
+    if let Some(earlier) = recovery.earlier()
+        && !args.again
+    {
         if args.target.supersede {
             note(&format!(
                 "this run sets no mark; if the earlier one did not either, run `ordo backup supersede --cluster-id {} \

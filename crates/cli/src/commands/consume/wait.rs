@@ -89,7 +89,9 @@ impl Waiter {
     }
 
     fn tell(&mut self, cause: Option<String>) {
-        if let Some(text) = cause.as_ref().filter(|_| cause != self.printed) {
+        if let Some(text) = cause.as_ref()
+            && cause != self.printed
+        {
             output::note(text);
         }
         self.printed = cause;

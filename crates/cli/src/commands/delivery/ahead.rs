@@ -118,7 +118,9 @@ async fn mark_all(
     let mut calls: FuturesUnordered<_> = waiting.by_ref().take(CALLS_MAX).collect();
     let mut result = Ok(());
     while let Some(marked) = calls.next().await {
-        counts.marked += u64::from(marked.is_ok());
+        if marked.is_ok() {
+            counts.marked += 1;
+        }
         result = result.and(marked);
         if result.is_ok() {
             calls.extend(waiting.next());

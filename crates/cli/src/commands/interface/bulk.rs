@@ -45,9 +45,11 @@ pub struct Selection {
 impl Selection {
     /// The name, if one interface is to be changed now.
     pub fn single(&self) -> Option<&str> {
-        self.name
-            .as_deref()
-            .filter(|_| !self.dry_run && !self.plan.is_given())
+        if !self.dry_run && !self.plan.is_given() {
+            self.name.as_deref()
+        } else {
+            None
+        }
     }
 
     pub fn is_many(&self) -> bool {

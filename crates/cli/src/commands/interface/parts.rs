@@ -69,7 +69,13 @@ pub fn configure<T: Part>(list: &mut Vec<T>, specs: &[Spec<T>]) -> Result<(), Us
             )));
         }
     }
-    let place = |spec: &Spec<T>| position(list, &spec.name).filter(|_| !spec.settings.is_empty());
+    let place = |spec: &Spec<T>| {
+        if spec.settings.is_empty() {
+            None
+        } else {
+            position(list, &spec.name)
+        }
+    };
     match specs.iter().map(place).collect::<Option<Vec<_>>>() {
         Some(places) => {
             for (place, spec) in places.into_iter().zip(specs) {

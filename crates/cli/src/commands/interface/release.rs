@@ -79,7 +79,9 @@ impl Release {
         } else {
             admin.release_interfaces(request).await?
         };
-        if let Some(prefix) = self.prefix.as_ref().filter(|_| done.interfaces == 0) {
+        if let Some(prefix) = self.prefix.as_ref()
+            && done.interfaces == 0
+        {
             bail!(NotFound(no_such_prefix(prefix)));
         }
         let object = json!({

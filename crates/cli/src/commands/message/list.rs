@@ -43,7 +43,9 @@ pub struct List {
 
 impl List {
     pub async fn run(&self, admin: &Admin, output: Output) -> Result<()> {
-        if let Some(format) = self.format().filter(|_| output.is_json()) {
+        if let Some(format) = self.format()
+            && output.is_json()
+        {
             bail!(UsageError(format!(
                 "give only one of --{} and --output json",
                 format.extension()

@@ -87,10 +87,13 @@ pub fn split(text: &[u8]) -> Result<Vec<Vec<u8>>, String> {
             continue;
         }
         let is_envelope = matches!(segment_name(line), Some(b"FHS" | b"BHS" | b"BTS" | b"FTS"));
-        let Some(segments) = messages.last_mut().filter(|_| !is_envelope) else {
-            return Err("this is an HL7 batch (FHS, BHS, BTS or FTS segment); remove the envelope, or send it to a \
+        let segments = match messages.last_mut() {
+            Some(segments) if !is_envelope => segments,
+            _ => {
+                return Err("this is an HL7 batch (FHS, BHS, BTS or FTS segment); remove the envelope, or send it to a \
                         gateway with batch = \"split\""
                 .to_owned());
+            }
         };
         let last = segments.last_mut().expect("a message has its header");
         let is_same_segment = keeps_line_feeds && !text[last.end..content.start].contains(&b'\r');

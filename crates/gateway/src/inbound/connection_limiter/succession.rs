@@ -103,7 +103,9 @@ impl ConnectionSlot {
                 if member.sender.bytes - bytes_before > BUFFERED_BYTES_MAX {
                     before = number;
                 }
-                idle_looks += u32::from(member.idle_since.is_some());
+                if member.idle_since.is_some() {
+                    idle_looks += 1;
+                }
                 member.leave.clone()
             };
             // Either way it looks again.

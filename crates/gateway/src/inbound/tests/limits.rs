@@ -103,7 +103,11 @@ async fn the_connection_that_was_idle_for_longest_frees_its_slot_and_none_that_i
 #[tokio::test(start_paused = true)]
 async fn only_the_beginning_of_a_flood_of_warnings_is_logged() {
     let warnings = LogThrottle::default();
-    let logged = |count: usize| (0..count).filter(|_| warnings.may_warn("RAD")).count();
+    let logged = |count: usize| {
+        std::iter::repeat_n("RAD", count)
+            .filter(|name| warnings.may_warn(name))
+            .count()
+    };
     assert_eq!(logged(1_000), 20);
     sleep(WARNINGS_PERIOD).await;
     assert_eq!(logged(5), 5);

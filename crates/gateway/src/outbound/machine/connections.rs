@@ -144,7 +144,9 @@ impl Machine {
         let mut waiting = connection.queue;
         let is_unused = connection.count == 0 && !matches!(phase, Phase::Closing(_));
         if is_unused {
-            self.dialing -= usize::from(phase == Phase::Dialing);
+            if phase == Phase::Dialing {
+                self.dialing -= 1;
+            }
             self.receiver.is_refusing = true;
             self.dial_at = now + self.limits.pause_min.min(DIAL_PAUSE_MAX);
         }
@@ -198,7 +200,9 @@ impl Machine {
 
     pub(super) fn close(&mut self, id: ConnectionId, reason: &'static str) {
         let before = std::mem::replace(&mut self.connection(id).phase, Phase::Closing(reason));
-        self.dialing -= usize::from(before == Phase::Dialing);
+        if before == Phase::Dialing {
+            self.dialing -= 1;
+        }
         self.unlist(id);
         self.emit(Output::Close(id));
     }

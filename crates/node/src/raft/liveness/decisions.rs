@@ -133,7 +133,10 @@ impl Liveness {
     pub(crate) fn preferred_leader(&self) -> Option<u64> {
         let state = self.lock();
         let (_, due_index) = *state.appended.front()?;
-        let voters = state.own.voters.last().filter(|_| state.own.leads)?;
+        if !state.own.leads {
+            return None;
+        }
+        let voters = state.own.voters.last()?;
         let candidates = voters.iter().filter_map(|node_id| {
             let link = state.links.get(node_id).filter(|it| !it.is_broken())?;
             let report = link.report().filter(|it| !it.avoids_leadership)?;

@@ -123,13 +123,15 @@ impl State {
             .links
             .iter()
             .filter(move |(node_id, _)| votes(own) && votes(**node_id));
-        let disk = near(
-            format!("a sync on node {own} takes"),
-            self.writes.median(),
-            SYNC_MAX,
-        );
-        let disk =
-            disk.filter(|_| others.clone().next().is_some() && self.stalled_storage().is_none());
+        let disk = if others.clone().next().is_some() && self.stalled_storage().is_none() {
+            near(
+                format!("a sync on node {own} takes"),
+                self.writes.median(),
+                SYNC_MAX,
+            )
+        } else {
+            None
+        };
         disk.into_iter()
             .chain(others.filter_map(move |(node_id, link)| {
                 let what = format!("a round trip from node {own} to node {node_id} takes");

@@ -37,7 +37,11 @@ fn leads(cluster: &Cluster) -> Option<u64> {
     let leaders: Vec<_> = metrics
         .map(|metrics| metrics.borrow_watched().current_leader)
         .collect();
-    leaders[0].filter(|_| leaders.iter().all(|leader| *leader == leaders[0]))
+    if leaders.iter().all(|leader| *leader == leaders[0]) {
+        leaders[0]
+    } else {
+        None
+    }
 }
 
 #[tokio::test]

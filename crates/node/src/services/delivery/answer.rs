@@ -61,9 +61,12 @@ impl Answers {
                     continue;
                 }
             };
-            command.reply = command.reply.filter(|_| level >= FeatureLevel::V5);
+            if level < FeatureLevel::V5 {
+                command.reply = None;
+            }
             let is_ack = matches!(command.kind, AnswerKind::Ack) && command.reply.is_none();
-            if let Some(at) = acks.get(&number).copied().filter(|_| is_ack)
+            if let Some(at) = acks.get(&number).copied()
+                && is_ack
                 && let Some(Command::Answer(before)) = commands.get_mut(at)
             {
                 before.sequence = before.sequence.max(command.sequence);

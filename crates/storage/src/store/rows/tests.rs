@@ -634,7 +634,9 @@ fn access() -> impl Strategy<Value = (Key, Row)> {
 fn payload() -> impl Strategy<Value = (Key, Row)> {
     let bytes = proptest::collection::vec(any::<u8>(), 0..40);
     (body(), 0..3u8, bytes, any::<bool>()).prop_map(|(body, row, mut bytes, marked)| {
-        bytes.extend(MARK.iter().filter(|_| marked));
+        if marked {
+            bytes.extend(MARK);
+        }
         let payload = bytes.into();
         let row = PayloadRow { row, payload };
         (Key::Payload(ID, body), Row::Payload(row))

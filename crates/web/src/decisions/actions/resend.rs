@@ -29,13 +29,13 @@ pub(super) async fn one(
 ) -> Result<Action, Failure> {
     let interface = target.read_interface(visitor).await?;
     let destination = target.destination_in(&interface)?;
-    let Some(sequence) = target
-        .sequence
-        .filter(|_| destination.is_some() || repair.kind == RepairKind::Resend)
-    else {
-        return Err(Failure::invalid(
-            "The address has to name a sequence and a destination.",
-        ));
+    let sequence = match target.sequence {
+        Some(sequence) if destination.is_some() || repair.kind == RepairKind::Resend => sequence,
+        _ => {
+            return Err(Failure::invalid(
+                "The address has to name a sequence and a destination.",
+            ));
+        }
     };
     let admin = masked(visitor);
     let kind = repair.kind;

@@ -123,7 +123,9 @@ impl Subject {
             };
             return Ok(subject(&destination, state));
         }
-        if let Some(there) = destination.filter(|_| sequence == head && head <= interface.watermark)
+        if let Some(there) = destination
+            && sequence == head
+            && head <= interface.watermark
         {
             let state = State::Head(there.clone(), interface.watermark - head);
             return Ok(subject(&there.name, state));

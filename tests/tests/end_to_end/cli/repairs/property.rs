@@ -462,7 +462,9 @@ impl Operator<'_> {
             }
             for order in ledger.later(&orders("origins"), destination) {
                 overtaken += 1;
-                out_of_order += u64::from(ledger.account(order, destination).due.is_none());
+                if ledger.account(order, destination).due.is_none() {
+                    out_of_order += 1;
+                }
             }
         }
         assert_eq!(step["overtaken_by_key"], overtaken, "overtaken_by_key");

@@ -80,7 +80,9 @@ impl<'a> Ward<'a> {
             let mut position = 0;
             while let Some(Ok(delivery)) = subscription.next().await {
                 let sequence = delivery.sequence();
-                if let Some(message) = delivery.message().filter(|_| sequence > position) {
+                if let Some(message) = delivery.message()
+                    && sequence > position
+                {
                     let order: Order = serde_json::from_slice(&message.payload).unwrap();
                     if destination == "lis"
                         && order.is_wrong

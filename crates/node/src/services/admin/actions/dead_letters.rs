@@ -80,7 +80,11 @@ impl Operator {
         let Reply::Redriven { in_place, sequence } = reply else {
             return Err(unexpected(&reply));
         };
-        let again = again.filter(|_| !in_place).into_iter().collect();
+        let again = if in_place {
+            Vec::new()
+        } else {
+            again.into_iter().collect()
+        };
         let overtaken = self
             .reader
             .overtaken_after(interface, again, sequence)

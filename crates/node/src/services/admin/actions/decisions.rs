@@ -241,9 +241,10 @@ impl Operator {
                 }
                 failure
             })?;
-        let may_have_been_sent = match destination.filter(|_| !is_parked) {
+        let may_have_been_sent = match destination {
             // Nothing is sent before its release, and a skip marker was sent in place of what is parked.
             None => false,
+            Some(_) if is_parked => false,
             Some(destination) => {
                 let key = DestinationKey {
                     interface,

@@ -324,21 +324,16 @@ impl Repair<'_> {
         let is_ahead = |it: &&families::Target| {
             it.state.ahead().is_some() || it.state.received_through().is_some()
         };
-        match self
-            .snapshot
-            .targets
-            .iter()
-            .find(is_ahead)
-            .filter(|_| plan.moves_arrivals)
+        if let Some(target) = self.snapshot.targets.iter().find(is_ahead)
+            && plan.moves_arrivals
         {
-            None => Ok(()),
-            Some(target) => {
-                let text = format!(
-                    "the receiver of {:?} has messages beyond its checkpoint; end its position hold, and let the stages finish them first",
-                    target.name
-                );
-                Err(Failure::new(Reason::Held, text))
-            }
+            let text = format!(
+                "the receiver of {:?} has messages beyond its checkpoint; end its position hold, and let the stages finish them first",
+                target.name
+            );
+            Err(Failure::new(Reason::Held, text))
+        } else {
+            Ok(())
         }
     }
 

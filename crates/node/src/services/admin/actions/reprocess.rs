@@ -79,7 +79,9 @@ impl Operator {
             } else {
                 chosen.push(origin.last);
                 for (count, name) in response.already_delivered.iter_mut().zip(&names) {
-                    *count += u64::from(origin.delivered_to.iter().any(|it| it == name));
+                    if origin.delivered_to.iter().any(|it| it == name) {
+                        *count += 1;
+                    }
                 }
             }
         }
@@ -103,24 +105,26 @@ impl Operator {
         response.overtaken_by_key = overtaken.counts.iter().sum();
         response.is_order_unknown = overtaken.unknown.contains(&true);
         let mut done = 0;
-        for block in blocks.into_iter().filter(|_| !request.dry_run) {
-            let next = block.first().map_or(Sequence::ZERO, |it| it.body.origin());
-            let (first, count) = self
-                .propose_block(name, id, destinations, block)
-                .await
-                .map_err(|mut failure| {
-                    if done > 0 {
-                        failure.text += &format!(
-                            "; the {done} messages with origins before {next} were reprocessed"
-                        );
-                    }
-                    failure
-                })?;
-            if done == 0 {
-                response.first_sequence = first.0;
+        if !request.dry_run {
+            for block in blocks {
+                let next = block.first().map_or(Sequence::ZERO, |it| it.body.origin());
+                let (first, count) = self
+                    .propose_block(name, id, destinations, block)
+                    .await
+                    .map_err(|mut failure| {
+                        if done > 0 {
+                            failure.text += &format!(
+                                "; the {done} messages with origins before {next} were reprocessed"
+                            );
+                        }
+                        failure
+                    })?;
+                if done == 0 {
+                    response.first_sequence = first.0;
+                }
+                response.last_sequence = first.0 + count - 1;
+                done += count;
             }
-            response.last_sequence = first.0 + count - 1;
-            done += count;
         }
         Ok(response)
     }

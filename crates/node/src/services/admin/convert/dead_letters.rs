@@ -15,9 +15,11 @@ pub(crate) fn dead_letter_to_proto(
         .destination
         .map(|destination| interface.destination_name(destination).to_owned());
     let details = dead_letter.details.as_deref();
-    let unreleased = interface
-        .slot(key.sequence)
-        .filter(|_| key.is_in_place(interface.watermark));
+    let unreleased = if key.is_in_place(interface.watermark) {
+        interface.slot(key.sequence)
+    } else {
+        None
+    };
     v1::DeadLetter {
         interface: interface.name.to_string(),
         sequence: key.sequence.0,

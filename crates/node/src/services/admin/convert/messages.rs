@@ -30,7 +30,11 @@ pub(crate) fn unfinished(
     } = assignee.unwrap_or_default();
     let now = view.cluster_time();
     let is_pending = slot.status == Status::Pending;
-    let details = slot.details.as_deref().filter(|_| is_pending);
+    let details = if is_pending {
+        slot.details.as_deref()
+    } else {
+        None
+    };
     let deadline_ms = details.and_then(|details| details.deadline_ms);
     let stage_time_ms = interface.stage_time_ms(slot.stage, now);
     let outages = interface.outages(slot.stage);

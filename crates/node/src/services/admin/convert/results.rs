@@ -134,7 +134,9 @@ impl Recipient {
             _ => describe_unsent(&mut result, status, details, events),
         }
         let note = Note::of(events, &self.name);
-        if let Some(note) = note.filter(|_| self.is_done) {
+        if let Some(note) = note
+            && self.is_done
+        {
             note.describe(&mut result);
         }
         if let Some(reply) =
@@ -291,7 +293,9 @@ fn describe_unsent(
     if let Some(event) = events.iter().rfind(|it| kinds.contains(&it.kind)) {
         (result.decided_at_ms, result.text) = (event.at.0, event.reason.clone());
     }
-    if let Some(given_up) = given_up.filter(|_| result.state() == DeliveryState::Failed) {
+    if let Some(given_up) = given_up
+        && result.state() == DeliveryState::Failed
+    {
         result.set_decided_by(match given_up {
             GivenUp::ByTime => v1::Decider::TimeLimit,
             GivenUp::ByOperator | GivenUp::Discarded => v1::Decider::Operator,

@@ -104,7 +104,9 @@ impl Reader {
                     };
                     let consumer = found.entry(subscription.session).or_insert_with(new);
                     consumer.subscriptions += 1;
-                    consumer.grants += u64::from(subscription.in_flight.is_some());
+                    if subscription.in_flight.is_some() {
+                        consumer.grants += 1;
+                    }
                     consumer.in_flight += subscription.in_flight.unwrap_or(0) as u64;
                 }
             });

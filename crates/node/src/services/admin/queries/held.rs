@@ -88,7 +88,9 @@ impl Reader {
         let counted = self.context.in_slices(0_u64, move |count, view, slice| {
             let from = Arc::clone(&after);
             for interface in scope.interfaces_after(view.state, &from) {
-                *count += u64::from(interface.has_operator_hold());
+                if interface.has_operator_hold() {
+                    *count += 1;
+                }
                 if slice.is_over() {
                     after = Arc::clone(&interface.name);
                     return false;
@@ -143,8 +145,11 @@ impl List {
             if looked_at == LOOKED_AT_ONCE || self.response.held.len() >= enough {
                 return Some(position(None, ""));
             }
-            let begun = from.after_key.as_ref();
-            let begun = begun.filter(|_| interface.name == from.interface);
+            let begun = if interface.name == from.interface {
+                from.after_key.as_ref()
+            } else {
+                None
+            };
             if begun.is_none() {
                 let whole = held_head(interface, view).into_iter();
                 let parts = held_destinations(interface, view).chain(expired_orders(interface));
@@ -180,7 +185,11 @@ impl List {
                 .hold_scopes()
                 .filter(|scope| *scope >= first_scope)
             {
-                let after = MessageKey::new(&last).filter(|_| scope == last_scope);
+                let after = if scope == last_scope {
+                    MessageKey::new(&last)
+                } else {
+                    None
+                };
                 for (key, held) in interface
                     .holds(scope)
                     .range((after.map_or(Unbounded, Excluded), Unbounded))
@@ -311,9 +320,11 @@ fn held_destinations<'a>(
     held.map(|(number, destination)| {
         let number = DestinationNumber(number);
         let head = destination.checkpoint.next();
-        let refused = destination
-            .refused
-            .filter(|_| destination.ahead().is_none());
+        let refused = if destination.ahead().is_none() {
+            destination.refused
+        } else {
+            None
+        };
         let until_ms = refused.and_then(|refused| interface.held_until_ms(number, refused));
         let time_ms = interface.time_ms(view.cluster_time());
         v1::Held {
@@ -466,9 +477,12 @@ mod tests {
                     },
                 );
                 held.extend(next.held);
-                let Some(last) = held.last().filter(|_| next.more) else {
+                let Some(last) = held.last() else {
                     break;
                 };
+                if !next.more {
+                    break;
+                }
                 (after, after_key) = (last.interface.clone(), last.key.clone());
             }
             assert_eq!(held, all.held, "{limit} at once");

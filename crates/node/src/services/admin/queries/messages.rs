@@ -285,9 +285,12 @@ impl Stored {
             Purpose::Rows => !known.config.kept_headers.is_empty(),
             _ => record.as_ref().is_some_and(|it| it.header_rows != 0),
         };
-        let mut kept_headers = match body.filter(|_| needs_kept) {
-            Some(body) => store.kept_headers(interface, sequence, body)?,
-            None => Vec::new(),
+        let mut kept_headers = if let Some(body) = body
+            && needs_kept
+        {
+            store.kept_headers(interface, sequence, body)?
+        } else {
+            Vec::new()
         };
         if purpose == Purpose::Rows {
             kept_headers.retain(|it| known.config.kept_headers.contains(&it.name));

@@ -35,10 +35,18 @@ impl Batch {
         let delivery = interface.is_delivery_held();
         let ahead = interface.destinations.iter().filter_map(Destination::ahead);
         counts.interfaces += 1;
-        counts.ingest_released += u64::from(ingest && command.ingest);
-        counts.ingest_held += u64::from(ingest && !command.ingest);
-        counts.delivery_released += u64::from(delivery && command.delivery);
-        counts.delivery_held += u64::from(delivery && !command.delivery);
+        if ingest && command.ingest {
+            counts.ingest_released += 1;
+        }
+        if ingest && !command.ingest {
+            counts.ingest_held += 1;
+        }
+        if delivery && command.delivery {
+            counts.delivery_released += 1;
+        }
+        if delivery && !command.delivery {
+            counts.delivery_held += 1;
+        }
         counts.receivers_ahead += ahead.count() as u64;
     }
 

@@ -220,11 +220,12 @@ impl Planner<'_> {
         {
             let was_meant =
                 !standing.was_passed() || self.request.selection() == RepairSelection::Differing;
-            let elsewhere = if was_meant { None } else { decision };
-            match (
-                standing.judge(self.request),
-                elsewhere.filter(|_| is_guarded),
-            ) {
+            let elsewhere = if was_meant || !is_guarded {
+                None
+            } else {
+                decision
+            };
+            match (standing.judge(self.request), elsewhere) {
                 (Err(reason), _) | (_, Some(reason)) => reasons.push(reason),
                 (Ok(approval), None) => {
                     let mut copy = copy_for(standing, approval.source);
@@ -302,9 +303,8 @@ fn merged(copies: Vec<RepairCopy>, standings: &[Standing<'_>]) -> Result<RepairC
     while let Some(standing) = standings.iter().find(|it| {
         needed.contains(it.target.number) && !copy.destinations.contains(it.target.number)
     }) {
-        if let Some(reason) = standing
-            .decision()
-            .filter(|_| !approved.contains(standing.target.number))
+        if let Some(reason) = standing.decision()
+            && !approved.contains(standing.target.number)
         {
             return Err(reason);
         }

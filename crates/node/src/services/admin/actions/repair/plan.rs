@@ -348,8 +348,12 @@ impl Planner<'_> {
             let has_message = standing.was_delivered() && !is_behind;
             if is_sent {
                 count(&mut counts.messages, &mut counts.origins, origin);
-                counts.already_delivered += u64::from(has_message);
-                counts.withdrawn += u64::from(replaces && !standing.waiting.is_empty());
+                if has_message {
+                    counts.already_delivered += 1;
+                }
+                if replaces && !standing.waiting.is_empty() {
+                    counts.withdrawn += 1;
+                }
                 if kind == RepairKind::Reprocess
                     && standing.was_passed()
                     && !has_message
@@ -390,7 +394,9 @@ impl Planner<'_> {
                     BodyId::of(origin),
                     only,
                 );
-                counts.overtaken_by_key += u64::from(has_key);
+                if has_key {
+                    counts.overtaken_by_key += 1;
+                }
                 match standing.repeatable() {
                     _ if follows => {}
                     Ok(source) if self.request.repeat_later => {

@@ -412,7 +412,8 @@ impl<'a> Standing<'a> {
                     self.state,
                     State::Waiting(WaitingPlace::Failed | WaitingPlace::Parked) | State::Owed
                 );
-                match self.decision().or(replaced.filter(|_| !has_failed)) {
+                let replaced = if has_failed { None } else { replaced };
+                match self.decision().or(replaced) {
                     Some(reason) => return Err(reason),
                     None => (self.newest, None),
                 }

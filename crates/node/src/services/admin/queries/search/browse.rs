@@ -147,9 +147,11 @@ impl Browser {
             rows.last().map(|(rank, ..)| rank.border(true))
         } else if page.len() == limit {
             let goes_on = head.is_some() || merge.found.len() > limit;
-            page.last()
-                .filter(|_| goes_on)
-                .map(|(rank, _)| rank.border(true))
+            if goes_on {
+                page.last().map(|(rank, _)| rank.border(true))
+            } else {
+                None
+            }
         } else {
             response.incomplete = head.is_some();
             head.map(|head| head.border(false))

@@ -133,9 +133,15 @@ impl Counting {
                 .checked_sub(1)
         });
         if let Some(count) = period.and_then(|period| self.response.counts.get_mut(period)) {
-            count.accepted += u64::from(!is_copy);
-            count.resent += u64::from(is_copy);
-            count.failed += u64::from(has_failed);
+            if !is_copy {
+                count.accepted += 1;
+            }
+            if is_copy {
+                count.resent += 1;
+            }
+            if has_failed {
+                count.failed += 1;
+            }
         }
     }
 }

@@ -64,7 +64,7 @@ impl<T> Selection<T> {
         let wanted = self.limit.clamp(READ_AT_LEAST, LOOKED_AT_ONCE);
         let mut filter = self.filter.clone();
         // Once there are more than enough, only earlier origins can change the result.
-        let latest = self.places.last().filter(|_| self.more);
+        let latest = if self.more { self.places.last() } else { None };
         filter.origin_before = latest.map(|(origin, _)| *origin);
         let is_enough = |examined, candidates| examined >= LOOKED_AT_ONCE || candidates >= wanted;
         let position = Position::default().after(after);
@@ -168,7 +168,9 @@ impl Reader {
             let rows = self.read_rows(vec![candidates], usize::MAX).await?;
             let add = move |there: &Interface| (selection.add(there, rows), selection);
             (goes_on, selection) = self.read_again(name, id, add).await?;
-            next = next.filter(|_| goes_on);
+            if !goes_on {
+                next = None;
+            }
         }
         Ok(selection)
     }

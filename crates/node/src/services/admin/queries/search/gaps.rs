@@ -90,7 +90,11 @@ pub(super) async fn expired_since(
         None
     };
     let next = std::mem::replace(&mut walk.next, from);
-    let until = next.clone().filter(|_| !walk.is_second_pass);
+    let until = if walk.is_second_pass {
+        None
+    } else {
+        next.clone()
+    };
     let is_entered = |name: &Arc<str>| {
         let until = until.as_ref();
         until.is_none_or(|it| (name, Sequence::ZERO) < (&it.name, it.after))

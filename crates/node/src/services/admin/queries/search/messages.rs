@@ -58,7 +58,11 @@ pub(crate) async fn search(
         walk.count().await?;
     }
     let mut response = v1::SearchMessagesResponse::default();
-    let from = walk.next.clone().filter(|_| !walk.is_second_pass);
+    let from = if walk.is_second_pass {
+        None
+    } else {
+        walk.next.clone()
+    };
     let mut hits = if query.is_by_time() {
         by_time(walk, request, limit).await?
     } else {
@@ -75,7 +79,11 @@ pub(crate) async fn search(
         );
     }
     response.gaps = expired_since(walk, from, request.accepted_from_ms).await?;
-    let first_pass = walk.next.as_ref().filter(|_| !walk.is_second_pass);
+    let first_pass = if walk.is_second_pass {
+        None
+    } else {
+        walk.next.as_ref()
+    };
     Ok(v1::SearchMessagesResponse {
         hits: hits.into_iter().map(|(_, hit)| hit).collect(),
         next_cursor: walk.cursor(),

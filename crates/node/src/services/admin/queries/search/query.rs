@@ -171,7 +171,11 @@ impl Query {
         is_readable: bool,
         hashed: &mut BTreeMap<String, IndexKey>,
     ) -> Vec<(IndexKey, Match)> {
-        let id = self.id_term.filter(|_| config.index_message_ids);
+        let id = if config.index_message_ids {
+            self.id_term
+        } else {
+            None
+        };
         let mut terms = Vec::from_iter(id.map(|term| (term, Match::by(MatchedBy::MessageId))));
         if !is_readable {
             return terms;

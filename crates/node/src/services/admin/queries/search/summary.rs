@@ -221,7 +221,9 @@ impl Sums {
             }
         });
         let group = &mut sum.group;
-        group.interfaces += u64::from(sum.interfaces.1 != interface);
+        if sum.interfaces.1 != interface {
+            group.interfaces += 1;
+        }
         sum.interfaces.1 = interface;
         group.dead_letters += part.count;
         group.first_failed_at_ms = group.first_failed_at_ms.min(part.first_failed_at.0);

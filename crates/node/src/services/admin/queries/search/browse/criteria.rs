@@ -122,7 +122,11 @@ impl Criteria {
                     .settlement(number)
                     .map(|it| it.attempts)
                     .unwrap_or_default();
-                let note = Note::of(events, name).filter(|_| record.destinations.contains(number));
+                let note = if record.destinations.contains(number) {
+                    Note::of(events, name)
+                } else {
+                    None
+                };
                 self.admits_attempts(note.map_or(attempts, |note| note.after(attempts)))
             })
     }
@@ -244,7 +248,11 @@ impl Criteria {
         all.filter_map(move |((number, there), named)| {
             let is_wanted = self.destination.as_ref().is_none_or(|it| *it == named.name);
             let then = there.number_at(sequence, DestinationNumber(number));
-            Some((then.filter(|_| is_wanted)?, there, &*named.name))
+            if is_wanted {
+                Some((then?, there, &*named.name))
+            } else {
+                None
+            }
         })
     }
 }

@@ -357,9 +357,12 @@ impl Stream {
         border: Option<&Place>,
         direction: Direction,
     ) -> Result<Range<u64>, Stop> {
-        let Some(border) = border.filter(|_| !self.range.is_empty()) else {
+        let Some(border) = border else {
             return Ok(self.range.clone());
         };
+        if self.range.is_empty() {
+            return Ok(self.range.clone());
+        }
         let first = self.source.first_from(store, border)?;
         let side = match direction {
             Direction::Older => 0..first,

@@ -118,7 +118,11 @@ impl Scan {
                 .push((SearchGapKind::RepliesNotRecorded, part.clone()));
             (part, Vec::new())
         } else {
-            let term = criteria.term().filter(|_| first >= indexed_from);
+            let term = if first >= indexed_from {
+                criteria.term()
+            } else {
+                None
+            };
             self.recorded(source, reading, term, part)?
         };
         if let Some(pattern) = &criteria.payload {
@@ -193,9 +197,12 @@ impl Scan {
         ascending: impl DoubleEndedIterator<Item = u64>,
     ) -> Window<u64> {
         let sequences = Vec::from_iter(self.direction.ordered(ascending).take(self.window));
-        match sequences.last().filter(|_| sequences.len() == self.window) {
-            Some(last) => (self.direction.through(part, *last), sequences),
-            None => (part.clone(), sequences),
+        if let Some(last) = sequences.last()
+            && sequences.len() == self.window
+        {
+            (self.direction.through(part, *last), sequences)
+        } else {
+            (part.clone(), sequences)
         }
     }
 
@@ -336,9 +343,12 @@ impl Scan {
                 body: record.body_of(sequence),
                 payload_bytes: record.payload_bytes,
             };
-            let Some(header) = criteria.header.as_ref().filter(|_| !has_term) else {
-                candidates.push(candidate);
-                continue;
+            let header = match criteria.header.as_ref() {
+                Some(header) if !has_term => header,
+                _ => {
+                    candidates.push(candidate);
+                    continue;
+                }
             };
             // This record has outlived its terms.
             let headers = store.stored_headers(source.id, sequence, &record)?;

@@ -101,11 +101,15 @@ impl Source {
         } else {
             interface.forgotten_through
         };
-        let heads = interface
-            .destinations
-            .iter()
-            .filter(|_| criteria.payload.is_some());
-        let edited = heads.filter_map(|it| Some((it.checkpoint.0 + 1, it.edited?.body)));
+        let edited = if criteria.payload.is_some() {
+            interface
+                .destinations
+                .iter()
+                .filter_map(|it| Some((it.checkpoint.0 + 1, it.edited?.body)))
+                .collect()
+        } else {
+            Default::default()
+        };
         let mut source = Self {
             id: interface.id,
             name: Arc::clone(&interface.name),
@@ -126,7 +130,7 @@ impl Source {
             unfinished_from: interface.finished_through().0 + 1,
             end: interface.last_sequence.0 + 1,
             outlived: Vec::new(),
-            edited: edited.collect(),
+            edited,
             slots: Default::default(),
             originals: BTreeMap::new(),
             outcomes_from: None,

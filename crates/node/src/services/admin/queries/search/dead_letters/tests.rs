@@ -62,7 +62,7 @@ fn search(state: &TestState, selection: &mut Selection<u64>) -> usize {
         let row = |id, at| Ok(state.state.dead_letter(&NoStore, id, at));
         let rows = Rows::read(vec![candidates], usize::MAX, row).expect("no store is read");
         let goes_on = selection.add(lab(state), rows);
-        next = rest.filter(|_| goes_on);
+        next = if goes_on { rest } else { None };
         questions += 1;
     }
     questions
