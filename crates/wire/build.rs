@@ -128,7 +128,7 @@ fn settings(descriptors: &FileDescriptorSet) -> String {
                 .field
                 .iter()
                 .filter(|it| is_all || it.proto3_optional());
-            Vec::from_iter(fields.map(|it| it.name())).join(" ")
+            fields.map(|it| it.name()).collect::<Vec<_>>().join(" ")
         });
         code += &format!("settings!({}: {all}; {optional});\n", message.name());
     }

@@ -323,7 +323,7 @@ impl ClusterDirectory {
             .files
             .iter()
             .map(|it| (manifest.object_name(it), it.stored_bytes));
-        let objects = BTreeMap::from_iter(objects).into_iter();
+        let objects = objects.into_iter().collect::<BTreeMap<_, _>>().into_iter();
         self.store
             .has_objects(&self.subdirectory(FILES), objects, place)
             .await
@@ -362,7 +362,7 @@ async fn damaged_file<'a>(
     manifest: &Manifest,
     files: impl IntoIterator<Item = &'a StoredFile>,
 ) -> Result<Option<String>> {
-    for files in Vec::from_iter(files).chunks(READS_MAX) {
+    for files in files.into_iter().collect::<Vec<_>>().chunks(READS_MAX) {
         let name = |file: &StoredFile| directory.object(FILES, &manifest.object_name(file));
         let names: Vec<_> = files.iter().map(|it| name(it)).collect();
         let reads: Vec<_> = names

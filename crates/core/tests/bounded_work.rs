@@ -311,19 +311,21 @@ fn dead_letters(measured: &mut Measured) {
             preview: String::new(),
             basis: large.scenario.interface().repair_basis(),
             part: RepairPart::Whole,
-            changes: Vec::from_iter(sequences().map(|it| {
-                (
-                    it,
-                    RepairChange::Append(RepairCopy {
-                        source: resent(it),
-                        edit: Some(original.clone()),
-                        destinations: DestinationSet::of(DestinationNumber(0)),
-                        replaces: vec![(DeadLetterKey::of(it), 0)],
-                        rejected: Vec::new(),
-                        is_repeat: false,
-                    }),
-                )
-            })),
+            changes: sequences()
+                .map(|it| {
+                    (
+                        it,
+                        RepairChange::Append(RepairCopy {
+                            source: resent(it),
+                            edit: Some(original.clone()),
+                            destinations: DestinationSet::of(DestinationNumber(0)),
+                            replaces: vec![(DeadLetterKey::of(it), 0)],
+                            rejected: Vec::new(),
+                            is_repeat: false,
+                        }),
+                    )
+                })
+                .collect(),
             possibly_sent: BTreeSet::new(),
         })),
         Command::Reprocess(Reprocess {

@@ -304,7 +304,7 @@ impl ControlPlan {
                 Control::SwitchOver => ("switch over", None),
                 Control::SetFirstSequence => ("first", None),
             };
-            let step = (what, Vec::from_iter(places), it.refusal.is_empty());
+            let step = (what, places.collect::<Vec<_>>(), it.refusal.is_empty());
             (it.instance.as_str(), instance::step(step))
         }));
         Ok(Self {
@@ -417,12 +417,11 @@ impl PlannedDestination {
         control: &Control,
         are_holds_added: bool,
     ) -> (bool, Self) {
-        let all = Vec::from_iter(
-            OperatorHold::all(state)
-                .into_iter()
-                .filter(|hold| !hold.is_of_repair)
-                .map(|it| it.reason),
-        );
+        let all: Vec<_> = OperatorHold::all(state)
+            .into_iter()
+            .filter(|hold| !hold.is_of_repair)
+            .map(|it| it.reason)
+            .collect();
         let may_add = all.is_empty() || are_holds_added;
         let mut planned = Self {
             name: state.name.clone(),
@@ -519,7 +518,7 @@ impl Row for PlannedControl {
             });
         vec![
             self.interface.clone(),
-            Vec::from_iter(holds).join(", "),
+            holds.collect::<Vec<_>>().join(", "),
             self.refusal.clone(),
         ]
     }
@@ -560,7 +559,7 @@ mod tests {
                 ControlPlan::of(control, &all, destination.to_owned(), are_holds_added).ok()?;
             let rows = plan.interfaces.iter().map(|it| it.cells()[..2].join(" "));
             Some((
-                Vec::from_iter(rows).join("; "),
+                rows.collect::<Vec<_>>().join("; "),
                 plan.unchanged,
                 plan.held_otherwise,
             ))

@@ -110,11 +110,10 @@ impl CountQuery {
         } else {
             MINUTE_FORMAT
         };
-        let mut periods = Vec::from_iter(
-            starts
-                .windows(2)
-                .map(|it| empty(it[0].strftime(format).to_string(), &it[0], &it[1])),
-        );
+        let mut periods: Vec<_> = starts
+            .windows(2)
+            .map(|it| empty(it[0].strftime(format).to_string(), &it[0], &it[1]))
+            .collect();
         let mut total = empty("total".to_owned(), &starts[0], &starts[periods.len()]);
         let mut request = CountMessagesRequest {
             prefix: self.prefix.clone(),
@@ -190,7 +189,7 @@ impl CountQuery {
             })
         };
         let starts = std::iter::successors(Some(start_of(first)), next).take_while(|at| *at < end);
-        let mut starts = Vec::from_iter(starts.take(COUNT_PERIODS_MAX + 1));
+        let mut starts: Vec<_> = starts.take(COUNT_PERIODS_MAX + 1).collect();
         if !(1..=COUNT_PERIODS_MAX).contains(&starts.len()) {
             let allowed =
                 format!("a day that leaves 1 to {COUNT_PERIODS_MAX} periods through {last}");
@@ -218,7 +217,7 @@ impl MessageCounts {
             .periods
             .iter()
             .map(|it| [it.cells(), vec![self.zone.clone()]].concat());
-        Format::Csv.file(&Vec::from_iter(headings.chain(["zone"])), rows)
+        Format::Csv.file(&headings.chain(["zone"]).collect::<Vec<_>>(), rows)
     }
 }
 

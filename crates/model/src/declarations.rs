@@ -276,7 +276,10 @@ impl Serialize for Declaration {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(2))?;
         map.serialize_entry("name", &self.name)?;
-        map.serialize_entry("settings", &BTreeMap::from_iter(self.settings()))?;
+        map.serialize_entry(
+            "settings",
+            &self.settings().into_iter().collect::<BTreeMap<_, _>>(),
+        )?;
         map.end()
     }
 }

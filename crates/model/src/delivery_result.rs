@@ -191,7 +191,7 @@ impl ReceiverAnswer {
         let open = result
             .needs_operator
             .then(|| "needs an operator".to_owned());
-        let remarks = Vec::from_iter([sent, decided, open].into_iter().flatten());
+        let remarks: Vec<_> = [sent, decided, open].into_iter().flatten().collect();
         if !remarks.is_empty() {
             text += &format!(" ({})", remarks.join("; "));
         }

@@ -355,7 +355,7 @@ impl Destination {
             let options = place.clone() + &hold_with(&hold.reason);
             about("delivery resume", interface, "", &options)
         });
-        let commands = Vec::from_iter(commands).join("\n  ");
+        let commands = commands.collect::<Vec<_>>().join("\n  ");
         match self.operator_holds.len() {
             0 => None,
             1 => Some(format!(

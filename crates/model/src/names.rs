@@ -69,7 +69,12 @@ impl Names {
 
 /// The first names, for an error.
 pub(crate) fn some_of(names: &[&String]) -> String {
-    let shown = Vec::from_iter(names.iter().take(SHOWN_MAX).map(|it| it.as_str())).join(", ");
+    let shown = names
+        .iter()
+        .take(SHOWN_MAX)
+        .map(|it| it.as_str())
+        .collect::<Vec<_>>()
+        .join(", ");
     match names.len().saturating_sub(SHOWN_MAX) {
         0 => shown,
         more => format!("{shown} and {more} more"),
@@ -99,7 +104,9 @@ mod tests {
             ("\n", "the file is empty"),
         ] {
             match Names::read(file.as_bytes()) {
-                Ok(names) => assert_eq!(Vec::from_iter(names.0).join(" "), expected),
+                Ok(names) => {
+                    assert_eq!(names.0.into_iter().collect::<Vec<_>>().join(" "), expected)
+                }
                 Err(errors) => assert!(errors.to_string().starts_with(expected), "{errors}"),
             }
         }

@@ -464,12 +464,12 @@ impl Plan {
         );
         self.parts
             .sort_by(|a, b| a.request.interface.cmp(&b.request.interface));
-        let known = BTreeSet::from_iter(
-            self.parts
-                .iter()
-                .flat_map(|it| &it.response.destinations)
-                .map(|it| &it.name),
-        );
+        let known: BTreeSet<_> = self
+            .parts
+            .iter()
+            .flat_map(|it| &it.response.destinations)
+            .map(|it| &it.name)
+            .collect();
         match repair
             .destinations
             .iter()

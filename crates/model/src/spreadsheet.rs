@@ -58,7 +58,7 @@ fn workbook(
     sheet.write_row_with_format(0, 0, headings.iter().copied(), &text.clone().set_bold())?;
     for (row, cells) in (1..).zip(rows) {
         for (column, cell) in (0..).zip(&cells) {
-            let cell = String::from_iter(one_line(cell).chars().take(CELL_CHARACTERS_MAX));
+            let cell: String = one_line(cell).chars().take(CELL_CHARACTERS_MAX).collect();
             sheet.write_string_with_format(row, column, cell, &text)?;
         }
     }

@@ -33,8 +33,11 @@ impl From<proto::RemovedStage> for RemovedStage {
             ));
         }
         if wire.dead_letters > 0 {
-            let mut named =
-                Vec::from_iter(wire.dead_letter_sequences.iter().map(|it| format!("#{it}")));
+            let mut named: Vec<_> = wire
+                .dead_letter_sequences
+                .iter()
+                .map(|it| format!("#{it}"))
+                .collect();
             named.extend((wire.dead_letters > named.len() as u64).then(|| "…".to_owned()));
             users.push(format!(
                 "{} ({})",
@@ -130,7 +133,7 @@ pub async fn unserved_of_many(
     }
     let mut warnings = BTreeMap::<_, Vec<_>>::new();
     for (interface, stages) in needed {
-        for stage in BTreeSet::from_iter(stages) {
+        for stage in stages.iter().collect::<BTreeSet<_>>() {
             if !prefixes
                 .get(stage)
                 .into_iter()

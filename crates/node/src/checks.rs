@@ -150,7 +150,9 @@ impl Checks {
     /// Everything that the checks have found.
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
         let differences = self.differences().into_iter();
-        let mut problems = Vec::from_iter(differences.map(|it| Kind::SettingsDiffer.problem(it)));
+        let mut problems: Vec<_> = differences
+            .map(|it| Kind::SettingsDiffer.problem(it))
+            .collect();
         let overdue = self.overdue_erasure();
         problems.extend(overdue.map(|it| Kind::ErasureOverdue.problem(it)));
         let provider = self.provider_problem();
@@ -191,7 +193,7 @@ mod tests {
             ..GetRoomResponse::default()
         };
         checks.receive(3, &answer, [90_000; 2]);
-        let kinds = Vec::from_iter(checks.problems().iter().map(ClusterProblem::kind));
+        let kinds: Vec<_> = checks.problems().iter().map(ClusterProblem::kind).collect();
         assert_eq!(kinds, [Kind::SettingsDiffer, Kind::ClocksDiffer]);
         assert_eq!(checks.clock_difference_ms(), 60_000);
 

@@ -107,7 +107,7 @@ pub fn apply(
     if mask.paths.is_empty() {
         return Err(invalid("no path; name at least one field"));
     }
-    let paths = BTreeSet::from_iter(mask.paths.iter().map(String::as_str));
+    let paths: BTreeSet<_> = mask.paths.iter().map(String::as_str).collect();
     // Whole lists and their members come before the members' settings.
     let (first, rest): (Vec<_>, Vec<_>) = paths
         .iter()

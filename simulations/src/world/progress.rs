@@ -150,7 +150,7 @@ impl World<'_, Workload> {
     fn change_members(&mut self) -> Option<()> {
         for _ in 0..3 {
             let leader = self.hosts[self.leader()?].running()?;
-            let voters = Vec::from_iter(leader.raft.voter_ids());
+            let voters: Vec<_> = leader.raft.voter_ids().collect();
             drop(leader);
             let (mut broken, mut others): (Vec<_>, Vec<_>) =
                 (0..self.hosts.len()).partition(|at| voters.contains(&self.hosts[*at].id));

@@ -31,7 +31,11 @@ impl Alarms {
     /// Those that have none of these kinds.
     pub fn other_than(&self, kinds: &[&str]) -> Vec<String> {
         let is_caused = |alarm: &str| kinds.iter().any(|it| alarm.split(':').next() == Some(it));
-        Vec::from_iter(self.lock().iter().filter(|it| !is_caused(it)).cloned())
+        self.lock()
+            .iter()
+            .filter(|it| !is_caused(it))
+            .cloned()
+            .collect()
     }
 }
 

@@ -138,6 +138,6 @@ mod tests {
             "schema Rows next",
             "schema Rows rows",
         ];
-        assert_eq!(Vec::from_iter(items(&document)), expected);
+        assert_eq!(items(&document).into_iter().collect::<Vec<_>>(), expected);
     }
 }

@@ -118,7 +118,7 @@ mod tests {
             fn done() { print(&json!({ "outer": { "inner": "value" } })) }
             #[cfg(test)]
             mod tests { fn f() { json!({ "expected": 1 }); } }"#;
-        let items = Vec::from_iter(list(&Crate::of("dlq", source)));
+        let items: Vec<_> = list(&Crate::of("dlq", source)).into_iter().collect();
         let expected = [
             "json Row kept",
             "json Row new",

@@ -167,7 +167,7 @@ mod tests {
                 Router::new().route("/order", put(begin).get(show));
                 Router::new().route(LOGIN, post(log_in)).route("/{*rest}", any(unknown));
             }"#;
-        let items = Vec::from_iter(list(&Crate::of("metrics", source)));
+        let items: Vec<_> = list(&Crate::of("metrics", source)).into_iter().collect();
         let expected = [
             "env ORDO_CLUSTER",
             "metric ordo_frames_total",

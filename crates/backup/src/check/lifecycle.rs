@@ -16,19 +16,18 @@ const SMALL_BYTES: u64 = 128 << 10;
 fn samples<'a, T: PartialEq>(objects: &[&'a T], bytes: fn(&T) -> u64) -> Vec<&'a T> {
     let large = objects.iter().find(|it| bytes(it) > SMALL_BYTES);
     let largest = objects.iter().min_by_key(|it| Reverse(bytes(it)));
-    let mut samples = Vec::from_iter(
-        [objects.first(), large, largest]
-            .into_iter()
-            .flatten()
-            .copied(),
-    );
+    let mut samples: Vec<_> = [objects.first(), large, largest]
+        .into_iter()
+        .flatten()
+        .copied()
+        .collect();
     samples.dedup();
     samples
 }
 
 /// The files of a backup that rules move first.
 pub(super) fn sample_files(manifest: &Manifest) -> Vec<&StoredFile> {
-    let mut files = Vec::from_iter(&manifest.files);
+    let mut files: Vec<_> = manifest.files.iter().collect();
     files.sort_by_key(|it| (&it.uploaded_by, Reverse(it.stored_bytes)));
     samples(&files, |it| it.stored_bytes)
 }
@@ -41,7 +40,7 @@ pub(super) fn sample_segments<'a>(
     let later = segments
         .iter()
         .filter(|it| it.last > manifest.snapshot.index);
-    samples(&Vec::from_iter(later), |it| it.stored_bytes)
+    samples(&later.collect::<Vec<_>>(), |it| it.stored_bytes)
 }
 
 impl ClusterDirectory {

@@ -126,8 +126,8 @@ async fn checks_cost_the_same_however_large_the_state_is_and_however_much_is_ret
     for (days, files) in [(1, 1), (30, 160)] {
         let store = FaultyStore::default();
         let (writer, _) = plain(&store.repository());
-        let names = Vec::from_iter((0..files).map(|it| format!("{it}.sst")));
-        let mut state = Snapshot::of(&Vec::from_iter(names.iter().map(|it| (&**it, 10))));
+        let names: Vec<_> = (0..files).map(|it| format!("{it}.sst")).collect();
+        let mut state = Snapshot::of(&names.iter().map(|it| (&**it, 10)).collect::<Vec<_>>());
         let end = days * 20;
         for index in 1..=end {
             archive(&writer, &[(index, index)]).await;

@@ -199,7 +199,7 @@ async fn a_backup_survives_a_prune_at_any_moment() {
             assert_eq!(restorable(&reader).await.last(), Some(&35));
         }
     }
-    assert_eq!(Vec::from_iter(reused), [0, 1]);
+    assert_eq!(reused.into_iter().collect::<Vec<_>>(), [0, 1]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -36,7 +36,7 @@ The settings are the options of `ordo interface create`: {keys}, stage.NAME.KEY 
 Nothing is changed if the file has an error, or if the cluster would refuse one of the changes."#;
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = AFTER_HELP.replace("{keys}", &Vec::from_iter(ordo_model::settings::keys()).join(", ")))]
+#[command(after_help = AFTER_HELP.replace("{keys}", &ordo_model::settings::keys().into_iter().collect::<Vec<_>>().join(", ")))]
 pub struct Args {
     /// The file that declares the interfaces, or `-` for standard input.
     file: PathBuf,

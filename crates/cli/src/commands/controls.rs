@@ -74,7 +74,7 @@ pub async fn carry_out<T: Row>(
         // Those that would be refused come first, so that the table has them.
         let mut rows = plan.interfaces.clone();
         rows.sort_by_key(|it| it.refusal.is_empty());
-        let rows = Vec::from_iter(rows.into_iter().map(row));
+        let rows: Vec<_> = rows.into_iter().map(row).collect();
         let printed = output.done(&preview(&rows, &plan.sentence()), &plan);
         if plan.refused() > 0 {
             let refused = counted(plan.refused(), "interface");
@@ -97,7 +97,7 @@ pub async fn carry_out<T: Row>(
         .into_iter()
         .chain(outcome.ended_lines());
     let printed = output.done(
-        &Vec::from_iter(lines).join("\n"),
+        &lines.collect::<Vec<_>>().join("\n"),
         &WithGateways {
             result: &outcome,
             not_stopped,

@@ -289,7 +289,7 @@ impl Read {
         let selector = MessageSelector::Sequence(self.sequence);
         let results = admin.get_message(&self.interface, selector).await?.results;
         let kept = results.into_iter().filter(|it| it.reply_bytes > 0);
-        match &Vec::from_iter(kept.map(|it| it.destination))[..] {
+        match &kept.map(|it| it.destination).collect::<Vec<_>>()[..] {
             [] => bail!(NotFound(format!(
                 "{} #{}: no reply is kept",
                 self.interface, self.sequence

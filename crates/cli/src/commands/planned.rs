@@ -183,7 +183,7 @@ fn step_lines(kind: RepairKind, dry_run: bool, report: &Report) -> Vec<String> {
         .iter()
         .map(|it| format!("failed: {}: {}", it.sentence(), it.error));
     let lines = lines.chain(done.iter().map(|it| format!("{verb} {}", it.sentence())));
-    let mut lines = Vec::from_iter(lines.take(STEPS_SHOWN_MAX));
+    let mut lines: Vec<_> = lines.take(STEPS_SHOWN_MAX).collect();
     if report.steps.len() > STEPS_SHOWN_MAX {
         let messages = counted(done.iter().map(|it| it.messages).sum(), "message");
         lines.push(format!(

@@ -173,7 +173,7 @@ impl Row for NodeRow<'_> {
         vec![
             directory,
             node.node_id.to_string(),
-            Vec::from_iter(marks.into_iter().flatten()).join(", "),
+            marks.into_iter().flatten().collect::<Vec<_>>().join(", "),
             node.cluster_id.to_string(),
             node.incarnation.to_string(),
             node.last_term.to_string(),

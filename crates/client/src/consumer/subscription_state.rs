@@ -646,7 +646,10 @@ mod tests {
             let mut answers = Vec::new();
             subscription.answers(&mut answers);
             subscription.stream_ended();
-            Vec::from_iter(answers.iter().map(|it| (it.sequence, it.reply.is_some())))
+            answers
+                .iter()
+                .map(|it| (it.sequence, it.reply.is_some()))
+                .collect::<Vec<_>>()
         };
         for epoch in [1, 2] {
             assert_eq!((replies(epoch), position()), (vec![(3, true)], Some(2)));

@@ -212,7 +212,12 @@ impl CommandContext<'_> {
                 let last = sequences().max();
                 let first = first.unwrap_or_default();
                 let last = last.unwrap_or_default();
-                let to = Vec::from_iter(c.destinations.numbers().map(name)).join(", ");
+                let to = c
+                    .destinations
+                    .numbers()
+                    .map(name)
+                    .collect::<Vec<_>>()
+                    .join(", ");
                 ("reprocess", format!("sequences {first} to {last} for {to}"))
             }
             Command::RepairMessages(c) => repair_action(c, name),
@@ -248,7 +253,7 @@ impl CommandContext<'_> {
             Command::HoldDelivery(c) => ("hold-delivery", format!("{}; ", c.reason)),
             Command::EndDeliveryHold(c) => (
                 "end-delivery-hold",
-                listed(Vec::from_iter(c.reason.clone())),
+                listed(c.reason.clone().into_iter().collect::<Vec<_>>()),
             ),
             Command::SetFirstSequence(c) => {
                 let old = interface.map_or(Sequence::ZERO, |there| there.first_sequence);
@@ -375,7 +380,11 @@ fn repair_action<N: ToString>(
             .copies()
             .flat_map(|it| it.destinations.numbers())
             .collect();
-        let to = Vec::from_iter(destinations.numbers().map(|it| name(it).to_string())).join(", ");
+        let to = destinations
+            .numbers()
+            .map(|it| name(it).to_string())
+            .collect::<Vec<_>>()
+            .join(", ");
         detail = format!(
             "sequences {first} to {last} for {to}, {} copies; {detail}",
             sequences().count()

@@ -208,7 +208,7 @@ impl InterfaceContext<'_> {
         messages: impl Iterator<Item = &'a ResendMessage>,
     ) {
         if self.level < FeatureLevel::V6 {
-            let sequences = BTreeSet::from_iter(messages.map(|it| it.sequence));
+            let sequences: BTreeSet<_> = messages.map(|it| it.sequence).collect();
             for number in destinations.numbers() {
                 self.close_rejections(number, false, &sequences);
             }

@@ -26,7 +26,7 @@ impl CommandContext<'_> {
             .state
             .interfaces()
             .filter(|it| !it.config.stages.is_empty() && it.finished_through() < it.last_sequence);
-        for id in BTreeSet::from_iter(waiting.map(|it| it.id)) {
+        for id in waiting.map(|it| it.id).collect::<BTreeSet<_>>() {
             if let Ok(mut context) = self.any_interface(id) {
                 let last = context.interface.last_sequence;
                 context.change_repairs(|repairs| repairs.keys_unknown_through = last);
@@ -308,7 +308,7 @@ impl InterfaceContext<'_> {
             .destinations
             .iter()
             .flat_map(|it| &it.extension.replies.late);
-        let open = BTreeSet::from_iter(late.map(|(sequence, _)| *sequence));
+        let open: BTreeSet<_> = late.map(|(sequence, _)| *sequence).collect();
         self.interface
             .rare
             .repairs

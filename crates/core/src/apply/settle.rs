@@ -27,7 +27,7 @@ impl CommandContext<'_> {
         let replies = &context.known_destination(number)?.extension.replies;
         let before = replies.late_rejections();
         let all = command.sequences.is_empty();
-        let named = BTreeSet::from_iter(command.sequences.iter().copied());
+        let named: BTreeSet<_> = command.sequences.iter().copied().collect();
         if all {
             context.note_dismissal_of_all(number);
         }

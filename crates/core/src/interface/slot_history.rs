@@ -211,7 +211,7 @@ mod tests {
         ];
         let mut past = SlotHistory::default();
         for stages in 0..12 {
-            assert_eq!(past.stage_times(), Vec::from_iter(0..stages));
+            assert_eq!(past.stage_times(), (0..stages).collect::<Vec<_>>());
             assert_eq!(past.turn_entered(), Turn(stages + 1));
             for change in changes {
                 let mut changed = past.clone();

@@ -51,17 +51,19 @@ impl GatewayConfig {
     /// Refuses a `[[send]]` whose messages come back to it through this gateway's own listeners.
     fn check_loops(&self, problems: &mut Vec<Problem>) {
         // The sends that get what each send sends.
-        let next = Vec::from_iter(self.send.iter().map(|send| {
-            let listen = self
-                .listen
-                .iter()
-                .find(|listen| send.webhook.is_none() && reaches(&send.address, listen.address));
-            let all = (0..).zip(&self.send);
-            Vec::from_iter(
+        let next: Vec<_> = self
+            .send
+            .iter()
+            .map(|send| {
+                let listen = self.listen.iter().find(|listen| {
+                    send.webhook.is_none() && reaches(&send.address, listen.address)
+                });
+                let all = (0..).zip(&self.send);
                 all.filter(|(_, to)| listen.is_some_and(|it| takes_all_of(to, it)))
-                    .map(|(at, _)| at),
-            )
-        }));
+                    .map(|(at, _)| at)
+                    .collect::<Vec<_>>()
+            })
+            .collect();
         for (i, send) in self.send.iter().enumerate() {
             let mut seen = std::collections::BTreeSet::new();
             let mut open = next[i].clone();

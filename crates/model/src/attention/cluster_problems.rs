@@ -233,7 +233,7 @@ fn name_the_stall(status: &Status, problems: &mut [Problem]) {
 /// The members that other nodes reach, and this machine does not.
 fn unreachable_from_here(status: &Status) -> Option<Problem> {
     let hidden = status.nodes.iter().filter(|it| it.reached_by_other_nodes);
-    let hidden = Vec::from_iter(hidden.filter(|it| it.node_id != status.leader_id));
+    let hidden: Vec<_> = hidden.filter(|it| it.node_id != status.leader_id).collect();
     let (kind, severity, what) = match (status.unreachable_leader_id, &hidden[..]) {
         (Some(id), _) => (
             "leader_unreachable",
@@ -436,7 +436,7 @@ fn lagging(status: &Status) -> Option<Problem> {
         .nodes
         .iter()
         .filter(|it| it.cause == Some(Cause::Behind));
-    let details = Vec::from_iter(behind.filter_map(|it| it.unhealthy.clone()));
+    let details: Vec<_> = behind.filter_map(|it| it.unhealthy.clone()).collect();
     (!details.is_empty()).then(|| Problem {
         details,
         advice: "If it does not catch up, check its log, disk, memory and network.".to_owned(),

@@ -99,7 +99,7 @@ impl ListedMessage {
         } else {
             (outcome.status.as_str(), outcome.text.as_str())
         };
-        let results = Vec::from_iter(wire.results.iter().map(DeliveryResult::from));
+        let results: Vec<_> = wire.results.iter().map(DeliveryResult::from).collect();
         let mut wanted = results
             .iter()
             .filter(|it| destination.is_empty() || it.destination == destination);
@@ -111,7 +111,7 @@ impl ListedMessage {
             None => (state(&wire, word), text),
         };
         let names = wire.outcomes.iter().map(|it| it.destination.clone());
-        let edited_for = Vec::from_iter(names.filter(|name| is_edited_for(&wire, name)));
+        let edited_for: Vec<_> = names.filter(|name| is_edited_for(&wire, name)).collect();
         let remarks = remarks(&wire, copy_of, &edited_for);
         let detail = if text.is_empty() { &cause } else { text };
         let detail = format!("{detail}{remarks}").trim_start().to_owned();

@@ -45,12 +45,11 @@ pub(super) async fn change(
         .chunks(READ_AT_ONCE)
         .zip(results.chunks_mut(READ_AT_ONCE))
     {
-        let checks = Vec::from_iter(
-            updates
-                .iter()
-                .zip(results)
-                .map(|(update, result)| accept_if_made(admin, update, result)),
-        );
+        let checks: Vec<_> = updates
+            .iter()
+            .zip(results)
+            .map(|(update, result)| accept_if_made(admin, update, result))
+            .collect();
         join_all(checks).await;
     }
     Ok(results)

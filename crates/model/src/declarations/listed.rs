@@ -95,7 +95,11 @@ pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> Listed {
     let mut rows: Vec<_> = all.take(INTERFACES_MAX + 2).collect();
 
     let heading = |row: &ListedRow, at| identifier(row.cell(at));
-    let headings = |row: &ListedRow| Vec::from_iter((0..row.width()).map(|at| heading(row, at)));
+    let headings = |row: &ListedRow| {
+        (0..row.width())
+            .map(|at| heading(row, at))
+            .collect::<Vec<_>>()
+    };
     let mut headings = rows.first().map(headings).unwrap_or_default();
     let has_number = headings
         .iter()

@@ -34,7 +34,7 @@ pub(super) fn read(text: &str, errors: &mut FileErrors) -> Table {
         .replace('│', "|")
         .replace(['┼', '├', '┤', '┌', '┬', '┐', '└', '┴', '┘'], "+")
         .replace('\x0c', "");
-    let mut lines = Vec::from_iter(text.lines());
+    let mut lines: Vec<_> = text.lines().collect();
     let mut count = None;
     let mut is_statement = false;
     for line in &mut lines {
@@ -90,7 +90,7 @@ fn is_rule(line: &str) -> bool {
 /// Spaces separate columns only if each row is a word and a number.
 fn without_header(lines: &[&str]) -> Vec<String> {
     let lines = lines.iter().map(|it| if is_rule(it) { "" } else { it });
-    let pair = |line: &str| match Vec::from_iter(line.split_whitespace())[..] {
+    let pair = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
         [] => Some(String::new()),
         [name, number]
             if !name.bytes().any(|it| SEPARATORS.contains(&it))
@@ -150,7 +150,7 @@ fn under_header(lines: &[&str], at: usize, errors: &mut FileErrors) -> Vec<Strin
             let quoted = cells
                 .iter()
                 .map(|it| format!("\"{}\"", it.trim().replace('"', "\"\"")));
-            rows[number] = Vec::from_iter(quoted).join(",");
+            rows[number] = quoted.collect::<Vec<_>>().join(",");
         } else {
             errors.add(number + 1, "", "the row does not fit the columns of the header; select only the columns that are needed");
         }
@@ -174,6 +174,10 @@ fn cut_at_gaps(line: &str, rule: &str) -> Vec<String> {
         .filter(|at| characters[*at] == ' ')
         .chain([characters.len()]);
     let mut start = 0;
-    ends.map(|end| String::from_iter(&characters[std::mem::replace(&mut start, end)..end]))
-        .collect()
+    ends.map(|end| {
+        characters[std::mem::replace(&mut start, end)..end]
+            .iter()
+            .collect::<String>()
+    })
+    .collect()
 }

@@ -19,7 +19,7 @@ fn result(
 }
 
 fn said(results: &[proto::DeliveryResult], only: &str) -> String {
-    let results = Vec::from_iter(results.iter().map(DeliveryResult::from));
+    let results: Vec<_> = results.iter().map(DeliveryResult::from).collect();
     let answer = ReceiverAnswer::foremost(&results, only);
     answer.map_or_else(String::new, |it| format!("{}: {}", it.kind, it.text))
 }

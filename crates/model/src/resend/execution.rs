@@ -29,7 +29,11 @@ impl Plan {
             .iter()
             .filter(|part| part.response.was_known || !part.response.is_finished)
             .count() as u64;
-        let mut parts = Vec::from_iter(self.parts.iter_mut().filter(|it| !it.response.is_finished));
+        let mut parts: Vec<_> = self
+            .parts
+            .iter_mut()
+            .filter(|it| !it.response.is_finished)
+            .collect();
         for part in &mut parts {
             part.request.id.clone_from(&self.id);
             part.request.preview.clone_from(&part.response.preview);

@@ -195,44 +195,50 @@ impl Plan {
 impl Part {
     fn steps(&self) -> Vec<Step> {
         let response = &self.response;
-        let mut destinations =
-            Vec::from_iter(response.destinations.iter().filter(|it| it.messages > 0));
+        let mut destinations: Vec<_> = response
+            .destinations
+            .iter()
+            .filter(|it| it.messages > 0)
+            .collect();
         if destinations.is_empty() && !response.is_finished {
             destinations.extend(&response.destinations);
         }
         let is_resend = self.request.kind() == RepairKind::Resend;
         let groups = destinations.chunks(if is_resend { 1 } else { usize::MAX });
-        Vec::from_iter(groups.map(|group| {
-            let sum = |count: fn(&DestinationRepair) -> u64| group.iter().map(|it| count(it)).sum();
-            Step {
-                interface: self.request.interface.clone(),
-                instance: self.instance.clone(),
-                destinations: group.iter().map(|it| it.name.clone()).collect(),
-                messages: if is_resend {
-                    group[0].messages
-                } else {
-                    response.messages
-                },
-                already_delivered: group.iter().map(|it| it.already_delivered).collect(),
-                origins: group.iter().map(|it| it.origins.clone()).collect(),
-                repeated_origins: group.iter().map(|it| it.repeated_origins.clone()).collect(),
-                first_sequence: group
-                    .iter()
-                    .map(|it| it.first_sequence)
-                    .filter(|it| *it > 0)
-                    .min()
-                    .unwrap_or(0),
-                overtaken_by_key: sum(|it| it.overtaken_by_key),
-                repeated: sum(|it| it.repeated),
-                out_of_order: sum(|it| it.out_of_order),
-                unknown_order: sum(|destination| destination.unknown_order),
-                withdrawn: sum(|it| it.withdrawn),
-                moved: sum(|it| it.moved),
-                possibly_delivered: sum(|it| it.possibly_delivered),
-                error: self.error.clone(),
-                unknown: self.is_unknown,
-            }
-        }))
+        groups
+            .map(|group| {
+                let sum =
+                    |count: fn(&DestinationRepair) -> u64| group.iter().map(|it| count(it)).sum();
+                Step {
+                    interface: self.request.interface.clone(),
+                    instance: self.instance.clone(),
+                    destinations: group.iter().map(|it| it.name.clone()).collect(),
+                    messages: if is_resend {
+                        group[0].messages
+                    } else {
+                        response.messages
+                    },
+                    already_delivered: group.iter().map(|it| it.already_delivered).collect(),
+                    origins: group.iter().map(|it| it.origins.clone()).collect(),
+                    repeated_origins: group.iter().map(|it| it.repeated_origins.clone()).collect(),
+                    first_sequence: group
+                        .iter()
+                        .map(|it| it.first_sequence)
+                        .filter(|it| *it > 0)
+                        .min()
+                        .unwrap_or(0),
+                    overtaken_by_key: sum(|it| it.overtaken_by_key),
+                    repeated: sum(|it| it.repeated),
+                    out_of_order: sum(|it| it.out_of_order),
+                    unknown_order: sum(|destination| destination.unknown_order),
+                    withdrawn: sum(|it| it.withdrawn),
+                    moved: sum(|it| it.moved),
+                    possibly_delivered: sum(|it| it.possibly_delivered),
+                    error: self.error.clone(),
+                    unknown: self.is_unknown,
+                }
+            })
+            .collect()
     }
 }
 

@@ -58,19 +58,23 @@ impl Plan {
                 named.extend(sequences.map(|it| format!("{} #{it}", part.request.interface)));
             }
         }
-        Vec::from_iter(by_reason.into_iter().map(|(reason, (count, named))| {
-            let which = match named.len() as u64 {
-                0 => String::new(),
-                all if all == count => format!(" ({})", named.join(", ")),
-                _ => format!(" ({} and others)", named.join(", ")),
-            };
-            let cause = if reason == RepairReason::Replaced && self.repair.contents().is_some() {
-                "The edit overwrites a newer version than the one that was named".to_owned()
-            } else {
-                format!("{start} {}", reason_text(reason))
-            };
-            format!("{cause}: {}{which}.", counted(count, "message"))
-        }))
+        by_reason
+            .into_iter()
+            .map(|(reason, (count, named))| {
+                let which = match named.len() as u64 {
+                    0 => String::new(),
+                    all if all == count => format!(" ({})", named.join(", ")),
+                    _ => format!(" ({} and others)", named.join(", ")),
+                };
+                let cause = if reason == RepairReason::Replaced && self.repair.contents().is_some()
+                {
+                    "The edit overwrites a newer version than the one that was named".to_owned()
+                } else {
+                    format!("{start} {}", reason_text(reason))
+                };
+                format!("{cause}: {}{which}.", counted(count, "message"))
+            })
+            .collect()
     }
 
     /// A sentence for each destination's name that has a count.

@@ -201,7 +201,11 @@ impl Gate {
             }
             Credential::Oidc(Ok(claims)) => {
                 let grants = grants_with_groups(&access, claims).map(|(_, grant)| grant.clone());
-                let grants = BTreeSet::from_iter(grants).into_iter().collect();
+                let grants = grants
+                    .into_iter()
+                    .collect::<BTreeSet<_>>()
+                    .into_iter()
+                    .collect();
                 return Ok((Arc::clone(&claims.identity), grants));
             }
             Credential::Token(hash) | Credential::Jwt(hash, _) => match access.token_with(hash) {

@@ -194,7 +194,15 @@ async fn only_a_recent_check_says_what_can_be_restored() {
 #[tokio::test(start_paused = true)]
 async fn damage_gets_one_backup_from_a_node_that_sees_the_repository_and_stays_visible() {
     let nodes = Nodes::new();
-    let kinds = || Vec::from_iter(nodes.at(3).show().1.iter().map(|it| it.kind()));
+    let kinds = || {
+        nodes
+            .at(3)
+            .show()
+            .1
+            .iter()
+            .map(|it| it.kind())
+            .collect::<Vec<_>>()
+    };
     nodes.at(1).archived(101, None);
     nodes.backed_up(2, 100, 100 * HOUR_MS);
     advance(Duration::from_secs(1)).await;

@@ -106,7 +106,7 @@ pub(super) fn differences(nodes: BTreeMap<u64, &[SharedSetting]>) -> Vec<String>
             let plural = if nodes.len() > 1 { "s" } else { "" };
             format!("{shown} on node{plural} {}", nodes.join(", "))
         });
-        let parts = Vec::from_iter(parts).join("; ");
+        let parts = parts.collect::<Vec<_>>().join("; ");
         format!("{key} differs between the nodes: {parts}")
     });
     sentences.collect()
@@ -135,11 +135,11 @@ fn optional(value: Option<impl Display>) -> String {
 }
 
 fn set(items: impl IntoIterator<Item = impl Display>) -> String {
-    let items = BTreeSet::from_iter(items.into_iter().map(|it| it.to_string()));
+    let items: BTreeSet<_> = items.into_iter().map(|it| it.to_string()).collect();
     if items.is_empty() {
         NONE.to_owned()
     } else {
-        format!("[{}]", Vec::from_iter(items).join(", "))
+        format!("[{}]", items.into_iter().collect::<Vec<_>>().join(", "))
     }
 }
 
@@ -205,7 +205,10 @@ pub(crate) fn repository(backup: &BackupConfig) -> SharedSetting {
     };
     // Links are not followed: the share may not respond.
     let path = std::path::absolute(path).unwrap_or_else(|_| path.clone());
-    setting("backup.to", PathBuf::from_iter(path.components()).display())
+    setting(
+        "backup.to",
+        path.components().collect::<PathBuf>().display(),
+    )
 }
 
 fn add_backup(backup: &BackupConfig, circumstances: &Circumstances, all: &mut Vec<SharedSetting>) {

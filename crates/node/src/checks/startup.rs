@@ -81,7 +81,7 @@ impl Running<'_> {
     }
 
     fn reasons(&self, next: &Config) -> Vec<String> {
-        let mut reasons = Vec::from_iter(self.data_directory(next));
+        let mut reasons: Vec<_> = self.data_directory(next).into_iter().collect();
         if let Err(errors) = next.check_files() {
             // A new path may be a secret that was put in its place.
             let known = self.config.files();

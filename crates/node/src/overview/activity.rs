@@ -160,7 +160,13 @@ mod tests {
             history.add(&at(second * 1_000), &at(second * 1_000 + 1_000));
         }
         assert_eq!(history.after(0).len(), SAMPLES_MAX);
-        let times = || Vec::from_iter(history.after(0).iter().map(|it| it.at_ms));
+        let times = || {
+            history
+                .after(0)
+                .iter()
+                .map(|it| it.at_ms)
+                .collect::<Vec<_>>()
+        };
         history.add(&at(0), &at(999_000 + KEPT_MS));
         assert_eq!(times(), [1_000_000, 999_000 + KEPT_MS]);
     }
@@ -177,7 +183,9 @@ mod tests {
             };
             history.add(&at(1_005_000), &stepped);
             let samples = history.after(0).into_iter();
-            let shown = Vec::from_iter(samples.map(|it| (it.at_ms, it.accepted_per_second)));
+            let shown: Vec<_> = samples
+                .map(|it| (it.at_ms, it.accepted_per_second))
+                .collect();
             assert_eq!(shown, [(at_ms - 5_000, 0.0), (at_ms, 2.0)]);
         }
     }

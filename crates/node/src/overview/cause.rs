@@ -173,7 +173,7 @@ mod tests {
             ("order:17 failed at 12:30:45 on 2026-01-02T03:04", ""),
             ("", ""),
         ] {
-            let found = Vec::from_iter(addresses(reason)).join(" ");
+            let found = addresses(reason).collect::<Vec<_>>().join(" ");
             assert_eq!(found, expected, "{reason}");
         }
     }

@@ -58,15 +58,17 @@ impl Standstills {
 
 impl Sampling {
     pub(crate) fn add(&mut self, interface: &Interface, view: &LeaderView<'_>) {
-        let timed = Vec::from_iter(heads(interface).map(|(head, is_due)| {
-            let still_ms = match self.earlier.still_ms(interface.id, head) {
-                Some(ms) if is_due => ms + self.elapsed_ms,
-                Some(ms) => ms,
-                None if self.has_watched || !is_due => 0,
-                None => head.recorded_still_ms(interface, view),
-            };
-            (head, still_ms)
-        }));
+        let timed: Vec<_> = heads(interface)
+            .map(|(head, is_due)| {
+                let still_ms = match self.earlier.still_ms(interface.id, head) {
+                    Some(ms) if is_due => ms + self.elapsed_ms,
+                    Some(ms) => ms,
+                    None if self.has_watched || !is_due => 0,
+                    None => head.recorded_still_ms(interface, view),
+                };
+                (head, still_ms)
+            })
+            .collect();
         let sample = self.sample.0.get_or_insert_default();
         if !timed.is_empty() {
             sample.insert(interface.id, timed);

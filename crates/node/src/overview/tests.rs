@@ -156,7 +156,8 @@ fn a_lock_that_has_lost_its_holder_is_critical_and_a_shadow_without_a_consumer_i
     }
     let found = |cluster: &TestState| {
         let all = problems(cluster).into_iter();
-        Vec::from_iter(all.map(|it| (it.kind(), it.severity(), it.interfaces)))
+        all.map(|it| (it.kind(), it.severity(), it.interfaces))
+            .collect::<Vec<_>>()
     };
     let shadow = (ProblemKind::ShadowUnread, v1::Severity::Notice, 1);
     cluster.now_ms += 14_999;
@@ -243,7 +244,7 @@ fn each_condition_has_its_kind() {
         assert_eq!(kinds(&cluster, name), expected, "{name}");
     }
     assert!(kinds(&cluster, "capped").contains(&DeadLetterCap));
-    let severities = Vec::from_iter(problems(&cluster).iter().map(|it| it.severity));
+    let severities: Vec<_> = problems(&cluster).iter().map(|it| it.severity).collect();
     assert!(severities.is_sorted_by(|a, b| a >= b), "{severities:?}");
     let counts = survey(&cluster).counts();
     assert_eq!(counts.len(), 32);
@@ -291,7 +292,7 @@ fn every_dead_letter_is_counted_once_as_parked_in_its_group_or_among_the_rest() 
         (ProblemKind::DeadLetters, 1, 0, 4),
         (ProblemKind::DeadLetters, 1, 0, 2),
     ];
-    assert_eq!(Vec::from_iter(found[..3].iter().map(numbers)), expected);
+    assert_eq!(found[..3].iter().map(numbers).collect::<Vec<_>>(), expected);
     assert_eq!((&*found[2].stage, &*found[1].stage), ("work", ""));
     let (listed, total) = problems_of(&survey(&cluster).rows, None, 1);
     assert_eq!(listed[0].problem, found[0]);
@@ -314,7 +315,12 @@ fn interfaces_are_filtered_and_sorted_with_equal_ones_by_name() {
         change(&mut request);
         let query = Query::new(request).map_err(|failure| failure.text)?;
         let rows = query.select(survey.rows.iter());
-        Ok::<_, String>(Vec::from_iter(rows.iter().map(|row| &*row.name)).join(" "))
+        Ok::<_, String>(
+            rows.iter()
+                .map(|row| &*row.name)
+                .collect::<Vec<_>>()
+                .join(" "),
+        )
     };
     let is = |change: &dyn Fn(&mut v1::QueryInterfacesRequest), expected: &str| {
         assert_eq!(names(change).as_deref(), Ok(expected));

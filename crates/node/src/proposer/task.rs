@@ -366,7 +366,8 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
                 // A new cluster gets its feature level before anything else.
                 let level = self.shared.level.unapplied();
                 let raise = level.map(|level| Command::RaiseLevel(RaiseLevel { level }));
-                self.submit(Vec::from_iter(raise), Vec::new(), 0).await;
+                self.submit(raise.into_iter().collect::<Vec<_>>(), Vec::new(), 0)
+                    .await;
             }
             Leadership::Elected { .. } | Leadership::Opening { .. } | Leadership::Leading(_) => {}
         }

@@ -192,7 +192,7 @@ pub(crate) fn appended(response: proto::AppendResponse) -> Result<AppendResult<T
     Ok(match response.result.ok_or(missing("result"))? {
         Result::Success(success) => Ok(success.last_log_id.map(log_id)),
         Result::Conflict(at) => {
-            let samples = Vec::from_iter(response.conflict_hint.into_iter().map(log_id));
+            let samples: Vec<_> = response.conflict_hint.into_iter().map(log_id).collect();
             Err(AppendError::Conflict {
                 log_id: log_id(at),
                 hint: (!samples.is_empty()).then(|| ConflictHint::new(samples)),

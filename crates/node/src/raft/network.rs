@@ -781,10 +781,13 @@ mod tests {
         let sent = |index| AppendEntriesRequest::<TypeConfig> {
             vote: Vote::new_committed(1, 1),
             prev_log_id: Some(log_id(index - 1)),
-            entries: Vec::from_iter((index <= 20).then(|| Entry {
-                log_id: log_id(index),
-                payload: EntryPayload::Blank,
-            })),
+            entries: (index <= 20)
+                .then(|| Entry {
+                    log_id: log_id(index),
+                    payload: EntryPayload::Blank,
+                })
+                .into_iter()
+                .collect(),
             leader_commit: Some(log_id(index - 1)),
         };
         let input = stream::iter(1..=21).then(|index| async move {

@@ -90,7 +90,7 @@ impl<'a> Recovery<'a> {
             dialer,
             repository: None,
             has_forked: false,
-            own_warnings: Vec::from_iter(distrust),
+            own_warnings: distrust.into_iter().collect(),
             warnings: Vec::new(),
             directory,
         };

@@ -126,7 +126,7 @@ pub fn survey(directories: &[PathBuf]) -> Survey {
         problems.push(format!(
             "the directories belong to different clusters ({}), whose logs cannot be compared; name only those of one \
              cluster",
-            Vec::from_iter(clusters).join(", ")
+            clusters.into_iter().collect::<Vec<_>>().join(", ")
         ));
     }
     // Reversed, so that the first of equal ones wins.

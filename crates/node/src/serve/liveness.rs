@@ -44,7 +44,10 @@ async fn observe(context: &Context) {
             .proposer
             .set_link_full(liveness.leads_over_full_link());
         let problems = liveness.problems();
-        let found = Vec::from_iter(problems.iter().map(|it| (it.kind, it.unreachable_node_id)));
+        let found: Vec<_> = problems
+            .iter()
+            .map(|it| (it.kind, it.unreachable_node_id))
+            .collect();
         for (problem, _) in problems
             .iter()
             .zip(&found)
@@ -65,7 +68,7 @@ fn observation(context: &Context) -> Observation {
     problems.retain(|it| it.kind() == Kind::CertificateExpired);
     problems.extend(context.peers.rebuilding.problem());
     problems.extend(context.resources.own().lacks());
-    let mut faults = Vec::from_iter(problems.iter().map(|it| it.kind()));
+    let mut faults: Vec<_> = problems.iter().map(|it| it.kind()).collect();
     faults.extend(context.is_diverged().then_some(Kind::Diverged));
     let last_log_id = context.raft.data_metrics().borrow_watched().last_log;
     let metrics = context.raft.metrics();

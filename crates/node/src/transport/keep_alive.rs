@@ -200,6 +200,6 @@ mod tests {
         assert!((34..=36).contains(&began.elapsed().as_secs()));
         let mut read = Vec::new();
         assert!(near.read_to_end(&mut read).await.is_err());
-        assert_eq!(read, Vec::from_iter(0..10));
+        assert_eq!(read, (0..10).collect::<Vec<_>>());
     }
 }

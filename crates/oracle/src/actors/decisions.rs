@@ -255,7 +255,7 @@ impl Operator<'_> {
             overdue: false,
             interface: interface.to_string(),
             destination: destination.to_owned(),
-            sequences: Vec::from_iter(only),
+            sequences: only.into_iter().collect(),
         };
         let dismissed = async {
             let count = self.admin.dismiss_rejections(request).await?.dismissed;

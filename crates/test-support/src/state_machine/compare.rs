@@ -381,9 +381,13 @@ fn destinations(interface: &Interface, modelled: &InterfaceModel) {
         assert_eq!(more.losses, expected.losses, "{}", at("losses"));
         let failures = more.failures_in_a_row;
         assert_eq!(failures, expected.failures, "{}", at("failures"));
-        let holds = Vec::from_iter(more.operator_holds.iter().map(|it| it.reason.clone()));
+        let holds: Vec<_> = more
+            .operator_holds
+            .iter()
+            .map(|it| it.reason.clone())
+            .collect();
         assert_eq!(holds, expected.operator_holds, "{}", at("holds"));
-        let late = BTreeSet::from_iter(more.replies.late.iter().map(|it| it.0.0));
+        let late: BTreeSet<_> = more.replies.late.iter().map(|it| it.0.0).collect();
         assert_eq!(late, expected.rejected_late, "{}", at("late rejections"));
         let sendable = interface.sendable_through(DestinationNumber(number as u8));
         assert_eq!(sendable.0, modelled.sendable(number), "{}", at("sendable"));

@@ -417,7 +417,10 @@ impl Driver {
                 Command::DismissRejections(DismissRejections {
                     interface,
                     destination,
-                    sequences: Vec::from_iter(which.and_then(|which| pick(&among, which))),
+                    sequences: which
+                        .and_then(|which| pick(&among, which))
+                        .into_iter()
+                        .collect(),
                 })
             }
             Op::OfLevel5(op) => of_level_5(self.command(index, op)?),

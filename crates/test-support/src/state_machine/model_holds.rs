@@ -130,7 +130,12 @@ impl InterfaceModel {
         if is_held && !self.has_capacity_to_park(message) {
             return false;
         }
-        let block = self.block(Vec::from_iter((!is_held).then_some((sequence, scope))));
+        let block = self.block(
+            (!is_held)
+                .then_some((sequence, scope))
+                .into_iter()
+                .collect::<Vec<_>>(),
+        );
         let mut dead_letter = self.dead_letter_for((number, sequence), FailCause::HeldKey, PARKED);
         dead_letter.parked = true;
         self.add_dead_letter(dead_letter);

@@ -418,7 +418,11 @@ impl Scenario {
                 log_index: self.bench.index,
                 restored_to: self.bench.state.wall_time(),
                 shared: None,
-                forked: Vec::from_iter(words.value_number("forked").map(Incarnation)),
+                forked: words
+                    .value_number("forked")
+                    .map(Incarnation)
+                    .into_iter()
+                    .collect(),
                 actor: "operator".to_owned(),
                 why: String::new(),
             }),

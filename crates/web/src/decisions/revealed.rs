@@ -172,11 +172,11 @@ impl Version {
     }
 
     fn header_lines(&self) -> String {
-        let mut lines = Vec::from_iter(
-            self.headers
-                .iter()
-                .map(|(name, value)| format!("{name}={value}")),
-        );
+        let mut lines: Vec<_> = self
+            .headers
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
         lines.sort();
         lines.join("\n")
     }

@@ -61,7 +61,7 @@ impl Selection {
             for instance in &ticked.instances {
                 require_instance(instance, &interface)?;
             }
-            read.push((interface, Vec::from_iter(ticked.sequences)));
+            read.push((interface, ticked.sequences.into_iter().collect::<Vec<_>>()));
         }
         Ok(read)
     }
@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn a_selection_is_bounded_and_has_each_message_once_in_order() {
         let Selection(ticked) = parsed("message=a:10:i&message=a:9:i&message=a:10:i").unwrap();
-        assert_eq!(Vec::from_iter(&ticked["a"].sequences), [&9, &10]);
+        assert_eq!(ticked["a"].sequences.iter().collect::<Vec<_>>(), [&9, &10]);
         assert!(parsed("other=1").unwrap_err().contains("No message"));
         assert!(parsed("message=a:x:").unwrap_err().contains("SEQUENCE"));
         let many = parsed(&"message=a:1:&".repeat(101)).unwrap_err();

@@ -42,7 +42,10 @@ fn status(members: &[State]) -> Status {
             matched_index,
             silent_ms: Some(silent_ms),
             diverged_index: u64::from(*state == Diverged),
-            faults: Vec::from_iter((*state == DiskHangs).then_some(Kind::StorageStalled.into())),
+            faults: (*state == DiskHangs)
+                .then_some(Kind::StorageStalled.into())
+                .into_iter()
+                .collect(),
             unreached_node_ids: dead.clone(),
             ..Node::default()
         }

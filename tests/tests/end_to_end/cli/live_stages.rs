@@ -14,7 +14,10 @@ use crate::support::shell::Shell;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stage_is_added_and_removed_under_traffic_although_the_leader_is_killed() {
     let page = include_str!("../../../../docs/operating/stages.md").lines();
-    let commands = Vec::from_iter(page.map(str::trim).filter(|it| it.starts_with("ordo ")));
+    let commands: Vec<_> = page
+        .map(str::trim)
+        .filter(|it| it.starts_with("ordo "))
+        .collect();
     let [preview, trial, show, summary, add, remove, list, redrive] = commands[..] else {
         panic!("the page has changed")
     };
@@ -23,8 +26,9 @@ async fn a_stage_is_added_and_removed_under_traffic_although_the_leader_is_kille
     };
     let cluster = shell.nodes.cluster().unwrap();
     let admin = cluster.admin().timeout(PATIENCE);
-    let mut names =
-        Vec::from_iter((1..size("ORDO_LARGE_INTERFACES", 100)).map(|it| format!("lab/{it}")));
+    let mut names: Vec<_> = (1..size("ORDO_LARGE_INTERFACES", 100))
+        .map(|it| format!("lab/{it}"))
+        .collect();
     names.push("lab/trial/1".to_owned());
     create_all(&admin, &names, &InterfaceConfig::default()).await;
     shell.ok("ordo interface update --all --stage validate --stage route,chained=true --keep-original --keep-payload 1d").await;
@@ -68,7 +72,8 @@ async fn a_stage_is_added_and_removed_under_traffic_although_the_leader_is_kille
     };
     let first_sequences = async || {
         let all = admin.all_interfaces("").await.unwrap().into_iter();
-        BTreeMap::from_iter(all.map(|it| (it.name, it.stages_from_sequence)))
+        all.map(|it| (it.name, it.stages_from_sequence))
+            .collect::<BTreeMap<_, _>>()
     };
     let run = async {
         let operate = async {

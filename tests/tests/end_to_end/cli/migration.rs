@@ -177,11 +177,10 @@ async fn downtime_and_migration_end_separately(shell: &Shell) {
         .await;
     // The commands for one interface, printed before either hold ends.
     let shown = shell.ok("ordo interface show site/a").await;
-    let ends = Vec::from_iter(
-        shown
-            .lines()
-            .filter(|it| it.contains("ordo delivery resume")),
-    );
+    let ends: Vec<_> = shown
+        .lines()
+        .filter(|it| it.contains("ordo delivery resume"))
+        .collect();
     shell
         .says(ends[0], 0, "still stopped: default has an operator hold")
         .await;
@@ -458,8 +457,8 @@ async fn originals_are_handed_back_in_order(shell: &Shell) {
         .filter(|it| *it != 4)
         .map(|it| json!(it.to_string()));
     assert_eq!(
-        Vec::from_iter(got.lines().map(payload)),
-        Vec::from_iter(expected)
+        got.lines().map(payload).collect::<Vec<_>>(),
+        expected.collect::<Vec<_>>()
     );
     shell
         .ok("ordo interface delete broken/a && ordo interface delete broken/b")
@@ -504,7 +503,12 @@ async fn switching_over_holds_delivery(shell: &Shell) {
     let listed = shell.json("ordo interface list --state forwarding").await;
     let fields = |it: &Value| json!([it["name"], it["forwarding"], it["first_sequence"]]);
     assert_eq!(
-        Value::from_iter(listed.as_array().unwrap().iter().map(fields)),
+        listed
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(fields)
+            .collect::<Value>(),
         json!([["new/a", true, 6000], ["new/b", true, 1]])
     );
     let steps = [

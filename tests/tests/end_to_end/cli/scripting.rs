@@ -48,7 +48,7 @@ async fn the_readmes_commands_work_and_their_exit_status_says_what_happened() {
     let parse = |line| serde_json::from_str::<Value>(line).unwrap();
     let seen: Vec<_> = seen.lines().map(parse).collect();
     let sequences = seen.iter().map(|it| it["sequence"].as_u64().unwrap());
-    assert_eq!(Vec::from_iter(sequences), Vec::from_iter(1..=20));
+    assert_eq!(sequences.collect::<Vec<_>>(), (1..=20).collect::<Vec<_>>());
     let rejected = seen[12].to_string();
     assert!(rejected.to_lowercase().contains("rejected"), "{rejected}");
 

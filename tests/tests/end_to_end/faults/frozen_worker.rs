@@ -223,9 +223,9 @@ async fn a_crash_or_a_rejection_in_a_chain_is_charged_to_its_own_stage() {
     assert_eq!(released(&nodes, 3).await.failed, 2);
     let runs = std::fs::read_to_string(runs).unwrap();
     let stages = runs.lines().filter_map(|line| line.strip_suffix(" 3"));
-    assert_eq!(Vec::from_iter(stages), ["check", STAGE, "check", STAGE]);
+    assert_eq!(stages.collect::<Vec<_>>(), ["check", STAGE, "check", STAGE]);
     let listed = admin.list_dead_letters(INTERFACE, 0, 10).await.unwrap();
     let dead_letters = listed.dead_letters.iter();
     let charged = dead_letters.map(|it| (it.sequence, it.stage.as_str(), it.losses));
-    assert_eq!(Vec::from_iter(charged), [(2, STAGE, 0), (3, STAGE, 1)]);
+    assert_eq!(charged.collect::<Vec<_>>(), [(2, STAGE, 0), (3, STAGE, 1)]);
 }

@@ -28,7 +28,7 @@ fn reply(code: &str, id: &str) -> Vec<u8> {
 async fn retries_find_the_only_connection_of_a_pool_that_the_receiver_reads() {
     let nodes = Nodes::stable().await.unwrap();
     let cluster = nodes.cluster().unwrap();
-    let sites = Vec::from_iter((0..6).map(|it| format!("W{it}")));
+    let sites: Vec<_> = (0..6).map(|it| format!("W{it}")).collect();
     create_all(&cluster.admin(), &sites, &InterfaceConfig::default()).await;
     let producer = cluster.producer().start().unwrap();
     for site in &sites {
@@ -44,7 +44,7 @@ async fn retries_find_the_only_connection_of_a_pool_that_the_receiver_reads() {
         listener.local_addr().unwrap()
     );
     let _gateway = gateway(&nodes, &settings).await.unwrap();
-    let mut missing = BTreeSet::from_iter(sites);
+    let mut missing: BTreeSet<_> = sites.into_iter().collect();
     while !missing.is_empty() {
         let (mut stream, _) = timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
         let mut unread = BytesMut::new();
@@ -135,7 +135,7 @@ async fn a_commit_binds_an_interface_to_its_connection_and_a_silent_one_delays_n
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_serves_more_interfaces_than_it_has_file_descriptors() {
     let nodes = Nodes::stable().await.unwrap();
-    let sites = Vec::from_iter((0..150).map(|it| format!("W{it}")));
+    let sites: Vec<_> = (0..150).map(|it| format!("W{it}")).collect();
     create_all(
         &nodes.cluster().unwrap().admin(),
         &sites,
@@ -160,7 +160,7 @@ async fn a_gateway_serves_more_interfaces_than_it_has_file_descriptors() {
             assert_eq!(sender.send(&message.into()).await.unwrap().0, "AA");
         }
         for site in &sites {
-            let expected = Vec::from_iter((1..=round).map(|it| format!("{site}-{it}")));
+            let expected: Vec<_> = (1..=round).map(|it| format!("{site}-{it}")).collect();
             until(site, || lab.filed(site) == expected).await;
         }
     }

@@ -337,7 +337,8 @@ async fn every_interface_shows_that_a_shared_receiver_is_down_and_one_resume_end
     let gateway = gateway(&nodes, &settings).await.unwrap();
     let states = async || {
         let all = admin.all_interfaces("in/").await.unwrap().into_iter();
-        Vec::from_iter(all.flat_map(|interface| interface.destinations))
+        all.flat_map(|interface| interface.destinations)
+            .collect::<Vec<_>>()
     };
     let suspended = eventually("every interface to be suspended", async || {
         Some(states().await).filter(|all| all.iter().all(|state| state.suspended_ms > 0))

@@ -78,7 +78,7 @@ pub async fn a_request_describes_its_message_and_keeps_its_id_until_an_edit_or_r
     assert_eq!(column(&requests, "path"), ["/in?token=CANARY"; 7]);
     let ids = column(&requests, "webhook-id");
     assert_eq!(ids[..4], [ids[0]; 4]);
-    assert_eq!(BTreeSet::from_iter(ids).len(), 4);
+    assert_eq!(ids.into_iter().collect::<BTreeSet<_>>().len(), 4);
     assert_eq!(requests[0]["ordo-key"], "CANARY%201");
     assert_eq!(requests[0]["ordo-headers"], "MSH-10=a%26b");
     assert_eq!(requests[0]["content-type"], "application/json");

@@ -248,12 +248,11 @@ async fn end_holds(
                 .await?
         }
     };
-    let mut holds = Vec::from_iter(
-        answer
-            .ended
-            .into_iter()
-            .map(|it| (it.destination, it.reason)),
-    );
+    let mut holds: Vec<_> = answer
+        .ended
+        .into_iter()
+        .map(|it| (it.destination, it.reason))
+        .collect();
     if holds.is_empty() {
         // Nodes before version 0.4 name only the destinations.
         for there in before
@@ -272,7 +271,7 @@ async fn end_holds(
     let is_meant = |it: &&Destination| destination.is_empty() || it.name == destination;
     let meant = interface.destinations.iter().filter(is_meant);
     let stopped = meant.filter(|it| ended.contains(&it.name) || it.operator_hold.is_some());
-    let obstacles = interface.obstacles(&Vec::from_iter(stopped.map(|it| it.name.clone())));
+    let obstacles = interface.obstacles(&stopped.map(|it| it.name.clone()).collect::<Vec<_>>());
     if let Some(reason) = &args.reason
         && ended.is_empty()
         && interface
@@ -312,7 +311,7 @@ async fn end_holds(
         "destination": first,
         "turn": state.map_or(0, |it| it.turn),
         "operator_holds_ended": ended,
-        "ended": Vec::from_iter(holds.iter().map(|(at, reason)| json!({ "destination": at, "reason": reason }))),
+        "ended": holds.iter().map(|(at, reason)| json!({ "destination": at, "reason": reason })).collect::<Vec<_>>(),
         "still_stopped": obstacles,
     });
     output.done(&lines.join("\n"), &object)

@@ -223,18 +223,18 @@ impl Source {
     /// the number of later messages of the same keys that are delivered already.
     async fn check_originals(&self, admin: &Admin, to: &str) -> Result<u64> {
         let name = &self.interface.name;
-        let origins = BTreeMap::from_iter(
-            self.messages
-                .iter()
-                .flat_map(|(origin, sequences)| sequences.iter().map(|it| (*it, *origin))),
-        );
+        let origins: BTreeMap<_, _> = self
+            .messages
+            .iter()
+            .flat_map(|(origin, sequences)| sequences.iter().map(|it| (*it, *origin)))
+            .collect();
         let mut overtaken = 0;
-        for sequences in Vec::from_iter(
-            self.messages
-                .values()
-                .filter_map(|it| it.iter().max().copied()),
-        )
-        .chunks(MESSAGES_MAX as usize)
+        for sequences in self
+            .messages
+            .values()
+            .filter_map(|it| it.iter().max().copied())
+            .collect::<Vec<_>>()
+            .chunks(MESSAGES_MAX as usize)
         {
             let request = RepairMessagesRequest {
                 interface: name.clone(),

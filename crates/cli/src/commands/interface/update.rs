@@ -219,13 +219,12 @@ impl Update {
     }
 
     fn changed(&self, mut config: InterfaceConfig) -> Result<InterfaceConfig> {
-        let chained = Vec::from_iter(
-            config
-                .stages
-                .iter()
-                .filter(|it| it.chained())
-                .map(|it| it.name.clone()),
-        );
+        let chained: Vec<_> = config
+            .stages
+            .iter()
+            .filter(|it| it.chained())
+            .map(|it| it.name.clone())
+            .collect();
         if self.no_stages {
             config.stages.clear();
         }

@@ -68,7 +68,10 @@ impl Nodes {
             .problems
             .iter()
             .filter(|it| it.kind != "feature_level");
-        let kinds = Vec::from_iter(problems.map(|it| it.kind.as_str())).join(" ");
+        let kinds = problems
+            .map(|it| it.kind.as_str())
+            .collect::<Vec<_>>()
+            .join(" ");
         (shown.cluster.tolerance.map(|it| it.failures), kinds)
     }
 

@@ -33,7 +33,9 @@ fn returns(world: &mut World, id: u128, holds: &[Assignment]) {
 /// Workers send heartbeats and receive nothing. They give each stream up, and pause before the next.
 fn stall(world: &mut World, workers: u128, pause_s: u32) {
     for patience_s in [30, 7, 12, 24, 30, 30] {
-        let streams = Vec::from_iter((0..workers).map(|id| world.join(id, &["parse"], 1)));
+        let streams: Vec<_> = (0..workers)
+            .map(|id| world.join(id, &["parse"], 1))
+            .collect();
         for _ in 0..patience_s {
             world.pass(1_000);
             streams.iter().for_each(|it| world.speak(it));

@@ -320,7 +320,7 @@ impl State {
     fn obstacles(&self) -> String {
         let own = self.node_id;
         let last = self.own.last_log_id.map_or(0, |id| id.index);
-        let voters = BTreeSet::from_iter(self.own.voters.iter().flatten());
+        let voters: BTreeSet<_> = self.own.voters.iter().flatten().collect();
         let others = voters.into_iter().filter_map(|node_id| {
             let link = self.links.get(node_id)?;
             let stored = link.replication.position;
@@ -335,7 +335,11 @@ impl State {
                 _ => return None,
             })
         });
-        Vec::from_iter(self.stalled_storage().into_iter().chain(others)).join("; ")
+        self.stalled_storage()
+            .into_iter()
+            .chain(others)
+            .collect::<Vec<_>>()
+            .join("; ")
     }
 }
 

@@ -422,7 +422,10 @@ async fn a_fork_counts_for_a_backup_of_an_earlier_level_and_for_an_ancestor() {
     let branch_points = replica
         .query(|view| {
             let lab = view.state.interface_named("lab").unwrap();
-            Vec::from_iter(lab.branches().iter().map(|it| it.watermark.0))
+            lab.branches()
+                .iter()
+                .map(|it| it.watermark.0)
+                .collect::<Vec<_>>()
         })
         .await;
     assert_eq!(replica.close(branch_points).await.unwrap(), [0, 1]);

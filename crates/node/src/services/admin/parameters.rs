@@ -92,7 +92,9 @@ pub(super) fn browse_parameters(request: &v1::BrowseMessagesRequest) -> String {
         ),
     ];
     let given = kinds.into_iter().filter(|(_, is_given)| *is_given);
-    match Vec::from_iter(given.map(|(kind, _)| kind))
+    match given
+        .map(|(kind, _)| kind)
+        .collect::<Vec<_>>()
         .join(", ")
         .as_str()
     {

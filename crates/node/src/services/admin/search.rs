@@ -126,7 +126,7 @@ fn listed(messages: &[v1::Message]) -> String {
     let parts = by_interface.into_iter().map(|(name, sequences)| {
         format!("{} of {name}", summary("sequence", sequences.into_iter()))
     });
-    let parts = Vec::from_iter(parts).join(", ");
+    let parts = parts.into_iter().collect::<Vec<_>>().join(", ");
     match count {
         0 => "none".to_owned(),
         1 => parts,

@@ -277,7 +277,10 @@ fn a_call_with_any_authorization_is_never_judged_by_its_certificate() {
     let certificate = Arc::new(issued.unwrap().certificate);
     let uses_certificate = |value: Option<&'static str>| {
         let value = value.map(http::HeaderValue::from_static);
-        let headers = http::HeaderMap::from_iter(value.map(|it| (http::header::AUTHORIZATION, it)));
+        let headers: http::HeaderMap = value
+            .map(|it| (http::header::AUTHORIZATION, it))
+            .into_iter()
+            .collect();
         let credential = Credential::of(&headers, Some(Arc::clone(&certificate)));
         matches!(credential, Credential::Certificate(_))
     };

@@ -67,7 +67,7 @@ fn config(name: &str, destinations: &[&str], keep_payload_hours: u32) -> v1::Int
         destinations: destinations.iter().map(destination).collect(),
         dedup_messages: 2,
         keep_payload_hours,
-        indexed_headers: Vec::from_iter((name != "d").then(|| mrn(0).name)),
+        indexed_headers: (name != "d").then(|| mrn(0).name).into_iter().collect(),
         kept_headers: Some(v1::KeptHeaders {
             names: vec![mrn(0).name],
         }),
@@ -169,7 +169,10 @@ impl Lab {
                 OutcomeFilter::Failed => Outcome::Reject(v1::WorkReject::default()),
                 OutcomeFilter::Filtered => Outcome::Filter(v1::WorkFilter::default()),
                 _ => Outcome::Complete(v1::WorkComplete {
-                    destinations: Vec::from_iter((row.n % 5 == 3).then(|| DEFAULT.to_owned())),
+                    destinations: (row.n % 5 == 3)
+                        .then(|| DEFAULT.to_owned())
+                        .into_iter()
+                        .collect(),
                     ..Default::default()
                 }),
             };
@@ -286,11 +289,10 @@ impl Lab {
     async fn pages(&self, request: &Request) -> (Places, Vec<v1::BrowseMessagesResponse>) {
         let places = |page: &v1::BrowseMessagesResponse| {
             assert!(page.messages.len() <= request.limit as usize);
-            Places::from_iter(
-                page.messages
-                    .iter()
-                    .map(|it| (it.interface.clone(), it.sequence)),
-            )
+            page.messages
+                .iter()
+                .map(|it| (it.interface.clone(), it.sequence))
+                .collect::<Places>()
         };
         let mut pages = vec![self.page(request, "").await];
         while let Some(page) = pages.last().filter(|it| !it.older_cursor.is_empty()) {
@@ -301,7 +303,7 @@ impl Lab {
             );
             pages.push(self.page(request, &page.older_cursor).await);
         }
-        let listed = Places::from_iter(pages.iter().flat_map(places));
+        let listed: Places = pages.iter().flat_map(places).collect();
         let last = pages.last().unwrap();
         let mut back = places(last);
         let mut cursor = last.newer_cursor.clone();
@@ -316,9 +318,16 @@ impl Lab {
 
     /// Compares all pages with the rows that match.
     async fn check(&self, request: &Request) {
-        let mut rows = Vec::from_iter(self.rows.iter().filter(|row| row.matches(request)));
+        let mut rows: Vec<_> = self
+            .rows
+            .iter()
+            .filter(|row| row.matches(request))
+            .collect();
         rows.sort_by_key(|row| std::cmp::Reverse((row.time_ms, row.name, row.sequence)));
-        let expected = Places::from_iter(rows.iter().map(|row| (row.name.into(), row.sequence)));
+        let expected: Places = rows
+            .iter()
+            .map(|row| (row.name.into(), row.sequence))
+            .collect();
         let (listed, pages) = self.pages(request).await;
         assert_eq!(listed, expected, "{request:?}");
         for (message, row) in pages.iter().flat_map(|page| &page.messages).zip(rows) {
@@ -504,7 +513,11 @@ async fn paging_in_either_direction_lists_each_match_once() {
     for (names, count) in [(&["d"][..], 3), (&["d", "e"], 2), (&["d"], 1)] {
         lab.send(names, count).await;
     }
-    let mut all = Places::from_iter(lab.rows.iter().map(|row| (row.name.into(), row.sequence)));
+    let mut all: Places = lab
+        .rows
+        .iter()
+        .map(|row| (row.name.into(), row.sequence))
+        .collect();
     all.sort();
     for limit in [1, 7] {
         let (mut listed, _) = lab.pages(&Request { limit, ..any() }).await;
@@ -532,7 +545,7 @@ fn fate(sequence: u64) -> (&'static [&'static str], bool) {
 async fn pass(lab: &Lab, first: u64, last: u64) {
     let mut ingest = lab.node.ingest().await;
     let mut work = lab.node.work(&["r"], 100).await;
-    for sequences in Vec::from_iter(first..=last).chunks(100) {
+    for sequences in (first..=last).collect::<Vec<_>>().chunks(100) {
         let messages = sequences.iter().map(|it| v1::IngestMessage {
             message_id: u128::from(*it).to_be_bytes().to_vec().into(),
             ..message(0, b"x")
@@ -613,7 +626,7 @@ async fn blocks_without_a_match_are_skipped_also_where_destinations_had_other_nu
             (destination.is_empty() || names.contains(&destination))
                 && (is_delivered || outcome == OutcomeFilter::Unspecified)
         });
-        let expected = Places::from_iter(expected.map(|it| ("r".to_owned(), it)));
+        let expected: Places = expected.map(|it| ("r".to_owned(), it)).collect();
         let (listed, pages) = lab.pages(&request).await;
         assert_eq!(listed, expected, "{request:?}");
         // A call reads no more than a dozen records, so one that passes a block has skipped it.
@@ -645,7 +658,9 @@ async fn blocks_without_a_match_are_skipped_also_where_destinations_had_other_nu
 
 async fn gaps_are_named(lab: &Lab, from_ms: u64) {
     let named = |gaps: Vec<v1::SearchGap>| {
-        Vec::from_iter(gaps.iter().map(|gap| (gap.kind(), gap.examples.join(" "))))
+        gaps.iter()
+            .map(|gap| (gap.kind(), gap.examples.join(" ")))
+            .collect::<Vec<_>>()
     };
     let not_indexed = (SearchGapKind::HeaderNotIndexed, "d".to_owned());
     let expired = (SearchGapKind::RecordsExpired, "a".to_owned());
@@ -656,7 +671,10 @@ async fn gaps_are_named(lab: &Lab, from_ms: u64) {
             accepted_from_ms,
             ..Default::default()
         };
-        let expected = Vec::from_iter([not_indexed.clone()].into_iter().chain(expired.clone()));
+        let expected: Vec<_> = [not_indexed.clone()]
+            .into_iter()
+            .chain(expired.clone())
+            .collect();
         assert_eq!(named(lab.page(&request, "").await.gaps), expected);
         let request = v1::SearchMessagesRequest {
             text: "nobody".into(),
@@ -665,7 +683,7 @@ async fn gaps_are_named(lab: &Lab, from_ms: u64) {
         };
         let mut client = SearchServiceClient::new(lab.node.channel.clone());
         let page = client.search_messages(request).await.unwrap().into_inner();
-        assert_eq!(named(page.gaps), Vec::from_iter(expired));
+        assert_eq!(named(page.gaps), expired.into_iter().collect::<Vec<_>>());
     }
 }
 
@@ -735,7 +753,8 @@ async fn only_a_reader_sees_or_selects_by_contents_and_each_such_call_leaves_one
     }
     let rows_of = async |actor| {
         let rows = rows_of(&secure, actor).await.into_iter();
-        Vec::from_iter(rows.filter(|row| !row.starts_with("denied")))
+        rows.filter(|row| !row.starts_with("denied"))
+            .collect::<Vec<_>>()
     };
     assert_eq!(rows_of("token:viewer").await, [""; 0]);
     let rows = rows_of("token:half").await;
@@ -800,7 +819,7 @@ async fn only_a_reader_sees_or_selects_by_contents_and_each_such_call_leaves_one
     };
     let page = client(&officer).search_audit_rows(request).await.unwrap();
     let rows = page.into_inner().page.unwrap().rows;
-    let rows = Vec::from_iter(rows.iter().map(|it| (&*it.actor, &*it.detail)));
+    let rows: Vec<_> = rows.iter().map(|it| (&*it.actor, &*it.detail)).collect();
     assert_eq!(rows, [("token:half", "prefix \"lab/\": (withheld)")]);
     secure.stop().await;
 }

@@ -61,9 +61,11 @@ async fn reflection_lists_the_public_services_in_both_of_its_versions() {
             let responses = client.server_reflection_info(tokio_stream::once(request));
             let response = responses.await.unwrap().get_mut().message().await.unwrap();
             match response.unwrap().message_response.unwrap() {
-                server_reflection_response::MessageResponse::ListServicesResponse(list) => {
-                    Vec::from_iter(list.service.into_iter().map(|service| service.name))
-                }
+                server_reflection_response::MessageResponse::ListServicesResponse(list) => list
+                    .service
+                    .into_iter()
+                    .map(|service| service.name)
+                    .collect::<Vec<_>>(),
                 other => panic!("{other:?}"),
             }
         }};

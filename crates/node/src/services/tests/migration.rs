@@ -154,7 +154,7 @@ async fn a_held_destination_gets_nothing_from_any_leader_until_its_hold_ends() {
         (it.reason.as_str(), it.interfaces, it.waiting)
     });
     let expected = [("batch 1", 2, 0), ("created held", 1, 1), ("batch 2", 1, 0)];
-    assert_eq!(Vec::from_iter(shown), expected);
+    assert_eq!(shown.collect::<Vec<_>>(), expected);
     assert_eq!(node.names_in(InterfaceState::Held).await.len(), 4);
     let listed = node.admin.list_held(v1::ListHeldRequest::default()).await;
     let listed = listed.unwrap().into_inner();
@@ -200,7 +200,7 @@ async fn nothing_counts_the_numbers_before_the_first_sequence() {
     };
     let changed = node.admin.change_interfaces(request).await.unwrap();
     let reasons = changed.into_inner().results.into_iter();
-    let reasons = Vec::from_iter(reasons.map(|it| it.reason()));
+    let reasons: Vec<_> = reasons.map(|it| it.reason()).collect();
     assert_eq!(reasons, [Reason::Unspecified, Reason::InvalidField]);
     let why = node.explain("a").await.sentences;
     assert!(
@@ -246,7 +246,10 @@ async fn nothing_counts_the_numbers_before_the_first_sequence() {
     };
     let found = node.admin.find_messages(by_time).await.unwrap();
     let found = found.into_inner().messages;
-    assert_eq!(Vec::from_iter(found.iter().map(|it| it.sequence)), [FIRST]);
+    assert_eq!(
+        found.iter().map(|it| it.sequence).collect::<Vec<_>>(),
+        [FIRST]
+    );
     let earlier = v1::GetMessageRequest {
         interface: "a".to_owned(),
         sequence: 499,

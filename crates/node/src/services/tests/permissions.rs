@@ -157,7 +157,7 @@ async fn every_rpc_admits_exactly_its_roles() {
     let methods = methods();
     let expected = expected();
     for role in ROLES.map(Some).into_iter().chain([None]) {
-        let grants = Vec::from_iter(role.map(|role| grant(role, "")));
+        let grants: Vec<_> = role.map(|role| grant(role, "")).into_iter().collect();
         let name = role.map_or("nobody", |role| role.as_str_name());
         let user = secure.user(name, &grants).await;
         for method in &methods {

@@ -458,7 +458,11 @@ async fn originals_go_through_the_stages_again_for_the_named_destinations_only()
     lab.answers(5, ack(), None).await;
     for (sequence, state) in [(4, DeliveryState::Delivered), (5, DeliveryState::Filtered)] {
         let copy = node.shown("a", sequence).await;
-        let results = Vec::from_iter(copy.results.iter().map(|it| (&*it.destination, it.state())));
+        let results: Vec<_> = copy
+            .results
+            .iter()
+            .map(|it| (&*it.destination, it.state()))
+            .collect();
         assert_eq!(results, [("default", state)]);
         assert!(copy.is_reprocessed && copy.made_at_ms > 0);
     }
@@ -539,7 +543,7 @@ async fn a_filter_by_time_is_exact_whatever_the_clock_did() {
         let expected = (1..)
             .zip(hours)
             .filter(|(_, hour)| (from..before).contains(hour));
-        let expected = Vec::from_iter(expected.map(|(sequence, _)| sequence));
+        let expected: Vec<_> = expected.map(|(sequence, _)| sequence).collect();
         for interface in ["a", ""] {
             let request = v1::BrowseMessagesRequest {
                 interface: interface.into(),
@@ -567,7 +571,11 @@ async fn a_filter_by_time_is_exact_whatever_the_clock_did() {
             .unwrap()
             .into_inner();
         assert_eq!(
-            Vec::from_iter(found.messages.iter().map(|it| it.sequence)),
+            found
+                .messages
+                .iter()
+                .map(|it| it.sequence)
+                .collect::<Vec<_>>(),
             expected
         );
     }

@@ -89,7 +89,12 @@ async fn hits(user: &User, text: &str) -> (Vec<(String, MatchedBy)>, u64) {
 #[tokio::test]
 async fn a_text_is_tried_in_every_way_that_the_caller_may_use() {
     let secure = two_interfaces().await;
-    let all = |by, places: &[&str]| Vec::from_iter(places.iter().map(|it| ((*it).to_owned(), by)));
+    let all = |by, places: &[&str]| {
+        places
+            .iter()
+            .map(|it| ((*it).to_owned(), by))
+            .collect::<Vec<_>>()
+    };
     let every = ["lab/a 1", "lab/a 2", "lab/b 1", "lab/b 2"];
     let root = &secure.root;
     let second = ["lab/a 2", "lab/b 2"];
@@ -113,7 +118,7 @@ async fn a_text_is_tried_in_every_way_that_the_caller_may_use() {
     };
     let found = root.admin().find_messages(in_one).await.unwrap();
     let found = found.into_inner().messages;
-    assert_eq!(Vec::from_iter(found.iter().map(|it| it.sequence)), [2]);
+    assert_eq!(found.iter().map(|it| it.sequence).collect::<Vec<_>>(), [2]);
 
     let user = secure
         .user("half", &[grant(Viewer, ""), grant(Reader, "lab/b")])
@@ -136,7 +141,7 @@ async fn a_text_is_tried_in_every_way_that_the_caller_may_use() {
         .unwrap()
         .into_inner();
     let keys = page.hits.iter().map(|hit| hit.message.clone().unwrap().key);
-    assert_eq!(Vec::from_iter(keys), ["", "MARK-key-2"]);
+    assert_eq!(keys.collect::<Vec<_>>(), ["", "MARK-key-2"]);
     assert!(page.withheld && page.not_indexed_examples == ["lab/b"]);
     let by_key = v1::SearchMessagesRequest {
         key: "MARK-key-2".into(),
@@ -165,7 +170,7 @@ async fn dead_letters_are_counted_alike_from_groups_and_from_rows_and_listed_in_
         .iter()
         .map(|it| (&*it.stage, &*it.reason, it.dead_letters));
     assert_eq!(
-        BTreeSet::from_iter(groups),
+        groups.collect::<BTreeSet<_>>(),
         [
             ("lab/a", "no such patient", 1),
             ("lab/b", "no such patient", 1)
@@ -210,7 +215,10 @@ async fn dead_letters_are_counted_alike_from_groups_and_from_rows_and_listed_in_
             .await;
         let page = page.unwrap().into_inner();
         assert_eq!(
-            Vec::from_iter(page.dead_letters.iter().map(|it| &*it.interface)),
+            page.dead_letters
+                .iter()
+                .map(|it| &*it.interface)
+                .collect::<Vec<_>>(),
             [interface]
         );
         assert_eq!(page.next_cursor.is_empty(), is_last);

@@ -136,7 +136,10 @@ async fn an_interface_is_a_problem_from_the_refusal_of_a_sender_until_it_is_resu
         let interface = "lab".to_owned();
         let pipeline = status.get_pipeline(v1::GetPipelineRequest { interface });
         let problems = pipeline.await.unwrap().into_inner().problems;
-        Vec::from_iter(problems.into_iter().map(|it| (it.kind(), it.reason)))
+        problems
+            .into_iter()
+            .map(|it| (it.kind(), it.reason))
+            .collect::<Vec<_>>()
     };
     node.create("lab", v1::InterfaceConfig::default()).await;
     for (state, paused) in [("paused", true), ("draining", false)] {

@@ -217,5 +217,5 @@ async fn a_stalled_handshake_delays_nobody_and_holds_one_place_for_ten_seconds()
     let (second, _client) = tokio::join!(accepted.next(), late);
     assert_ne!(second.unwrap().unwrap().remote().id, first.remote().id);
     assert_eq!(began.elapsed(), HANDSHAKE_WITHIN, "both places were taken");
-    assert_eq!(Vec::from_iter(causes.try_iter()), [Cause::Timeout]);
+    assert_eq!(causes.try_iter().collect::<Vec<_>>(), [Cause::Timeout]);
 }

@@ -73,7 +73,9 @@ const MUTATIONS: &[Mutation] = mutations! {
 #[test]
 fn every_mutation_of_a_right_history_is_found() {
     // Generating a history takes longer than checking it.
-    let histories = Vec::from_iter((0..40).map(|seed| (seed, sequential::history(seed, 900))));
+    let histories: Vec<_> = (0..40)
+        .map(|seed| (seed, sequential::history(seed, 900)))
+        .collect();
     for mutation in MUTATIONS {
         let mut made = 0;
         for &(seed, ref history) in &histories {

@@ -16,7 +16,7 @@ pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
             ..InterfaceConfig::default()
         };
         let stages = interface_config_to_proto(&numbered).stages;
-        let stages = Vec::from_iter(stages.iter().map(v1::StageConfig::encode_to_vec));
+        let stages: Vec<_> = stages.iter().map(v1::StageConfig::encode_to_vec).collect();
         return prepend_fields(WITH_LEVEL_6, &(row.history, &row.stage_lists, stages), out);
     }
     if let Some(details) = details_of(row).filter(|it| it.stage_list > 0) {

@@ -45,7 +45,7 @@ impl View {
             .map(|it| &it.destination)
             .chain(configured.map(|it| &it.name));
         let results = json!({
-            "destinations": BTreeSet::from_iter(names),
+            "destinations": names.collect::<BTreeSet<_>>(),
             "list": list,
             "has_keys": has_keys,
             "column_note": list.has_row_without_headers().then_some(COLUMN_BEGINS),

@@ -55,8 +55,9 @@ async fn a_wrong_mapping_is_repaired_under_traffic_although_command_and_leader_a
     };
     let cluster = shell.nodes.cluster().unwrap();
     let admin = cluster.admin().timeout(PATIENCE);
-    let names =
-        Vec::from_iter((0..size("ORDO_LARGE_INTERFACES", 150)).map(|it| format!("lab/{it}")));
+    let names: Vec<_> = (0..size("ORDO_LARGE_INTERFACES", 150))
+        .map(|it| format!("lab/{it}"))
+        .collect();
     let config = InterfaceConfig {
         stages: vec![StageConfig {
             name: "map".into(),
@@ -87,11 +88,10 @@ async fn a_wrong_mapping_is_repaired_under_traffic_although_command_and_leader_a
     });
     let _worker = worker.start().unwrap();
     let producer = cluster.producer().start().unwrap();
-    let patients = Vec::from_iter(
-        std::iter::repeat_n(&names[0], PATIENTS)
-            .chain(&names[1..])
-            .enumerate(),
-    );
+    let patients: Vec<_> = std::iter::repeat_n(&names[0], PATIENTS)
+        .chain(&names[1..])
+        .enumerate()
+        .collect();
     let send = async |payloads: &[&'static str]| {
         for some in patients.chunks(patients.len() / 50) {
             for payload in payloads {
@@ -228,7 +228,7 @@ async fn dismissed_rejections_are_not_resent_even_if_they_were_too_many_to_list(
             is_rejection: true,
             ..Default::default()
         };
-        for some in Vec::from_iter(sequences).chunks(67) {
+        for some in sequences.collect::<Vec<_>>().chunks(67) {
             try_join_all(some.iter().map(|it| admin.note_delivery(note(*it))))
                 .await
                 .unwrap();

@@ -438,13 +438,12 @@ impl Operator<'_> {
         for (index, name) in step["destinations"].as_array().unwrap().iter().enumerate() {
             let destination = DESTINATIONS.into_iter().find(|it| name == it).unwrap();
             let orders = |field: &str| {
-                Vec::from_iter(
-                    step[field][index]
-                        .as_array()
-                        .unwrap()
-                        .iter()
-                        .map(|it| self.ward.origins[&it.as_u64().unwrap()]),
-                )
+                step[field][index]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .map(|it| self.ward.origins[&it.as_u64().unwrap()])
+                    .collect::<Vec<_>>()
             };
             for order in orders("origins") {
                 let is_rejected = ledger.account(order, destination).rejected.is_some();

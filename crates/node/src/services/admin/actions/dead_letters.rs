@@ -155,7 +155,7 @@ impl Operator {
             redrive.overtaken_by_key = overtaken.counts[index] + within[index];
             redrive.is_order_unknown = overtaken.unknown[index];
         }
-        let stages = BTreeSet::from_iter(found.iter().flat_map(|it| &it.stages));
+        let stages: BTreeSet<_> = found.iter().flat_map(|it| &it.stages).collect();
         Ok(v1::RedriveDeadLettersResponse {
             stages: stages.into_iter().cloned().collect(),
             redrives: found.into_iter().map(|found| found.redrive).collect(),

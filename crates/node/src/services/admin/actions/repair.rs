@@ -446,11 +446,14 @@ impl Repair<'_> {
             is_original: restarts,
             ..edit
         });
-        let mut changes = Vec::from_iter(block.into_iter().flat_map(|it| {
-            it.changes
-                .into_iter()
-                .map(move |change| (it.origin, change))
-        }));
+        let mut changes: Vec<_> = block
+            .into_iter()
+            .flat_map(|it| {
+                it.changes
+                    .into_iter()
+                    .map(move |change| (it.origin, change))
+            })
+            .collect();
         self.operator
             .reader
             .read_store(move |store| {

@@ -50,12 +50,11 @@ impl Operator {
             return Err(Failure::field("destinations", text));
         }
         let sequences = sequences_of(&request.sequences, 1)?;
-        let names = Vec::from_iter(
-            request
-                .destinations
-                .iter()
-                .map(|it| destination_or_default(it)),
-        );
+        let names: Vec<_> = request
+            .destinations
+            .iter()
+            .map(|it| destination_or_default(it))
+            .collect();
         let (id, _) = self.reader.find(name, "").await?;
         let mut destinations = DestinationSet::NONE;
         for destination in &names {
@@ -139,7 +138,7 @@ impl Operator {
     ) -> Result<(), Failure> {
         let messages = self.reader.listed_messages(id, sequences.to_vec()).await?;
         // Each sequence, with the copies that say what has become of it.
-        let mut families = BTreeMap::from_iter(sequences.iter().map(|it| (*it, Vec::new())));
+        let mut families: BTreeMap<_, _> = sequences.iter().map(|it| (*it, Vec::new())).collect();
         let is_named = |it: &&v1::MessageOutcome| names.contains(&&*it.destination);
         for message in &messages {
             let copies = message
@@ -213,7 +212,9 @@ impl Operator {
             let some = some.to_vec();
             let look = move |there: &Interface, _: &LeaderView<'_>| {
                 let unfinished = |at| there.slot(at).map(|slot| ResendMessage::of_slot(at, slot));
-                Vec::from_iter(some.into_iter().map(|at| (at, unfinished(at))))
+                some.into_iter()
+                    .map(|at| (at, unfinished(at)))
+                    .collect::<Vec<_>>()
             };
             let known = self.reader.read_interface(name, true, look).await?;
             let read = move |store: &StateStore| {

@@ -352,7 +352,7 @@ mod tests {
         ] {
             let update = Update::of(request(stages), &before, FeatureLevel::V4).ok();
             let stages = update.into_iter().flat_map(|it| it.command.config.stages);
-            assert_eq!(Vec::from_iter(stages.map(|it| it.chained)), expected);
+            assert_eq!(stages.map(|it| it.chained).collect::<Vec<_>>(), expected);
         }
         let given = request(&[("a", None), ("b", Some(true))]);
         let refusal = Update::of(given, &before, FeatureLevel::V3).err();

@@ -297,11 +297,10 @@ mod tests {
                 place: (*place).to_owned(),
                 ..row(*kind, *at)
             });
-            Vec::from_iter(
-                history(&past, &stages, rows.collect())
-                    .iter()
-                    .map(v1::MessageEvent::kind),
-            )
+            history(&past, &stages, rows.collect())
+                .iter()
+                .map(v1::MessageEvent::kind)
+                .collect::<Vec<_>>()
         };
         let at_once = [
             (EventKind::Retried, 100, "check"),

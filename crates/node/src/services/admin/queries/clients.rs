@@ -29,7 +29,7 @@ impl Reader {
         let workers = self.workers(scope.clone()).await;
         let consumers = self.consumers(scope).await;
         let (mut workers, consumers) = workers.zip(consumers).ok_or_else(|| stopped(context))?;
-        let mut consumers = Vec::from_iter(consumers);
+        let mut consumers: Vec<_> = consumers.into_iter().collect();
         let mut response = v1::ListClientsResponse {
             workers: workers.len() as u64,
             consumers: consumers.len() as u64,

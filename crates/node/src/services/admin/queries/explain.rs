@@ -523,7 +523,12 @@ fn operator_hold(
         "destination {} has been on an operator's hold for {}{}, until `ordo delivery resume`; {}",
         interface.destination_name(number),
         span(view.age_ms(hold.since)),
-        in_brackets(&Vec::from_iter(reasons.filter(|it| !it.is_empty())).join("; ")),
+        in_brackets(
+            &reasons
+                .filter(|it| !it.is_empty())
+                .collect::<Vec<_>>()
+                .join("; ")
+        ),
         subject(
             watermark.saturating_sub(checkpoint),
             "message",

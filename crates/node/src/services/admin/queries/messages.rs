@@ -80,7 +80,9 @@ impl Reader {
     ) -> Result<Vec<v1::Message>, Failure> {
         let look = move |there: &Interface, view: &LeaderView<'_>| {
             let wanted = sequences.into_iter().map(Wanted::Sequence);
-            Vec::from_iter(wanted.filter_map(|it| known(there, it, view)))
+            wanted
+                .filter_map(|it| known(there, it, view))
+                .collect::<Vec<_>>()
         };
         let known = self.read_interface(name, true, look).await?;
         self.describe_all(known, Purpose::Hits).await
@@ -94,7 +96,7 @@ impl Reader {
     ) -> Result<Vec<v1::Message>, Failure> {
         let look = move |view: LeaderView<'_>| {
             let known = |it| known(view.state.interface(id)?, Wanted::Sequence(it), &view);
-            Vec::from_iter(sequences.into_iter().filter_map(known))
+            sequences.into_iter().filter_map(known).collect::<Vec<_>>()
         };
         let known = self.read(true, look).await?;
         self.describe_all(known, Purpose::Rows).await

@@ -70,7 +70,9 @@ impl Reader {
         let relatives = families.values().flat_map(|it| it.members.keys().copied());
         let own = messages.iter().map(|it| Sequence(it.sequence));
         let sequences: BTreeSet<_> = own.chain(relatives).collect();
-        let standings = self.standings(interface, Vec::from_iter(sequences)).await?;
+        let standings = self
+            .standings(interface, sequences.into_iter().collect::<Vec<_>>())
+            .await?;
         let alone = Family::default();
         for message in messages {
             let family = families.get(&Sequence(message.origin)).unwrap_or(&alone);

@@ -86,7 +86,7 @@ impl Reader {
                     destinations: DestinationSet::ALL,
                 });
                 sequences.extend(found.into_iter().take(limit));
-                before.insert(key, Vec::from_iter(rest));
+                before.insert(key, rest.into_iter().collect::<Vec<_>>());
             }
             sequences.sort_unstable();
             sequences.dedup();

@@ -225,18 +225,22 @@ impl Families {
         let later = families.later_sequences(reader, snapshot, request).await?;
         families.add(reader, snapshot, later, false).await?;
         let id = snapshot.id;
-        for some in Vec::from_iter(families.by_origin.values_mut()).chunks_mut(AT_ONCE) {
-            let wanted = Vec::from_iter(
-                some.iter()
-                    .map(|it| (it.members[0].message.body, it.starting_bodies(request))),
-            );
+        for some in families
+            .by_origin
+            .values_mut()
+            .collect::<Vec<_>>()
+            .chunks_mut(AT_ONCE)
+        {
+            let wanted: Vec<_> = some
+                .iter()
+                .map(|it| (it.members[0].message.body, it.starting_bodies(request)))
+                .collect();
             let bodies = wanted.clone();
             let look = move |there: &Interface| {
-                Vec::from_iter(
-                    bodies
-                        .iter()
-                        .map(|(it, _)| (there.has_body(*it), there.edit_count(it.origin()))),
-                )
+                bodies
+                    .iter()
+                    .map(|(it, _)| (there.has_body(*it), there.edit_count(it.origin())))
+                    .collect::<Vec<_>>()
             };
             let kept = reader.read_again(&snapshot.name, id, look).await?;
             let sizes = reader.read_store(move |store| {
@@ -306,8 +310,10 @@ impl Families {
         let outlived = outlived.await?;
         reader
             .read_store(move |store| {
-                let mut later =
-                    BTreeSet::from_iter((all_after.0 + 1..=last.0).map(Sequence).take(limit + 1));
+                let mut later: BTreeSet<_> = (all_after.0 + 1..=last.0)
+                    .map(Sequence)
+                    .take(limit + 1)
+                    .collect();
                 for (key, origin) in earliest {
                     if origin < all_after && later.len() <= limit {
                         later.extend(store.messages_with(
@@ -335,9 +341,12 @@ impl Families {
         while !open.is_empty() {
             let mut expired = Vec::new();
             let new = std::mem::take(&mut open).into_iter();
-            let new = Vec::from_iter(new.filter(|it| {
-                (are_selected || *it <= snapshot.basis.last_sequence) && self.examined.insert(*it)
-            }));
+            let new: Vec<_> = new
+                .filter(|it| {
+                    (are_selected || *it <= snapshot.basis.last_sequence)
+                        && self.examined.insert(*it)
+                })
+                .collect();
             if self.examined.len() > examined_max(snapshot) {
                 let text = format!(
                     "the selected messages of {:?} and the later ones that they affect are more than {EXAMINED_MAX}, which \
@@ -413,25 +422,30 @@ async fn members(
 ) -> Result<Vec<Option<Member>>, Failure> {
     let id = snapshot.id;
     let look = move |there: &Interface| {
-        Vec::from_iter(sequences.into_iter().map(|sequence| {
-            let scopes = there.all_destinations().numbers().map(Some).chain([None]);
-            let waiting = Vec::from_iter(scopes.filter_map(|destination| {
-                there.waiting_copy(DeadLetterKey {
+        sequences
+            .into_iter()
+            .map(|sequence| {
+                let scopes = there.all_destinations().numbers().map(Some).chain([None]);
+                let waiting: Vec<_> = scopes
+                    .filter_map(|destination| {
+                        there.waiting_copy(DeadLetterKey {
+                            sequence,
+                            destination,
+                        })
+                    })
+                    .collect();
+                let was_parked_ready = there
+                    .dead_letters
+                    .get(DeadLetterKey::of(sequence))
+                    .is_some_and(|it| it.cause == FailCause::HeldKey);
+                (
                     sequence,
-                    destination,
-                })
-            }));
-            let was_parked_ready = there
-                .dead_letters
-                .get(DeadLetterKey::of(sequence))
-                .is_some_and(|it| it.cause == FailCause::HeldKey);
-            (
-                sequence,
-                there.slot(sequence).cloned(),
-                waiting,
-                was_parked_ready,
-            )
-        }))
+                    there.slot(sequence).cloned(),
+                    waiting,
+                    was_parked_ready,
+                )
+            })
+            .collect::<Vec<_>>()
     };
     let seen = reader.read_again(&snapshot.name, id, look).await?;
     let read = move |store: &StateStore| {

@@ -127,7 +127,7 @@ impl<'a> Standing<'a> {
             {
                 continue;
             }
-            let events = Vec::from_iter(member.events.iter().filter(applies));
+            let events: Vec<_> = member.events.iter().filter(applies).collect();
             standing.waiting.extend(waiting);
             let is_resend = standing
                 .delivered

@@ -129,7 +129,7 @@ impl Browser {
             .found
             .iter()
             .take_while(|(it, _)| head.is_none_or(|head| *it < head));
-        let page = Vec::from_iter(known.take(limit).map(|(rank, at)| (rank, *at)));
+        let page: Vec<_> = known.take(limit).map(|(rank, at)| (rank, *at)).collect();
         let mut rows = describe(reader, &merge, &page).await?;
         let mut response = v1::BrowseMessagesResponse::default();
         // Before the size is taken, on which the cursor depends.
@@ -241,7 +241,11 @@ async fn describe(
             .push(Sequence(rank.1.sequence));
     }
     let mut messages = BTreeMap::new();
-    for some in Vec::from_iter(by_stream).chunks(DESCRIBED_AT_ONCE) {
+    for some in by_stream
+        .into_iter()
+        .collect::<Vec<_>>()
+        .chunks(DESCRIBED_AT_ONCE)
+    {
         let mut reads = Vec::new();
         for (at, sequences) in some {
             let id = merge.streams[*at].source.id;

@@ -105,7 +105,7 @@ impl Counting {
         let before_ms = self.boundaries_ms[self.boundaries_ms.len() - 1];
         for (id, range, disorder_ms) in std::mem::take(&mut self.unread) {
             let time_of = |at: &u64| store.record(id, Sequence(*at)).map(|it| it?.listed_at());
-            let sequences = Vec::from_iter(range.clone().map(Sequence));
+            let sequences: Vec<_> = range.clone().map(Sequence).collect();
             if sequences.len() >= PROBED_MIN
                 && (time_of(range.end())?
                     .is_some_and(|at| at.0.saturating_add(disorder_ms) < from_ms)

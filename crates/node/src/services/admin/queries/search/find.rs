@@ -77,9 +77,13 @@ impl Reader {
                     Some(id) => {
                         // They differ only if the message was corrected.
                         let both = [there.sequence_of(id), there.newest_of(id)];
-                        Vec::from_iter(BTreeSet::from_iter(both.into_iter().flatten()))
+                        both.into_iter()
+                            .flatten()
+                            .collect::<BTreeSet<_>>()
+                            .into_iter()
+                            .collect::<Vec<_>>()
                     }
-                    None => Vec::from_iter(origin),
+                    None => origin.into_iter().collect::<Vec<_>>(),
                 },
             }
         };

@@ -176,7 +176,10 @@ impl Query {
         } else {
             None
         };
-        let mut terms = Vec::from_iter(id.map(|term| (term, Match::by(MatchedBy::MessageId))));
+        let mut terms: Vec<_> = id
+            .map(|term| (term, Match::by(MatchedBy::MessageId)))
+            .into_iter()
+            .collect();
         if !is_readable {
             return terms;
         }

@@ -75,7 +75,10 @@ mod tests {
             Ok::<_, ()>(range.find_map(|at| Some((at, accepted[at as usize - 1]?))))
         };
         let time_of = |sequence| bisect(all.clone(), latest_ms, first, |at, _| at > sequence);
-        let times = Vec::from_iter(all.clone().map(|it| time_of(it).unwrap().time_before_ms));
+        let times: Vec<_> = all
+            .clone()
+            .map(|it| time_of(it).unwrap().time_before_ms)
+            .collect();
         assert!(times.is_sorted(), "{times:?}");
         for wanted in 1..=latest_ms + 1 {
             let border = bisect(all.clone(), latest_ms, first, |_, time| time >= wanted);
@@ -100,7 +103,7 @@ mod tests {
     fn times_never_fall_whatever_the_clock_did() {
         for digits in 0..5u64.pow(5) {
             let time = |place| Some(digits / 5u64.pow(place) % 5).filter(|time| *time > 0);
-            times_of(&Vec::from_iter((0..5).map(time)), 3);
+            times_of(&(0..5).map(time).collect::<Vec<_>>(), 3);
         }
     }
 }

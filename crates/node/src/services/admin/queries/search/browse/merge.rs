@@ -90,11 +90,14 @@ impl Merge {
         let mut sources = Vec::new();
         while walk.next.is_some() {
             // The last one may continue in this slice.
-            let slice = (Arc::clone(&plan), Vec::from_iter(sources.pop()));
+            let slice = (
+                Arc::clone(&plan),
+                sources.pop().into_iter().collect::<Vec<_>>(),
+            );
             sources.extend(walk.slice(slice, visit).await?.1);
         }
         let read = move |store: &StateStore| {
-            let streams = Vec::from_iter(sources.into_iter().map(Stream::new));
+            let streams: Vec<_> = sources.into_iter().map(Stream::new).collect();
             Ok(Self {
                 work: match plan.criteria.payload {
                     Some(_) => LIMITS.payload_work,

@@ -196,7 +196,11 @@ impl Scan {
         part: &Range<u64>,
         ascending: impl DoubleEndedIterator<Item = u64>,
     ) -> Window<u64> {
-        let sequences = Vec::from_iter(self.direction.ordered(ascending).take(self.window));
+        let sequences: Vec<_> = self
+            .direction
+            .ordered(ascending)
+            .take(self.window)
+            .collect();
         if let Some(last) = sequences.last()
             && sequences.len() == self.window
         {
@@ -224,7 +228,7 @@ impl Scan {
                 store.messages_with(source.id, term, Sequence(start - 1), self.window + 1)?;
             self.work += LOOKUP_WORK + found.len();
             let found = found.into_iter().map(|it| it.0);
-            let found = Vec::from_iter(found.filter(|it| *it < part.end));
+            let found: Vec<_> = found.filter(|it| *it < part.end).collect();
             if self.direction == Direction::Newer || found.len() <= self.window {
                 self.span =
                     self.span
@@ -309,7 +313,7 @@ impl Scan {
         }
         let are_far = length(&covered) / FAR_APART > sequences.len() as u64;
         self.work += sequences.len() * if are_far { LOOKUP_WORK } else { 1 };
-        let sequences = Vec::from_iter(sequences.into_iter().map(Sequence));
+        let sequences: Vec<_> = sequences.into_iter().map(Sequence).collect();
         let there = (&*source.config, &source.destinations[..]);
         let mut candidates = Vec::new();
         for (sequence, record) in self
@@ -368,7 +372,7 @@ impl Scan {
         candidates: Vec<Candidate>,
     ) -> Result<Vec<Candidate>, StoreError> {
         let body_of = |it: &Candidate| source.edited.get(&it.sequence).copied().unwrap_or(it.body);
-        let bodies = Vec::from_iter(candidates.iter().map(body_of));
+        let bodies: Vec<_> = candidates.iter().map(body_of).collect();
         let mut results = vec![Err(SearchGapKind::PayloadsNotKept); bodies.len()];
         store.each_payload(source.id, &bodies, |at, payload| {
             results[at] = if pattern.in_original {

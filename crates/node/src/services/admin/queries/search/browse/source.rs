@@ -363,7 +363,7 @@ impl Source {
             .iter()
             .copied();
         let all = old.chain(from.max(self.recorded_from)..self.unfinished_from);
-        let sequences = Vec::from_iter(all.take(count).map(Sequence));
+        let sequences: Vec<_> = all.take(count).map(Sequence).collect();
         let mut records = store.records(self.id, &sequences)?.into_iter();
         for sequence in &sequences {
             match records.next().filter(|(at, _)| at == sequence) {

@@ -111,8 +111,8 @@ fn groups_follow_their_dead_letters_and_select_them() {
         "no patient 3",
     ];
     let mut state = state(reasons.map(|reason| ("", reason)));
-    let groups = |state: &TestState| Vec::from_iter(lab(state).dead_letter_groups());
-    let counts = |state: &TestState| Vec::from_iter(groups(state).iter().map(|it| it.count));
+    let groups = |state: &TestState| lab(state).dead_letter_groups().collect::<Vec<_>>();
+    let counts = |state: &TestState| groups(state).iter().map(|it| it.count).collect::<Vec<_>>();
     assert_eq!(counts(&state), [3, 2]);
     let patients = groups(&state)[0].id;
     let of_group = |through| {
