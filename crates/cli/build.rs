@@ -28,12 +28,16 @@ fn main() {
     println!("cargo::rustc-env=ORDO_BUILD_NOTICE={notice}");
 
     println!("cargo::rerun-if-env-changed=ORDO_COMMIT");
-    let given = env::var("ORDO_COMMIT").ok().filter(|it| !it.is_empty());
-    if let Some(given) = given.as_ref().filter(|it| !is_commit(it)) {
+    let given = env::var("ORDO_COMMIT")
+        .ok()
+        .filter(|commit| !commit.is_empty());
+    if let Some(given) = given.as_ref().filter(|commit| !is_commit(commit)) {
         println!("cargo::error=ORDO_COMMIT is {given:?}; it must be 7 to 64 hexadecimal digits");
         return;
     }
-    let commit = given.or_else(checked_out).filter(|it| is_commit(it));
+    let commit = given
+        .or_else(checked_out)
+        .filter(|commit| is_commit(commit));
     let commit = commit.as_deref().unwrap_or("unknown");
     println!("cargo::rustc-env=ORDO_COMMIT={commit:.DIGITS$}");
 }

@@ -120,15 +120,18 @@ fn unary_calls(descriptors: &FileDescriptorSet) -> String {
 fn settings(descriptors: &FileDescriptorSet) -> String {
     let messages = descriptors.file.iter().flat_map(|file| &file.message_type);
     let mut code = String::new();
-    for message in messages
-        .filter(|it| ["InterfaceConfig", "StageConfig", "DestinationConfig"].contains(&it.name()))
-    {
+    for message in messages.filter(|message| {
+        ["InterfaceConfig", "StageConfig", "DestinationConfig"].contains(&message.name())
+    }) {
         let [all, optional] = [true, false].map(|is_all| {
             let fields = message
                 .field
                 .iter()
-                .filter(|it| is_all || it.proto3_optional());
-            fields.map(|it| it.name()).collect::<Vec<_>>().join(" ")
+                .filter(|field| is_all || field.proto3_optional());
+            fields
+                .map(|field| field.name())
+                .collect::<Vec<_>>()
+                .join(" ")
         });
         code += &format!("settings!({}: {all}; {optional});\n", message.name());
     }

@@ -115,7 +115,7 @@ impl Checker {
         self.turn = self.turn.wrapping_add(1);
         let written = expected.written.iter();
         self.lengths
-            .extend(written.map(|it| (key(it), it.stored_bytes)));
+            .extend(written.map(|segment| (key(segment), segment.stored_bytes)));
         if let Some(mut chain) = self.chain.take() {
             chain.segments.extend(&expected.written);
             chain.segments.sort_by_key(key);
@@ -148,7 +148,11 @@ impl Checker {
         expected: &Expected,
         now_ms: u64,
     ) -> Result<Checked> {
-        let names = directory.list(BACKUPS).await?.into_iter().map(|it| it.name);
+        let names = directory
+            .list(BACKUPS)
+            .await?
+            .into_iter()
+            .map(|object| object.name);
         let inventory = Inventory {
             directory: directory.to_string(),
             backups: directory.backups().await?,
@@ -206,17 +210,21 @@ impl Checker {
         let backup_index = chain.manifest.snapshot.index;
         let broken = self.broken_segment(directory, &chain, is_survey).await?;
         let mut usable = chain.segments.clone();
-        usable.retain(|it| broken.as_ref().is_none_or(|(bad, _)| it.last < bad.last));
-        usable.sort_by_key(|it| it.first);
+        usable.retain(|segment| {
+            broken
+                .as_ref()
+                .is_none_or(|(bad, _)| segment.last < bad.last)
+        });
+        usable.sort_by_key(|segment| segment.first);
         let mut index = backup_index;
         for segment in &usable {
             if segment.first <= index.saturating_add(1) {
                 index = index.max(segment.last);
             }
         }
-        usable.retain(|it| it.last <= index);
+        usable.retain(|segment| segment.last <= index);
 
-        let lost_backup = expected.backup_index.filter(|it| *it > backup_index);
+        let lost_backup = expected.backup_index.filter(|index| *index > backup_index);
         let lost_backup = lost_backup.map(|lost| {
             format!(
                 "{directory} lacks the newest backup, through log index {lost}; it may be swapped or rolled back"
@@ -238,7 +246,7 @@ impl Checker {
             restorable_ms: chain.manifest.reached_ms(&usable, now_ms),
             oldest: None,
             damage: broken.map(|(_, text)| text).or(lost_backup).or(hole),
-            lacks_end: chain.segments.last().map(|it| it.last) < expected.archived_index,
+            lacks_end: chain.segments.last().map(|segment| segment.last) < expected.archived_index,
         };
         self.chain = checked.damage.is_none().then_some(chain);
         Ok(checked)
@@ -252,23 +260,23 @@ impl Checker {
         chain: &Chain,
         is_survey: bool,
     ) -> Result<Option<(Segment, String)>> {
-        let is_unconfirmed = |it: &&Segment| {
-            it.last > chain.manifest.snapshot.index
-                && self.lengths.get(&key(it)) != Some(&it.stored_bytes)
+        let is_unconfirmed = |segment: &&Segment| {
+            segment.last > chain.manifest.snapshot.index
+                && self.lengths.get(&key(segment)) != Some(&segment.stored_bytes)
         };
         let mut unconfirmed: Vec<_> = chain.segments.iter().rev().filter(is_unconfirmed).collect();
-        unconfirmed.sort_by_key(|it| !self.lengths.contains_key(&key(it)));
+        unconfirmed.sort_by_key(|segment| !self.lengths.contains_key(&key(segment)));
         unconfirmed.truncate(CHECKED_HEADERS_MAX);
         if is_survey {
             unconfirmed.extend(sample_segments(&chain.manifest, &chain.segments));
         }
         let mut broken = None;
         // The earliest damage is named.
-        unconfirmed.sort_by_key(|it| std::cmp::Reverse(key(it)));
+        unconfirmed.sort_by_key(|segment| std::cmp::Reverse(key(segment)));
         unconfirmed.dedup();
         for segments in unconfirmed.chunks(READS_MAX) {
             let reads: Vec<_> = (segments.iter())
-                .map(|it| directory.segment_header(it))
+                .map(|segment| directory.segment_header(segment))
                 .collect();
             for (segment, header) in segments.iter().zip(join_all(reads).await) {
                 match header {
@@ -305,7 +313,7 @@ impl Chain {
     async fn has_its_oldest_objects(&self, directory: &ClusterDirectory) -> Result<bool> {
         let manifest = &self.manifest;
         let listed = directory.list(BACKUPS).await?;
-        if !listed.iter().map(|it| &it.name).eq(&self.names) {
+        if !listed.iter().map(|object| &object.name).eq(&self.names) {
             return Ok(false);
         }
         Ok(directory.can_read_backup(manifest).await?
@@ -322,7 +330,7 @@ impl ClusterDirectory {
         let objects = manifest
             .files
             .iter()
-            .map(|it| (manifest.object_name(it), it.stored_bytes));
+            .map(|file| (manifest.object_name(file), file.stored_bytes));
         let objects = objects.into_iter().collect::<BTreeMap<_, _>>().into_iter();
         self.store
             .has_objects(&self.subdirectory(FILES), objects, place)
@@ -331,7 +339,9 @@ impl ClusterDirectory {
 
     /// The same for segments.
     async fn has_segments(&self, segments: &[Segment], place: &mut usize) -> Result<bool> {
-        let objects = segments.iter().map(|it| (it.name(), it.stored_bytes));
+        let objects = segments
+            .iter()
+            .map(|segment| (segment.name(), segment.stored_bytes));
         self.store
             .has_objects(&self.subdirectory(LOG), objects, place)
             .await
@@ -364,10 +374,10 @@ async fn damaged_file<'a>(
 ) -> Result<Option<String>> {
     for files in files.into_iter().collect::<Vec<_>>().chunks(READS_MAX) {
         let name = |file: &StoredFile| directory.object(FILES, &manifest.object_name(file));
-        let names: Vec<_> = files.iter().map(|it| name(it)).collect();
+        let names: Vec<_> = files.iter().map(|file| name(file)).collect();
         let reads: Vec<_> = names
             .iter()
-            .map(|it| directory.store.readable_length(it))
+            .map(|name| directory.store.readable_length(name))
             .collect();
         for (file, length) in files.iter().zip(join_all(reads).await) {
             let what = match length {

@@ -123,7 +123,7 @@ impl ClusterDirectory {
         }
         backups
             .readable
-            .sort_by_key(|it| (it.snapshot.index, it.number));
+            .sort_by_key(|backup| (backup.snapshot.index, backup.number));
         Ok(backups)
     }
 
@@ -132,7 +132,7 @@ impl ClusterDirectory {
         let listed = self.list(GAPS).await?;
         Ok(listed
             .iter()
-            .filter_map(|it| Gap::parse(&it.name))
+            .filter_map(|object| Gap::parse(&object.name))
             .collect())
     }
 
@@ -206,7 +206,9 @@ impl ClusterDirectory {
             index => format!("{index:020}"),
         };
         let listed = self.store.list(&self.subdirectory(LOG), &after).await?;
-        let segments = listed.iter().map(|it| Segment::parse(&it.name, it.bytes));
+        let segments = listed
+            .iter()
+            .map(|object| Segment::parse(&object.name, object.bytes));
         Ok(segments.flatten().collect())
     }
 
@@ -216,7 +218,9 @@ impl ClusterDirectory {
         let after = format!("{first:020}");
         let before = format!("{:020}", last + 1);
         let listed = self.store.list_between(&log, &after, Some(&before)).await?;
-        let segments = listed.iter().map(|it| Segment::parse(&it.name, it.bytes));
+        let segments = listed
+            .iter()
+            .map(|object| Segment::parse(&object.name, object.bytes));
         Ok(segments.flatten().collect())
     }
 
@@ -242,7 +246,9 @@ impl ClusterDirectory {
 
     async fn ids(&self, directory: &str) -> Result<Vec<String>> {
         let listed = self.list(directory).await?;
-        let ids = listed.iter().filter_map(|it| it.name.strip_suffix(".json"));
+        let ids = listed
+            .iter()
+            .filter_map(|object| object.name.strip_suffix(".json"));
         Ok(ids.filter(|id| is_id(id)).map(str::to_owned).collect())
     }
 

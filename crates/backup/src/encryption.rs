@@ -22,23 +22,27 @@ impl ClusterDirectory {
         }
         let repository = Repository::of(self.store.clone());
         let restores = repository.restores().await?;
-        let Some(origin) = restores.iter().find(|it| it.new_cluster_id == self.id()) else {
+        let Some(origin) = restores
+            .iter()
+            .find(|restore| restore.new_cluster_id == self.id())
+        else {
             return Ok(None);
         };
         let old = repository.cluster(origin.old_cluster_id);
         let (_, reason) = old.own_encryption().await?;
-        Ok(reason.map(|it| format!("this cluster was restored from {}, and {it}", old.id())))
+        Ok(reason
+            .map(|reason| format!("this cluster was restored from {}, and {reason}", old.id())))
     }
 
     /// Returns true if there is neither a backup nor a segment, and the reason.
     async fn own_encryption(&self) -> Result<(bool, Option<String>)> {
         let backups = self.backups().await?;
         let newest = backups.readable.last();
-        if let Some(Manifest { id, .. }) = newest.filter(|it| it.is_encrypted()) {
+        if let Some(Manifest { id, .. }) = newest.filter(|backup| backup.is_encrypted()) {
             let reason = format!("the newest backup in {self}, {id}, is encrypted");
             return Ok((false, Some(reason)));
         }
-        let hint = newest.map_or(0, |it| it.snapshot.index);
+        let hint = newest.map_or(0, |backup| backup.snapshot.index);
         let last = self.last_segment(hint).await?;
         if let Some(last) = &last {
             match self.segment_header(last).await {
@@ -50,7 +54,8 @@ impl ClusterDirectory {
             }
         }
         let unreadable = backups.unreadable.last();
-        let unreadable = unreadable.filter(|it| newest.is_none_or(|newest| newest.id < it.id));
+        let unreadable =
+            unreadable.filter(|unreadable| newest.is_none_or(|newest| newest.id < unreadable.id));
         let reason = unreadable.map(|Unreadable { id, .. }| {
             format!("the newest backup in {self}, {id}, is unreadable and may be encrypted")
         });

@@ -29,13 +29,13 @@ impl ClusterDirectory {
         let mut names = listed
             .iter()
             .rev()
-            .filter_map(|it| it.name.strip_suffix(".json"));
-        let Some(history) = names.find_map(|it| it.parse().ok()) else {
+            .filter_map(|object| object.name.strip_suffix(".json"));
+        let Some(history) = names.find_map(|name| name.parse().ok()) else {
             return Ok(None);
         };
         let name = self.fork_name(history);
         let read = self.store.get(&name).await;
-        let read = read.and_then(|it| document::decode(&self.store.describe(&name), &it));
+        let read = read.and_then(|bytes| document::decode(&self.store.describe(&name), &bytes));
         // The name is all that keeps the histories apart.
         let fork = match read {
             Ok(fork) => fork,
@@ -49,7 +49,7 @@ impl ClusterDirectory {
 
     /// The directory of the given history, or else of the newest.
     pub async fn find_history(&self, history: Option<u64>) -> Result<Self> {
-        let newest = self.last_fork().await?.map_or(1, |it| it.history);
+        let newest = self.last_fork().await?.map_or(1, |fork| fork.history);
         match history.unwrap_or(newest) {
             history if (1..=newest).contains(&history) => Ok(self.with_history(history)),
             history => Err(Error::NotFound(format!(

@@ -72,7 +72,8 @@ impl Inventory {
         let spans = self.backups.readable.iter().map(|backup| {
             let index = backup.snapshot.index;
             let time_ms = backup.time_ms();
-            let log = (archived.iter()).find(|it| it.last > index && it.first <= index + 1);
+            let log =
+                (archived.iter()).find(|range| range.last > index && range.first <= index + 1);
             Span {
                 first: index,
                 last: log.map_or(index, |log| log.last),
@@ -135,10 +136,15 @@ impl Inventory {
     }
 
     fn named(&self, id: &str, until: Until) -> Result<&Manifest> {
-        if let Some(unreadable) = self.backups.unreadable.iter().find(|it| it.id == id) {
+        if let Some(unreadable) = self
+            .backups
+            .unreadable
+            .iter()
+            .find(|backup| backup.id == id)
+        {
             return Err(copy_of(&unreadable.error));
         }
-        match self.backups.readable.iter().find(|it| it.id == id) {
+        match self.backups.readable.iter().find(|backup| backup.id == id) {
             Some(backup) if until.precedes(&backup.snapshot) => {
                 Err(self.out_of_range(until, &format!("the backup {id} is later")))
             }
@@ -155,11 +161,15 @@ impl Inventory {
             readable,
             unreadable,
         } = &self.backups;
-        let chosen = readable.iter().rfind(|it| !until.precedes(&it.snapshot));
+        let chosen = readable
+            .iter()
+            .rfind(|backup| !until.precedes(&backup.snapshot));
         // Falling back to an older backup could lose data silently, unless a readable one shows that it is too late.
         let newer = (unreadable.iter()).rfind(|unreadable| {
-            let is_too_late = |it: &Manifest| it.id < unreadable.id && until.precedes(&it.snapshot);
-            chosen.is_none_or(|it| it.id < unreadable.id) && !readable.iter().any(is_too_late)
+            let is_too_late =
+                |backup: &Manifest| backup.id < unreadable.id && until.precedes(&backup.snapshot);
+            chosen.is_none_or(|backup| backup.id < unreadable.id)
+                && !readable.iter().any(is_too_late)
         });
         match (chosen, newer) {
             (_, Some(unreadable)) => Err(copy_of(&unreadable.error)),

@@ -75,7 +75,11 @@ impl LogReader {
     }
 
     fn prefetch(&mut self) {
-        let mut bytes: u64 = self.fetching.iter().map(|(it, _)| it.stored_bytes).sum();
+        let mut bytes: u64 = self
+            .fetching
+            .iter()
+            .map(|(segment, _)| segment.stored_bytes)
+            .sum();
         while self.fetching.len() < READS_MAX
             && bytes < PREFETCH_BYTES
             && let Some(segment) = self.waiting.pop_front()

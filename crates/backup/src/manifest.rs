@@ -119,8 +119,10 @@ impl Manifest {
     /// do not count.
     pub fn reached_ms(&self, segments: &[Segment], now_ms: u64) -> Option<u64> {
         let is_past = |ms: &u64| (1..=now_ms.saturating_add(CLOCK_SKEW_MS_MAX)).contains(ms);
-        let later = segments.iter().filter(|it| it.last > self.snapshot.index);
-        let times = later.flat_map(|it| [it.earliest_ms, it.latest_ms]);
+        let later = segments
+            .iter()
+            .filter(|segment| segment.last > self.snapshot.index);
+        let times = later.flat_map(|segment| [segment.earliest_ms, segment.latest_ms]);
         let backup_ms = Some(self.time_ms()).filter(is_past);
         // The backup's time may be that of its creation, which is later than the entries after it.
         times.rev().find(is_past).or(backup_ms)

@@ -86,7 +86,10 @@ impl ClusterDirectory {
         let backups = self.all_manifests().await?;
         // Only objects that are listed here are deleted, so none of a backup that starts later.
         let listed = self.list(FILES).await?;
-        let mut files: BTreeMap<_, _> = listed.into_iter().map(|it| (it.name, it.bytes)).collect();
+        let mut files: BTreeMap<_, _> = listed
+            .into_iter()
+            .map(|object| (object.name, object.bytes))
+            .collect();
         if let Some(newest) = backups.last() {
             self.check_files(newest, &files)?;
         }
@@ -95,7 +98,10 @@ impl ClusterDirectory {
             .partition(|(_, pending)| pending.created_ms < abandoned_ms);
         // A backup withdraws its manifest if it finds itself abandoned, so it must not displace another.
         let is_settled = |backup: &Manifest| abandoned.iter().all(|(id, _)| *id != backup.id);
-        let settled = backups.iter().rposition(is_settled).map_or(0, |it| it + 1);
+        let settled = backups
+            .iter()
+            .rposition(is_settled)
+            .map_or(0, |position| position + 1);
         let ages_ms = ages_ms(&backups[..settled], interval_ms, now_ms);
         let (old, kept) = backups.split_at(retention.first_kept(&ages_ms));
 
@@ -103,7 +109,7 @@ impl ClusterDirectory {
         needed.add_finished(kept);
         needed.add_pending(&pending);
         if !dry_run {
-            let names = old.iter().map(|it| json_name(&it.id)).collect();
+            let names = old.iter().map(|backup| json_name(&backup.id)).collect();
             self.delete(BACKUPS, names).await?;
             let names = abandoned.iter().map(|(id, _)| json_name(id)).collect();
             self.delete(PENDING, names).await?;
@@ -113,10 +119,10 @@ impl ClusterDirectory {
         }
         files.retain(|name, _| !needed.has_file(name));
         let (segments, gaps) = self.unneeded_log(&needed).await?;
-        let segment_bytes: u64 = segments.iter().map(|it| it.stored_bytes).sum();
+        let segment_bytes: u64 = segments.iter().map(|segment| segment.stored_bytes).sum();
         let pruned = Pruned {
-            kept: kept.iter().map(|it| it.id.clone()).collect(),
-            backups: old.iter().map(|it| it.id.clone()).collect(),
+            kept: kept.iter().map(|backup| backup.id.clone()).collect(),
+            backups: old.iter().map(|backup| backup.id.clone()).collect(),
             files: files.len() as u64,
             segments: segments.len() as u64,
             bytes: files.values().sum::<u64>() + segment_bytes,
@@ -240,6 +246,7 @@ impl Needed {
 
     /// Also true for an object that no backup wrote.
     fn has_file(&self, name: &str) -> bool {
-        self.objects.contains(name) || content_of(name).is_none_or(|it| self.contents.contains(it))
+        self.objects.contains(name)
+            || content_of(name).is_none_or(|content| self.contents.contains(content))
     }
 }

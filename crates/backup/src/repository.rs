@@ -137,12 +137,15 @@ impl Repository {
                 .await?
                 .backups()
                 .await?;
-            let newest = backups.readable.last().map(|it| &it.id);
-            text += &match newest.or(backups.unreadable.last().map(|it| &it.id)) {
+            let newest = backups.readable.last().map(|backup| &backup.id);
+            text += &match newest.or(backups.unreadable.last().map(|backup| &backup.id)) {
                 Some(newest) => format!("\n  {id}  last backup {newest}"),
                 None => format!("\n  {id}  no backup"),
             };
-            if let Some(origin) = restores.iter().find(|it| it.new_cluster_id == *id) {
+            if let Some(origin) = restores
+                .iter()
+                .find(|restore| restore.new_cluster_id == *id)
+            {
                 let old = origin.old_cluster_id;
                 let time = time_text(origin.claimed_ms);
                 text += &format!(", restored from {old} at {time}");
@@ -157,7 +160,9 @@ impl Repository {
     /// The incarnations that restores have claimed, in ascending order.
     pub async fn claims(&self) -> Result<Vec<u64>> {
         let listed = self.store.list(CLAIMS, "").await?;
-        let claims = listed.iter().filter_map(|it| it.name.strip_suffix(".json"));
+        let claims = listed
+            .iter()
+            .filter_map(|object| object.name.strip_suffix(".json"));
         Ok(claims.filter_map(|number| number.parse().ok()).collect())
     }
 
@@ -167,7 +172,10 @@ impl Repository {
         let mut restores = Vec::new();
         let latest = &numbers[numbers.len().saturating_sub(RESTORES_READ_MAX)..];
         for numbers in latest.chunks(READS_MAX) {
-            let reads: Vec<_> = numbers.iter().map(|it| self.read_claim(*it)).collect();
+            let reads: Vec<_> = numbers
+                .iter()
+                .map(|number| self.read_claim(*number))
+                .collect();
             for claim in join_all(reads).await {
                 match claim {
                     Ok(claim) => restores.push(claim),

@@ -200,7 +200,8 @@ impl Endpoint {
         let is_path = path.chars().all(|c| is_name(c) || c == '/');
         (is_path && matches!(scheme, "http" | "https")).then(|| Self {
             is_http: scheme == "http",
-            is_loopback: host == "localhost" || address.is_some_and(|it| it.is_loopback()),
+            is_loopback: host == "localhost"
+                || address.is_some_and(|address| address.is_loopback()),
         })
     }
 }
@@ -220,7 +221,9 @@ fn credential_in(path: &Path) -> Result<AwsCredential> {
             return Err(invalid("repeats a name; the file must have one profile"));
         }
     }
-    credential(&origin, |name| values.get(name).map(|it| (*it).to_owned()))
+    credential(&origin, |name| {
+        values.get(name).map(|value| (*value).to_owned())
+    })
 }
 
 fn credential(origin: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<AwsCredential> {

@@ -161,7 +161,7 @@ pub(crate) fn encode(
     let times = || {
         entries
             .iter()
-            .map(|it| it.wall_time_ms)
+            .map(|entry| entry.wall_time_ms)
             .filter(|ms| *ms > 0)
     };
     let segment = Segment {
@@ -227,7 +227,7 @@ pub(crate) fn decode(
     identities: &Identities,
 ) -> Result<Vec<Entry>> {
     let (mut fingerprints, mut body) = open(object, cluster_id, segment, bytes)?;
-    fingerprints.retain(|it| !it.starts_with([TERM_MARK, HASH_MARK]));
+    fingerprints.retain(|fingerprint| !fingerprint.starts_with([TERM_MARK, HASH_MARK]));
     identities.check(object, &fingerprints)?;
     if !fingerprints.is_empty() {
         body = Decrypter::new(object, identities).push(&body, true)?;
@@ -245,10 +245,14 @@ pub(crate) fn last_entry(
     let (fingerprints, body) = open(object, cluster_id, segment, bytes)?;
     if fingerprints.is_empty() {
         let entries = decode_entries(segment, body);
-        return Ok(entries.and_then(|mut it| it.pop()).map(LastEntry::Plain));
+        return Ok(entries
+            .and_then(|mut entries| entries.pop())
+            .map(LastEntry::Plain));
     }
     let mark = |letter| {
-        let digits = fingerprints.iter().find_map(|it| it.strip_prefix(letter))?;
+        let digits = fingerprints
+            .iter()
+            .find_map(|fingerprint| fingerprint.strip_prefix(letter))?;
         u64::from_str_radix(digits, 16).ok()
     };
     let marks = mark(TERM_MARK).zip(mark(HASH_MARK));

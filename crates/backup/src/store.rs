@@ -91,7 +91,7 @@ impl Store {
                     .await?
             }
         };
-        listed.retain(|it| before.is_none_or(|before| *it.name < *before));
+        listed.retain(|object| before.is_none_or(|before| *object.name < *before));
         if listed.len() > LISTED_MAX {
             return Err(Error::Io {
                 action: "list",
@@ -144,11 +144,13 @@ impl Store {
                     .await?;
                 let end = listed
                     .get(PAGE_OBJECTS - 1)
-                    .map_or(last, |it| first.max(&it.name));
-                let lengths: BTreeMap<_, _> =
-                    listed.iter().map(|it| (&it.name, it.bytes)).collect();
-                let reached = names.iter().take_while(|it| *it <= end);
-                reached.map(|it| lengths.get(it).copied()).collect()
+                    .map_or(last, |object| first.max(&object.name));
+                let lengths: BTreeMap<_, _> = listed
+                    .iter()
+                    .map(|object| (&object.name, object.bytes))
+                    .collect();
+                let reached = names.iter().take_while(|name| *name <= end);
+                reached.map(|name| lengths.get(name).copied()).collect()
             }
             _ => Vec::new(),
         };

@@ -195,7 +195,7 @@ impl Writer {
         options: &BackupOptions,
     ) -> Result<()> {
         let backups = self.directory.backups().await?.readable;
-        let numbers = backups.iter().map(|it| it.number);
+        let numbers = backups.iter().map(|backup| backup.number);
         manifest.number = numbers.max().unwrap_or(0).saturating_add(1);
         let mut reusable = if options.full {
             BTreeMap::new()
@@ -235,10 +235,16 @@ impl Writer {
     /// reused, because a prune may be deleting them.
     async fn reusable(&self, backups: &[Manifest]) -> Result<BTreeMap<String, StoredFile>> {
         let listed = self.directory.list(FILES).await?;
-        let lengths: BTreeMap<_, _> = listed.into_iter().map(|it| (it.name, it.bytes)).collect();
+        let lengths: BTreeMap<_, _> = listed
+            .into_iter()
+            .map(|object| (object.name, object.bytes))
+            .collect();
         let mut reusable = BTreeMap::new();
         // The newest upload wins, so that a full backup replaces a damaged object for later ones.
-        let numbers: BTreeMap<_, _> = backups.iter().map(|it| (&it.id, it.number)).collect();
+        let numbers: BTreeMap<_, _> = backups
+            .iter()
+            .map(|backup| (&backup.id, backup.number))
+            .collect();
         let rank = |file: &StoredFile| {
             let id = file.uploaded_by.clone();
             (numbers.get(&id).copied().unwrap_or(0), id)

@@ -108,7 +108,7 @@ impl Sweep {
 
     /// Returns true if everything was as it had to be, at all rates.
     pub fn is_ok(&self) -> bool {
-        self.fastest.ok && self.rates.iter().all(|there| there.report.ok)
+        self.fastest.ok && self.rates.iter().all(|run| run.report.ok)
     }
 }
 
@@ -127,7 +127,7 @@ fn rates(highest: f64) -> Vec<u64> {
 fn plot(path: &Path, rates: &[AtRate]) -> Result<()> {
     let mut all = Vec::new();
     for line in LINES {
-        let values = rates.iter().filter_map(|there| (line.value)(&there.report));
+        let values = rates.iter().filter_map(|run| (line.value)(&run.report));
         all.extend(values.map(|ms| ms.max(MS_MIN)));
     }
     let low = all.iter().copied().fold(f64::INFINITY, f64::min);
@@ -158,9 +158,9 @@ fn plot(path: &Path, rates: &[AtRate]) -> Result<()> {
         value,
     } in LINES
     {
-        let points = rates.iter().filter_map(|there| {
-            let ms = value(&there.report)?;
-            Some((there.rate as f64, ms.max(MS_MIN)))
+        let points = rates.iter().filter_map(|run| {
+            let ms = value(&run.report)?;
+            Some((run.rate as f64, ms.max(MS_MIN)))
         });
         let points: Vec<_> = points.collect();
         if points.is_empty() {
@@ -225,7 +225,7 @@ impl Card for Sweep {
             let text = "The columns p50 to max are the time until a message was acknowledged.";
             parts.push(text.to_owned());
         }
-        let problems = self.rates.iter().flat_map(|there| &there.report.problems);
+        let problems = self.rates.iter().flat_map(|run| &run.report.problems);
         parts.extend(problems.map(|problem| format!("FAILED: {problem}")));
         if self.is_ok() {
             parts.push(format!("The plot is in {}.", self.plot.display()));

@@ -51,7 +51,9 @@ impl Usage {
 
     /// The nodes.
     pub fn nodes(&self) -> impl Iterator<Item = &ProcessUsage> {
-        self.processes.iter().filter(|there| there.name != BENCH)
+        self.processes
+            .iter()
+            .filter(|process| process.name != BENCH)
     }
 }
 

@@ -96,7 +96,9 @@ impl Nodes {
             .transpose()?;
         let nodes = Node::all_at(&addresses, directory.path());
         for node in &nodes {
-            let tables = security.as_ref().map(|it| it.configure(node.id));
+            let tables = security
+                .as_ref()
+                .map(|security| security.configure(node.id));
             let tables = tables.transpose()?.unwrap_or_default() + &setup.tables;
             node.configure(&nodes, &tables)?;
         }

@@ -170,7 +170,7 @@ fn hint(error: &anyhow::Error, connection: Option<&Connection>) -> String {
     let Some(refusal) = error.chain().find_map(views::refusal_of) else {
         return String::new();
     };
-    let skipped = connection.and_then(|it| it.skipped_context.as_ref());
+    let skipped = connection.and_then(|connection| connection.skipped_context.as_ref());
     if let Some(name) = skipped
         && refusal.is_about_credentials()
     {
@@ -184,7 +184,7 @@ fn hint(error: &anyhow::Error, connection: Option<&Connection>) -> String {
             "\n      use --ca (ORDO_CA), or a context that has a CA".to_owned()
         }
         Reason::Unspecified => {
-            let cluster = connection.map(|it| it.settings.addresses.join(","));
+            let cluster = connection.map(|connection| connection.settings.addresses.join(","));
             format!(
                 "\n      addresses tried: {} (--cluster, ORDO_CLUSTER)",
                 cluster.unwrap_or_default()

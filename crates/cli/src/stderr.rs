@@ -57,8 +57,9 @@ pub fn drain() {
 }
 
 fn await_written(guard: MutexGuard<'_, Option<Queue>>, limit: Duration) {
-    let waited =
-        CHANGED.wait_timeout_while(guard, limit, |it| it.as_ref().is_some_and(|it| it.is_busy));
+    let waited = CHANGED.wait_timeout_while(guard, limit, |queue| {
+        queue.as_ref().is_some_and(|queue| queue.is_busy)
+    });
     if let Some(queue) = waited.unwrap_or_else(PoisonError::into_inner).0.as_mut() {
         queue.is_blocked = queue.is_busy;
     }

@@ -158,13 +158,13 @@ impl Cluster {
     /// Records the end of a try at `address`: a refusal, or `None` for success.
     pub(crate) fn tried(&self, address: &str, refusal: Option<&Refusal>) {
         let mut known = self.known();
-        let hint = refusal.and_then(|it| it.leader.clone());
+        let hint = refusal.and_then(|refusal| refusal.leader.clone());
         if hint.is_some() && hint != known.hinted {
             known.hinted = hint;
             known.hinted_failure = None;
         } else if refusal.is_none() || known.hinted.as_deref() == Some(address) {
-            let unanswered = refusal.filter(|it| it.reason == Reason::Unspecified);
-            known.hinted_failure = unanswered.map(|it| it.text.clone());
+            let unanswered = refusal.filter(|refusal| refusal.reason == Reason::Unspecified);
+            known.hinted_failure = unanswered.map(|refusal| refusal.text.clone());
         }
     }
 

@@ -186,7 +186,7 @@ impl Dialed {
     ) -> Transport {
         let metadata = CallMetadata {
             bearer: token.unwrap_or(&self.bearer).clone(),
-            unreachable_leader: unreachable_leader.and_then(|it| it.try_into().ok()),
+            unreachable_leader: unreachable_leader.and_then(|leader| leader.try_into().ok()),
         };
         InterceptedService::new(channel, metadata)
     }

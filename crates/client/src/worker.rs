@@ -138,7 +138,9 @@ impl Assignment {
     #[must_use]
     pub fn idempotency_key(&self) -> Uuid {
         let assigned = &self.wire().idempotency_key;
-        let key = self.chained().map_or(assigned, |it| &it.idempotency_key);
+        let key = self
+            .chained()
+            .map_or(assigned, |chained| &chained.idempotency_key);
         // Nodes of version 0.1 send none.
         Uuid::from_slice(key).unwrap_or_else(|_| {
             let parts = KeyParts {
@@ -155,7 +157,10 @@ impl Assignment {
     /// What the message shares with others of one patient or one order; empty for nothing.
     #[must_use]
     pub fn key(&self) -> &Bytes {
-        let changed = self.changes.as_ref().and_then(|it| it.key.as_ref());
+        let changed = self
+            .changes
+            .as_ref()
+            .and_then(|changes| changes.key.as_ref());
         changed.unwrap_or(&self.wire().key)
     }
 
@@ -163,7 +168,7 @@ impl Assignment {
     #[must_use]
     pub fn stage(&self) -> &str {
         self.chained()
-            .map_or(self.wire().stage.as_str(), |it| &it.stage)
+            .map_or(self.wire().stage.as_str(), |chained| &chained.stage)
     }
 
     /// Turn of the message; changed by every decision about it, and by a restore. The stages of one chain share it.
@@ -200,7 +205,10 @@ impl Assignment {
     /// Headers of the message.
     #[must_use]
     pub fn headers(&self) -> &[Header] {
-        let changed = self.changes.as_ref().and_then(|it| it.headers.as_ref());
+        let changed = self
+            .changes
+            .as_ref()
+            .and_then(|changes| changes.headers.as_ref());
         changed.unwrap_or(&self.wire().headers)
     }
 
@@ -216,7 +224,10 @@ impl Assignment {
     /// Payload of the message.
     #[must_use]
     pub fn payload(&self) -> &Bytes {
-        let changed = self.changes.as_ref().and_then(|it| it.payload.as_ref());
+        let changed = self
+            .changes
+            .as_ref()
+            .and_then(|changes| changes.payload.as_ref());
         changed.unwrap_or(&self.wire().payload)
     }
 

@@ -157,9 +157,9 @@ impl AuditChain {
 
     /// Stops keeping the rows of days that are over for long enough. Returns true if that removed any.
     pub(crate) fn forget(&mut self, now: ClusterTime, level: FeatureLevel) -> bool {
-        let last_hour = |there: &AuditDay| (there.day * DAY_HOURS).saturating_add(DAY_HOURS - 1);
+        let last_hour = |day: &AuditDay| (day.day * DAY_HOURS).saturating_add(DAY_HOURS - 1);
         let kept_hours = u64::from(self.retention_days) * u64::from(DAY_HOURS);
-        let old = |there: &AuditDay| is_over(last_hour(there), kept_hours, now);
+        let old = |day: &AuditDay| is_over(last_hour(day), kept_hours, now);
         let kept = self.days.len();
         let days_min = usize::from(level < FeatureLevel::V7);
         while self.days.len() > days_min && self.days.front().is_some_and(old) {

@@ -57,16 +57,16 @@ impl<T, const BLOCK: usize> BlockQueue<T, BLOCK> {
 
     pub(crate) fn push_back(&mut self, entry: T) {
         self.len += 1;
-        let there = self.first.len();
-        if self.rest.is_empty() && there < BLOCK {
-            if there == self.first.capacity() {
+        let first_length = self.first.len();
+        if self.rest.is_empty() && first_length < BLOCK {
+            if first_length == self.first.capacity() {
                 // Most queues have one entry at a time, for which the list would allocate space for four. And it would
                 // allocate more than a block.
-                let capacity = match there {
+                let capacity = match first_length {
                     0 => 1,
-                    _ => (2 * there).clamp(4, BLOCK),
+                    _ => (2 * first_length).clamp(4, BLOCK),
                 };
-                self.first.reserve_exact(capacity - there);
+                self.first.reserve_exact(capacity - first_length);
             }
             return self.first.push_back(entry);
         }

@@ -395,8 +395,8 @@ impl InterfaceConfig {
         let old = self;
         let mut changes = Vec::new();
         let names = |of: &Self| {
-            let stages: Vec<&str> = of.stages.iter().map(|there| &*there.name).collect();
-            let destinations = of.destinations.iter().map(|there| &*there.name);
+            let stages: Vec<&str> = of.stages.iter().map(|stage| &*stage.name).collect();
+            let destinations = of.destinations.iter().map(|destination| &*destination.name);
             let destinations: Vec<&str> = destinations.collect();
             [
                 ("stages", stages.join(", ")),
@@ -510,12 +510,12 @@ impl InterfaceConfig {
         let any = |has: fn(&DestinationConfig) -> bool| self.destinations.iter().any(has);
         #[rustfmt::skip]
         let settings = [
-            (3, "on_failure = hold key for a destination", any(|it| it.on_failure == OnFailure::HoldKey)),
-            (3, "max_losses for a destination", any(|it| it.max_losses > 0)),
-            (3, "halt_after_failures for a destination", any(|it| it.halt_after_failures > 0)),
+            (3, "on_failure = hold key for a destination", any(|destination| destination.on_failure == OnFailure::HoldKey)),
+            (3, "max_losses for a destination", any(|destination| destination.max_losses > 0)),
+            (3, "halt_after_failures for a destination", any(|destination| destination.halt_after_failures > 0)),
             (3, "a silence alarm", self.silence_ms > 0),
             (4, "kept_headers", !self.kept_headers.is_empty()),
-            (4, "a chained stage", self.stages.iter().any(|it| it.chained)),
+            (4, "a chained stage", self.stages.iter().any(|stage| stage.chained)),
             (5, "managed_by", !self.managed_by.is_empty()),
             (5, "keep_original", self.keep_original),
             (7, "keep_id_hours", self.keep_id_hours != id_hours()),

@@ -137,9 +137,9 @@ impl Hours {
     /// Drops the messages up to `through`; `last` is the last finished message. Returns true if that removed an hour.
     pub(crate) fn forget(&mut self, through: Sequence, last: Sequence) -> bool {
         if through >= last {
-            let there = !self.hours.is_empty();
+            let has_hours = !self.hours.is_empty();
             *self = Self::default();
-            return there;
+            return has_hours;
         }
         let after = self.hours.partition_point(|hour| hour.from <= through);
         let Some(began) = after.checked_sub(1) else {

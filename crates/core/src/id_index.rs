@@ -101,8 +101,8 @@ impl IdIndex {
         if table.len >= table.buckets.len() * BUCKET_FILL {
             let doubled = (2 * table.len).min(DOUBLED_UP_TO);
             let capacity = doubled.max(table.len + table.len / 4 + 1);
-            let there = self.take(at, &id_of);
-            self.put_with_capacity(at, &there, capacity);
+            let entries = self.take(at, &id_of);
+            self.put_with_capacity(at, &entries, capacity);
         }
         if self.tables[at].insert(hash, id, place) {
             self.len += 1;
@@ -120,13 +120,13 @@ impl IdIndex {
     }
 
     /// Fills a table that is empty.
-    fn put(&mut self, at: usize, there: &[(MessageId, u32)]) {
-        self.put_with_capacity(at, there, capacity_for(there.len()));
+    fn put(&mut self, at: usize, entries: &[(MessageId, u32)]) {
+        self.put_with_capacity(at, entries, capacity_for(entries.len()));
     }
 
-    fn put_with_capacity(&mut self, at: usize, there: &[(MessageId, u32)], capacity: usize) {
+    fn put_with_capacity(&mut self, at: usize, entries: &[(MessageId, u32)], capacity: usize) {
         let mut table = Table::with_capacity(capacity);
-        for (id, place) in there {
+        for (id, place) in entries {
             table.insert(hash(*id), *id, *place);
         }
         self.len += table.len;
@@ -153,8 +153,8 @@ impl IdIndex {
             && table.buckets.len() > 1
             && table.len + table.elsewhere.len() < table.buckets.len() * BUCKET_FILL / 2
         {
-            let there = self.take(0, &id_of);
-            self.put(0, &there);
+            let entries = self.take(0, &id_of);
+            self.put(0, &entries);
         }
     }
 
@@ -175,8 +175,8 @@ impl IdIndex {
         let new = self.tables.len();
         self.tables.push(Table::default());
         if let Some(from) = split_from(new) {
-            let there = self.take(from, id_of);
-            let (moved, stay): (Vec<_>, Vec<_>) = there
+            let entries = self.take(from, id_of);
+            let (moved, stay): (Vec<_>, Vec<_>) = entries
                 .into_iter()
                 .partition(|(id, _)| self.table_of(hash(*id)) == new);
             self.put(from, &stay);
@@ -188,10 +188,10 @@ impl IdIndex {
     fn merge(&mut self, id_of: &impl Fn(u32) -> Option<MessageId>) {
         let last = self.tables.len() - 1;
         if let Some(from) = split_from(last) {
-            let mut there = self.take(from, id_of);
-            there.append(&mut self.take(last, id_of));
+            let mut entries = self.take(from, id_of);
+            entries.append(&mut self.take(last, id_of));
             self.tables.pop();
-            self.put(from, &there);
+            self.put(from, &entries);
         }
     }
 }
@@ -225,14 +225,14 @@ impl Table {
         let mut places = Vec::with_capacity(old.len);
         places.extend(all.filter(|(_, tag)| **tag != 0).map(|(place, _)| *place));
         // In a loop of its own, in which the processor waits for many messages at once.
-        let mut there = Vec::with_capacity(old.len + old.elsewhere.len());
-        there.extend(
+        let mut entries = Vec::with_capacity(old.len + old.elsewhere.len());
+        entries.extend(
             places
                 .iter()
                 .filter_map(|place| Some((id_of(*place)?, *place))),
         );
-        there.extend(old.elsewhere);
-        there
+        entries.extend(old.elsewhere);
+        entries
     }
 
     fn bucket_of(&self, hash: u64) -> usize {
@@ -278,9 +278,9 @@ impl Table {
         };
         let mut here = bucket.places.iter().zip(&bucket.tags);
         // A place belongs to one message only.
-        match here.position(|there| there == (&place, &tag(hash))) {
-            Some(there) => {
-                bucket.tags[there] = 0;
+        match here.position(|entry| entry == (&place, &tag(hash))) {
+            Some(position) => {
+                bucket.tags[position] = 0;
                 self.len -= 1;
                 true
             }
@@ -296,8 +296,8 @@ impl Table {
 
 impl Bucket {
     fn with(&self, tag: u8) -> impl Iterator<Item = u32> {
-        let there = self.places.iter().zip(&self.tags);
-        there.filter_map(move |(place, of)| (*of == tag).then_some(*place))
+        let entries = self.places.iter().zip(&self.tags);
+        entries.filter_map(move |(place, of)| (*of == tag).then_some(*place))
     }
 }
 

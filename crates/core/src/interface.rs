@@ -252,7 +252,7 @@ impl Interface {
                 } else {
                     None
                 };
-                let oldest = oldest.map_or(0, |(_, there)| ids(there.message_id));
+                let oldest = oldest.map_or(0, |(_, finished)| ids(finished.message_id));
                 slot(command.sequence) ^ oldest ^ session() ^ self.read_name()
             }
             _ => 0,
@@ -300,7 +300,11 @@ impl Interface {
     /// The parts of the search index that have rows, by their first hours.
     #[must_use]
     pub fn index_hours(&self) -> Vec<u32> {
-        self.term_hours.to_vec().iter().map(|it| it.hour).collect()
+        self.term_hours
+            .to_vec()
+            .iter()
+            .map(|entry| entry.hour)
+            .collect()
     }
 
     /// The last sequence that every destination is done with.
@@ -406,7 +410,7 @@ impl Interface {
     #[must_use]
     pub fn quarantined(&self) -> Option<&str> {
         let quarantine = self.quarantine.as_deref();
-        quarantine.map_or(self.suspect, |there| Some(&there.invariant))
+        quarantine.map_or(self.suspect, |quarantine| Some(&quarantine.invariant))
     }
 
     /// What the interface's clock shows, in milliseconds: it stands still while the interface is paused.
@@ -508,23 +512,28 @@ impl Interface {
     /// epochs. New destinations therefore begin at the highest epoch there is. When one is removed, the remaining ones,
     /// which have nothing undelivered then, take that epoch over.
     pub(crate) fn configure(&mut self, config: InterfaceConfig, level: FeatureLevel) {
-        let epochs = self.destinations.iter().map(|there| there.epoch);
+        let epochs = self
+            .destinations
+            .iter()
+            .map(|destination| destination.epoch);
         let highest = epochs.max().unwrap_or_default();
-        let turns = self.destinations.iter().map(|there| there.turn);
+        let turns = self.destinations.iter().map(|destination| destination.turn);
         let highest_turn = turns.max().unwrap_or_default();
         let mut before = self.config.destinations.iter();
-        let one_goes = before.any(|there| config.destination_number(&there.name).is_none());
+        let one_goes =
+            before.any(|destination| config.destination_number(&destination.name).is_none());
         // Otherwise renaming the destination of a held interface would start its deliveries.
         let are_all_held = self
             .destinations
             .iter()
-            .all(|there| there.operator_hold().is_some());
+            .all(|destination| destination.operator_hold().is_some());
         let held = if are_all_held {
             self.destinations.last()
         } else {
             None
         };
-        let shared_holds = held.map_or(&[][..], |there| &there.extension.operator_holds);
+        let shared_holds =
+            held.map_or(&[][..], |destination| &destination.extension.operator_holds);
         let state_of = |name: &str| match self.config.destination_number(name) {
             Some(number) => {
                 let mut kept = self.destinations[usize::from(number.0)].clone();
@@ -561,8 +570,16 @@ impl Interface {
             .iter()
             .map(|destination| state_of(&destination.name))
             .collect();
-        let names = config.destinations.iter().map(|there| &there.name);
-        if !names.eq(self.config.destinations.iter().map(|there| &there.name)) {
+        let names = config
+            .destinations
+            .iter()
+            .map(|destination| &destination.name);
+        if !names.eq(self
+            .config
+            .destinations
+            .iter()
+            .map(|destination| &destination.name))
+        {
             self.block = BlockAbsence::default();
         }
         self.config = Arc::new(config);

@@ -74,7 +74,11 @@ impl Interfaces {
             return;
         };
         let (before, from) = self.all.split_at_mut(place);
-        let mut near = before.iter().rev().take(NEAR).map(|there| &there.config);
+        let mut near = before
+            .iter()
+            .rev()
+            .take(NEAR)
+            .map(|neighbor| &neighbor.config);
         if let Some(interface) = from.first_mut()
             && let Some(equal) = near.find(|config| **config == interface.config)
         {
@@ -99,24 +103,28 @@ impl Interfaces {
         if self.len() < MANY {
             return;
         }
-        let mut there = Vec::with_capacity(messages.size_hint().1.unwrap_or_default());
-        there.extend(messages.filter_map(|(id, sequence)| Some((self.guess(&id)?, sequence))));
-        read(there.iter().copied());
+        let mut found = Vec::with_capacity(messages.size_hint().1.unwrap_or_default());
+        found.extend(messages.filter_map(|(id, sequence)| Some((self.guess(&id)?, sequence))));
+        read(found.iter().copied());
     }
 
     /// Reads a little of everything that these commands begin with, which one is about to apply.
     pub(crate) fn read_ahead_for(&self, commands: &[Command]) {
-        let mut there = Vec::with_capacity(commands.len());
+        let mut found = Vec::with_capacity(commands.len());
         for command in commands {
-            there.extend(
+            found.extend(
                 self.guess(&command.interface())
                     .map(|interface| (interface, command)),
             );
         }
         if self.len() >= MANY {
-            read(there.iter().map(|(there, _)| (*there, Sequence::ZERO)));
+            read(
+                found
+                    .iter()
+                    .map(|(interface, _)| (*interface, Sequence::ZERO)),
+            );
         }
-        black_box(there.iter().fold(0, |read, (interface, command)| {
+        black_box(found.iter().fold(0, |read, (interface, command)| {
             read ^ interface.read_ahead_for(command)
         }));
     }
@@ -143,9 +151,11 @@ fn hash(id: &InterfaceId) -> u64 {
 /// Reads a little of each interface: first of all of them themselves, then of what they lead to. So the processor waits
 /// for many at once.
 fn read<'a>(messages: impl Iterator<Item = (&'a Interface, Sequence)> + Clone) {
-    let themselves = messages.clone().map(|(there, _)| there.read_ahead());
+    let themselves = messages
+        .clone()
+        .map(|(interface, _)| interface.read_ahead());
     let read = themselves.fold(0, |all, read| all ^ read);
-    let parts = messages.map(|(there, sequence)| there.read_parts_ahead(sequence));
+    let parts = messages.map(|(interface, sequence)| interface.read_parts_ahead(sequence));
     black_box(parts.fold(read, |all, read| all ^ read));
 }
 

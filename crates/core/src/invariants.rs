@@ -166,10 +166,13 @@ invariants![
         holds: Predicate::Sum(|i| {
             let slots = i.slots().map(|(_, slot)| slot.body);
             let dead_letters = i.dead_letters.iter().map(|dead_letter| dead_letter.body);
-            let edited = i.destinations.iter().filter_map(|there| there.edited);
+            let edited = i
+                .destinations
+                .iter()
+                .filter_map(|destination| destination.edited);
             let mut bodies = slots
                 .chain(dead_letters)
-                .chain(edited.map(|there| there.body));
+                .chain(edited.map(|edited| edited.body));
             bodies.all(|body| {
                 let edits = i.edits.get(&body.origin()).copied();
                 body.edits() <= edits.unwrap_or_default()
@@ -250,14 +253,17 @@ invariants![
         sentence: "a destination whose receiver is ahead is held until an operator decides",
         holds: Predicate::Sum(|i| {
             let mut destinations = i.destinations.iter();
-            destinations.all(|it| !it.is_out_of_step() || it.is_held())
+            destinations.all(|destination| !destination.is_out_of_step() || destination.is_held())
         }),
     },
     Invariant {
         name: "received_at_most_last",
         sentence: "no destination has marked a sequence beyond the last one as received",
         holds: Predicate::Sum(|i| {
-            let mut marks = i.destinations.iter().filter_map(|it| it.received_through());
+            let mut marks = i
+                .destinations
+                .iter()
+                .filter_map(|destination| destination.received_through());
             marks.all(|through| through <= i.last_sequence)
         }),
     },
@@ -400,7 +406,7 @@ pub fn check(state: &State) -> Result<(), Violation> {
     state.interfaces().try_for_each(|interface| {
         check_interface(interface)?;
         let quarantine = interface.quarantine.as_deref();
-        let broken = quarantine.and_then(|there| find(&there.invariant));
+        let broken = quarantine.and_then(|quarantine| find(&quarantine.invariant));
         broken.map_or(Ok(()), |invariant| Err(invariant.violated(interface)))
     })
 }

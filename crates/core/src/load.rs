@@ -150,8 +150,8 @@ impl Loader {
             }
             (Key::Destination(id, number), Row::Destination(row)) => {
                 let interface = self.get(id)?;
-                let there = interface.destinations.get_mut(usize::from(number.0));
-                *there.ok_or_else(|| {
+                let destination = interface.destinations.get_mut(usize::from(number.0));
+                *destination.ok_or_else(|| {
                     LoadError(format!("interface {id} has no destination {number}"))
                 })? = *row;
             }
@@ -326,7 +326,7 @@ impl Loader {
         self.state.totals.unreceived += 1;
         let interface = self.get(id)?;
         let mut sessions = interface.sessions.iter_mut();
-        let session = sessions.find(|there| there.id == row.session);
+        let session = sessions.find(|session| session.id == row.session);
         let lacks = || LoadError(format!("interface {id} lacks the session of {sequence}"));
         session
             .ok_or_else(lacks)?

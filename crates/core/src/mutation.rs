@@ -428,7 +428,7 @@ impl Record {
         let listed = self
             .details
             .as_deref()
-            .and_then(|it| it.settlement(destination));
+            .and_then(|details| details.settlement(destination));
         let is_plain = self.unlisted == Unlisted::Acknowledged
             && destination == DestinationNumber(0)
             && self.destinations.contains(destination)
@@ -444,7 +444,7 @@ impl Record {
             && self.destinations.contains(destination)
             && self
                 .undelivered(destination)
-                .is_none_or(|it| it == Undelivered::Failed);
+                .is_none_or(|why| why == Undelivered::Failed);
         was_offered && self.settlement(destination).is_none()
     }
 
@@ -528,11 +528,14 @@ pub fn merge_headers(edits: u16, rows: impl IntoIterator<Item = (u8, Vec<Header>
     for (row, headers) in rows {
         for header in headers {
             if (row > 0 || edits > 0) && header.value.is_empty() {
-                merged.retain(|there| there.name != header.name);
+                merged.retain(|existing| existing.name != header.name);
                 continue;
             }
-            match merged.iter_mut().find(|there| there.name == header.name) {
-                Some(there) => there.value = header.value,
+            match merged
+                .iter_mut()
+                .find(|existing| existing.name == header.name)
+            {
+                Some(existing) => existing.value = header.value,
                 None => merged.push(header),
             }
         }

@@ -315,8 +315,8 @@ pub enum Refusal {
         bytes: u64,
         bytes_max: u64,
     },
-    #[error("the order has {there} items, not {given}")]
-    OrderItems { given: u64, there: u64 },
+    #[error("the order has {item_count} items, not {given}")]
+    OrderItems { given: u64, item_count: u64 },
     #[error(
         "the interface's unfinished orders would have {0} bytes, more than its dead_letter_bytes_max; finish or abandon some"
     )]

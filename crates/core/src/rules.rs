@@ -211,8 +211,8 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
 
     /// Returns true if an order has as many items as its producer says.
     #[must_use]
-    fn is_whole(&self, given: u64, there: u64) -> bool {
-        given == there
+    fn is_whole(&self, given: u64, item_count: u64) -> bool {
+        given == item_count
     }
 
     /// Returns true if a decision about a held key counts: it is about the `current` hold.

@@ -67,8 +67,8 @@ impl State {
                 break;
             };
             let interface = self.interfaces.get_mut(&id);
-            let has_more =
-                interface.is_some_and(|there| take_changes(there, AHEAD_AT_ONCE, &mut mutations));
+            let has_more = interface
+                .is_some_and(|interface| take_changes(interface, AHEAD_AT_ONCE, &mut mutations));
             if has_more {
                 self.dirty.push_front(id);
             } else {

@@ -43,7 +43,7 @@ impl SharedInterface {
         let previous = interface.branches().last();
         Self {
             watermark: Sequence::ZERO,
-            last_sequence: previous.map_or(Sequence::ZERO, |it| it.last_sequence),
+            last_sequence: previous.map_or(Sequence::ZERO, |previous| previous.last_sequence),
             edits: interface.edits.iter().map(inherited).collect(),
         }
     }
@@ -70,7 +70,7 @@ impl SharedHistory {
             log_index,
             audit_number: state.audit.last,
             interfaces: interfaces
-                .map(|it| (it.id, SharedInterface::of(it)))
+                .map(|interface| (interface.id, SharedInterface::of(interface)))
                 .collect(),
         }
     }
@@ -84,7 +84,7 @@ impl SharedHistory {
             return false;
         };
         let shared = self.interfaces.get(&grant.interface);
-        let watermark = shared.map_or(Sequence::ZERO, |it| it.watermark);
+        let watermark = shared.map_or(Sequence::ZERO, |shared| shared.watermark);
         let is_beyond = |(incarnation, sequence)| incarnation == current && sequence > watermark;
         let is_beyond = grant.position.is_some_and(is_beyond);
         if is_beyond {

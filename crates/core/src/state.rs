@@ -306,6 +306,6 @@ impl State {
     /// quarantined yet, with the invariant's name.
     pub fn suspects(&self) -> impl Iterator<Item = (&Interface, &'static str)> {
         let interfaces = self.interfaces.values();
-        interfaces.filter_map(|there| Some((there, there.suspect?)))
+        interfaces.filter_map(|interface| Some((interface, interface.suspect?)))
     }
 }

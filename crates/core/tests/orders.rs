@@ -150,7 +150,10 @@ fn an_order_becomes_one_message_once_it_is_finished() {
     assert_eq!(keys, ["b", "a", "c"]);
     assert_eq!(
         refused(bench.finish(2, false)),
-        Refusal::OrderItems { given: 2, there: 3 }
+        Refusal::OrderItems {
+            given: 2,
+            item_count: 3
+        }
     );
     assert_eq!(bench.finish(3, false), ordered(1));
     assert_eq!(bench.order_rows(), 0);

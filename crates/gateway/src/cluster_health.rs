@@ -158,7 +158,7 @@ pub(crate) async fn monitor(
         };
         metrics.cluster_reached(health.reached().is_ok());
         let denials = [&health.denials, &health.routed_denials];
-        metrics.credentials_refused(denials.iter().any(|it| it.current().is_some()));
+        metrics.credentials_refused(denials.iter().any(|denial| denial.current().is_some()));
         match change {
             HealthChange::Nothing => {}
             HealthChange::Recovery => tracing::info!("the cluster is reachable again"),

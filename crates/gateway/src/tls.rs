@@ -180,7 +180,9 @@ impl Loader {
         protocol: Protocol,
     ) -> Option<Arc<Connector>> {
         let mut known = self.connectors.iter();
-        if let Some((.., connector)) = known.find(|it| (&it.0, it.1) == (settings, protocol)) {
+        if let Some((.., connector)) =
+            known.find(|entry| (&entry.0, entry.1) == (settings, protocol))
+        {
             return Some(Arc::clone(connector));
         }
         let has_trust = settings.ca.is_some() || !settings.fingerprints.is_empty();

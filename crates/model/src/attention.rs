@@ -132,7 +132,9 @@ impl Attention {
     /// Number of listed problems with a severity.
     pub fn count(&self, severity: Severity) -> u64 {
         let problems = self.problems.iter();
-        problems.filter(|it| it.severity == severity).count() as u64
+        problems
+            .filter(|problem| problem.severity == severity)
+            .count() as u64
     }
 
     /// Describes the nodes and the interfaces in one line.
@@ -194,7 +196,7 @@ fn paragraph(problem: &Problem) -> String {
     let mut lines = problem.details.clone();
     if problem.interfaces > 1 {
         let examples = problem.examples.iter();
-        let names: Vec<&str> = examples.map(|it| it.interface.as_str()).collect();
+        let names: Vec<&str> = examples.map(|example| example.interface.as_str()).collect();
         let more = match problem.interfaces.saturating_sub(names.len() as u64) {
             0 => String::new(),
             more => format!(" and {more} more"),

@@ -50,7 +50,7 @@ impl AuditRow {
     /// Returns true if the actor is only a name that a caller without credentials gave.
     pub fn is_unverified(&self) -> bool {
         let verified = ["token:", "cert:", "oidc:", "system:"];
-        !self.actor.is_empty() && !verified.iter().any(|it| self.actor.starts_with(it))
+        !self.actor.is_empty() && !verified.iter().any(|prefix| self.actor.starts_with(prefix))
     }
 }
 
@@ -234,7 +234,7 @@ impl Account {
         let after = admin.all_interfaces(prefix).await?;
         for account in &mut accounts {
             let find = |all: &[proto::Interface]| {
-                all.binary_search_by(|it| it.name.cmp(&account.interface))
+                all.binary_search_by(|interface| interface.name.cmp(&account.interface))
                     .ok()
             };
             if let (Some(first), Some(second)) = (find(&before), find(&after))
@@ -265,7 +265,7 @@ impl Account {
 
     fn set_counters(&mut self, before: &proto::Interface, after: &proto::Interface) {
         self.before_first = after.first_sequence.saturating_sub(1);
-        let counts = |there: &proto::DestinationState| (there.delivered, there.skipped);
+        let counts = |state: &proto::DestinationState| (state.delivered, state.skipped);
         let counters = before.destinations.iter().zip(&after.destinations);
         self.counters = counters
             .map(|(before, after)| [counts(before), counts(after)])
@@ -292,20 +292,20 @@ impl Account {
 
     /// A row for each destination.
     pub fn rows(&self) -> Vec<AccountRow> {
-        let row = |there: &DestinationAccount| AccountRow {
+        let row = |destination: &DestinationAccount| AccountRow {
             interface: self.interface.clone(),
-            destination: there.destination.clone(),
+            destination: destination.destination.clone(),
             from_sequence: self.from,
             last_sequence: self.last,
-            delivered: there.delivered,
-            failed: there.failed,
-            refused: there.refused,
-            filtered: there.filtered,
-            cancelled: there.cancelled,
-            parked: there.parked,
-            passed: there.passed,
-            undelivered: there.undelivered,
-            unreleased: there.unreleased,
+            delivered: destination.delivered,
+            failed: destination.failed,
+            refused: destination.refused,
+            filtered: destination.filtered,
+            cancelled: destination.cancelled,
+            parked: destination.parked,
+            passed: destination.passed,
+            undelivered: destination.undelivered,
+            unreleased: destination.unreleased,
             missing_sequence: self.missing,
         };
         self.destinations.iter().map(row).collect()
@@ -319,11 +319,11 @@ impl Account {
             return Some(format!("{name}: sequence {missing} is not accounted for"));
         }
         let kept = self.looked_at;
-        for (there, [before, after]) in self.destinations.iter().zip(&self.counters) {
-            let destination = &there.destination;
-            let skipped = skipped(there);
-            let waiting = there.undelivered + there.unreleased;
-            let sum = there.delivered + skipped + there.passed + waiting;
+        for (entry, [before, after]) in self.destinations.iter().zip(&self.counters) {
+            let destination = &entry.destination;
+            let skipped = skipped(entry);
+            let waiting = entry.undelivered + entry.unreleased;
+            let sum = entry.delivered + skipped + entry.passed + waiting;
             if sum != kept {
                 return Some(format!(
                     "{name}: {sum} of {kept} sequences are accounted for at {destination}"
@@ -331,9 +331,9 @@ impl Account {
             }
             // Counters are those of all times, and so is the account only where nothing was forgotten.
             let all =
-                self.before_first + kept == self.last && there.since_sequence <= self.before_first;
+                self.before_first + kept == self.last && entry.since_sequence <= self.before_first;
             let counted = [
-                (before.0, there.delivered, after.0),
+                (before.0, entry.delivered, after.0),
                 (before.1, skipped, after.1),
             ];
             if all
@@ -344,7 +344,7 @@ impl Account {
                 return Some(format!(
                     "{name}: {destination} counted {} delivered and {} skipped messages, but the records show {} \
                      and {skipped}",
-                    after.0, after.1, there.delivered
+                    after.0, after.1, entry.delivered
                 ));
             }
         }
@@ -352,8 +352,8 @@ impl Account {
     }
 }
 
-fn skipped(there: &DestinationAccount) -> u64 {
-    there.failed + there.refused + there.filtered + there.cancelled + there.parked
+fn skipped(account: &DestinationAccount) -> u64 {
+    account.failed + account.refused + account.filtered + account.cancelled + account.parked
 }
 
 impl Row for AccountRow {

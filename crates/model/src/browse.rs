@@ -146,7 +146,8 @@ impl Listing {
         let page = &mut self.page;
         let request = &mut self.request;
         let rows = response.messages.into_iter();
-        let rows = rows.map(|it| ListedMessage::new(it, response.withheld, &request.destination));
+        let rows = rows
+            .map(|message| ListedMessage::new(message, response.withheld, &request.destination));
         let older = marked(OLDER, &response.older_cursor);
         let newer = marked(NEWER, &response.newer_cursor);
         if !self.has_answer {
@@ -166,7 +167,8 @@ impl Listing {
             older
         };
         for header in response.columns {
-            if page.columns.len() < COLUMNS_MAX && page.columns.iter().all(|it| it.header != header)
+            if page.columns.len() < COLUMNS_MAX
+                && page.columns.iter().all(|column| column.header != header)
             {
                 page.columns.push(Column::new(header));
             }
@@ -184,7 +186,7 @@ impl Listing {
             page.notes.push(COPIES_NOT_INDEXED.to_owned());
         }
         let is_like_condition =
-            |it: &PayloadFilter| it.field.is_empty() && it.value.contains(['=', '~']);
+            |filter: &PayloadFilter| filter.field.is_empty() && filter.value.contains(['=', '~']);
         if page.messages.is_empty() && request.payload.as_ref().is_some_and(is_like_condition) {
             page.notes.push(TEXT_IS_LITERAL.to_owned());
         }
@@ -255,7 +257,7 @@ impl Page {
 
     /// Returns true if [`COLUMN_BEGINS`] applies: the page has columns, and a message without any value for them.
     pub fn has_row_without_headers(&self) -> bool {
-        let is_bare = |it: &ListedMessage| it.headers.is_empty() && !it.withheld;
+        let is_bare = |message: &ListedMessage| message.headers.is_empty() && !message.withheld;
         !self.columns.is_empty() && self.messages.iter().any(is_bare)
     }
 
@@ -264,30 +266,37 @@ impl Page {
         let mut headings = vec!["interface".to_owned(), ">sequence".to_owned()];
         headings.extend(["accepted", "outcome"].map(str::to_owned));
         // The space keeps a header's name that starts with `>` from being read as an alignment.
-        let titles = self.columns.iter().map(|it| it.title.as_str());
-        headings.extend(titles.map(|it| {
-            if it.starts_with('>') {
-                format!(" {it}")
+        let titles = self.columns.iter().map(|column| column.title.as_str());
+        headings.extend(titles.map(|title| {
+            if title.starts_with('>') {
+                format!(" {title}")
             } else {
-                it.to_owned()
+                title.to_owned()
             }
         }));
         headings.extend(["key", "answer"].map(str::to_owned));
         let rows: Vec<_> = self
             .messages
             .iter()
-            .map(|it| self.cells(it, time))
+            .map(|message| self.cells(message, time))
             .collect();
         let has_text = |place: usize| rows.iter().any(|row| !row[place].is_empty());
         let first = usize::from(!with_interface);
-        let shown: Vec<_> = (first..headings.len()).filter(|it| has_text(*it)).collect();
-        let pick = |row: &Vec<String>| shown.iter().map(|it| row[*it].clone()).collect::<Vec<_>>();
+        let shown: Vec<_> = (first..headings.len())
+            .filter(|column| has_text(*column))
+            .collect();
+        let pick = |row: &Vec<String>| {
+            shown
+                .iter()
+                .map(|column| row[*column].clone())
+                .collect::<Vec<_>>()
+        };
         grid(&pick(&headings), rows.iter().map(pick))
     }
 
     /// Formats the page as a file. Its last rows, which have only one cell, say what it leaves out.
     pub fn file(&self, format: Format) -> Vec<u8> {
-        let titles = self.columns.iter().map(|it| it.title.as_str());
+        let titles = self.columns.iter().map(|column| column.title.as_str());
         let mut headings = vec!["Interface", "Sequence", "Accepted", "Outcome"];
         headings.extend(titles.chain(["Key", "Answer", "Message id", "Payload bytes"]));
         let rows = self.messages.iter().map(|message| {
@@ -312,11 +321,13 @@ impl Page {
             time(message.listed_at_ms()),
             message.standing.clone(),
         ];
-        let values = self.columns.iter().map(|it| message.value(it));
+        let values = self.columns.iter().map(|column| message.value(column));
         let contents = values.chain([message.key.as_str()]);
-        cells.extend(contents.map(|it| if message.withheld { WITHHELD } else { it }.to_owned()));
+        cells.extend(
+            contents.map(|value| if message.withheld { WITHHELD } else { value }.to_owned()),
+        );
         let answer = message.answer.as_ref();
-        cells.push(answer.map(|it| it.text.clone()).unwrap_or_default());
+        cells.push(answer.map(|answer| answer.text.clone()).unwrap_or_default());
         cells
     }
 }

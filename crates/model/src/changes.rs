@@ -82,8 +82,8 @@ impl Options {
         admin: &Admin,
         current: &[Interface],
     ) -> Result<Self, CallError> {
-        let keeps_payloads = current.iter().any(|it| {
-            let config = it.config.as_ref();
+        let keeps_payloads = current.iter().any(|interface| {
+            let config = interface.config.as_ref();
             config.is_some_and(|config| config.keep_payload_hours > 0)
         });
         self.is_below_level_3 = keeps_payloads && admin.cluster_status().await?.feature_level < 3;
@@ -145,7 +145,7 @@ impl Plan {
         plan.settled.notes = file.notes;
         let mut left: BTreeMap<_, _> = current
             .into_iter()
-            .map(|it| (it.name.clone(), it))
+            .map(|interface| (interface.name.clone(), interface))
             .collect();
         for declared in file.interfaces {
             if lets_keys_overtake(&declared.config) {
@@ -178,7 +178,7 @@ impl Plan {
         let mut plan = Self::default();
         for interface in current
             .into_iter()
-            .filter(|it| it.name.starts_with(&options.prefix))
+            .filter(|interface| interface.name.starts_with(&options.prefix))
         {
             let mut config = interface.config.clone().unwrap_or_default();
             let edited = edit(&mut config)
@@ -261,15 +261,18 @@ impl Plan {
         let mut outcomes = Vec::with_capacity(self.steps.len());
         let has_masks = !self.instances.is_empty() && admin.has_level(FeatureLevel::V6.0).await?;
         for steps in self.steps.chunks(INTERFACE_CHANGES_MAX) {
-            let changes: Vec<_> = steps.iter().map(|it| it.to_proto(has_masks)).collect();
+            let changes: Vec<_> = steps.iter().map(|step| step.to_proto(has_masks)).collect();
             let instances = steps
                 .iter()
-                .map(|it| self.instance_of(it).to_owned())
+                .map(|step| self.instance_of(step).to_owned())
                 .collect();
             match call::change(admin, changes, instances, dry_run).await {
                 Ok(results) => {
                     let refusals = results.into_iter().map(Result::err);
-                    outcomes.extend(refusals.map(|refusal| refusal.map(|it| (it.reason, it.text))));
+                    outcomes.extend(
+                        refusals
+                            .map(|refusal| refusal.map(|refusal| (refusal.reason, refusal.text))),
+                    );
                 }
                 Err(error) if dry_run || outcomes.is_empty() => return Err(error),
                 Err(error) => {
@@ -332,7 +335,7 @@ impl Plan {
         );
         report
             .warnings
-            .sort_by_key(|it| std::cmp::Reverse(it.interfaces.len()));
+            .sort_by_key(|warning| std::cmp::Reverse(warning.interfaces.len()));
         for ((action, changes), interfaces) in groups {
             report.add(ChangeGroup {
                 action,
@@ -342,7 +345,7 @@ impl Plan {
         }
         report
             .groups
-            .sort_by_key(|it| (it.action, std::cmp::Reverse(it.interfaces.len())));
+            .sort_by_key(|group| (group.action, std::cmp::Reverse(group.interfaces.len())));
         report
     }
 
@@ -427,7 +430,10 @@ impl Plan {
             .collect();
         if interface.forwarding && !config.paused && !config.draining {
             self.ignore(&interface, STAYS_SWITCHED_BACK);
-            config.draining = interface.config.as_ref().is_some_and(|it| it.draining);
+            config.draining = interface
+                .config
+                .as_ref()
+                .is_some_and(|config| config.draining);
         }
         let needed = stages::needed_after(&interface, &config);
         if !needed.is_empty() {
@@ -439,8 +445,18 @@ impl Plan {
             return;
         }
         let mut differences = settings::differences(&before, &config);
-        let is_kept = |name: &String| config.destinations.iter().any(|it| it.name == *name);
-        if options.discard && !before.destinations.iter().all(|it| is_kept(&it.name)) {
+        let is_kept = |name: &String| {
+            config
+                .destinations
+                .iter()
+                .any(|destination| destination.name == *name)
+        };
+        if options.discard
+            && !before
+                .destinations
+                .iter()
+                .all(|destination| is_kept(&destination.name))
+        {
             differences
                 .push("discards the backlog and dead letters of removed destinations".to_owned());
         }
@@ -527,7 +543,7 @@ fn is_managed(interface: &Interface) -> bool {
     let is_marked = interface
         .config
         .as_ref()
-        .is_some_and(|it| !it.managed_by().is_empty());
+        .is_some_and(|config| !config.managed_by().is_empty());
     is_marked || interface.name.starts_with("jms-bridge/")
 }
 
@@ -551,7 +567,7 @@ pub fn is_in_use(interface: &Interface) -> bool {
     let is_closed = interface
         .config
         .as_ref()
-        .is_some_and(|it| it.paused || it.draining);
+        .is_some_and(|config| config.paused || config.draining);
     !is_closed && !interface.forwarding && messages(interface) > 0
 }
 
@@ -563,7 +579,10 @@ fn messages(interface: &Interface) -> u64 {
 
 /// The number of sequences that the slowest destination has not acknowledged.
 pub fn undelivered(interface: &Interface) -> u64 {
-    let checkpoints = interface.destinations.iter().map(|it| it.checkpoint);
+    let checkpoints = interface
+        .destinations
+        .iter()
+        .map(|destination| destination.checkpoint);
     interface
         .last_sequence
         .saturating_sub(checkpoints.min().unwrap_or(0))

@@ -182,16 +182,16 @@ pub struct Room {
 /// The problem of two members whose states differ at the same log index, if hashes were asked for.
 fn different_hashes(nodes: &[Member]) -> Option<proto::ClusterProblem> {
     let hashed = || {
-        nodes.iter().filter_map(|it| {
+        nodes.iter().filter_map(|node| {
             Some((
-                it.node_id,
-                it.own.as_ref().filter(|own| !own.state_hash.is_empty())?,
+                node.node_id,
+                node.own.as_ref().filter(|own| !own.state_hash.is_empty())?,
             ))
         })
     };
     hashed().find_map(|(one, own)| {
-        let (other, _) = hashed().find(|(_, it)| {
-            it.applied_index == own.applied_index && it.state_hash != own.state_hash
+        let (other, _) = hashed().find(|(_, theirs)| {
+            theirs.applied_index == own.applied_index && theirs.state_hash != own.state_hash
         })?;
         let text = format!(
             "nodes {one} and {other} have different state hashes at log entry {}",
@@ -272,16 +272,19 @@ impl Status {
             term: whole.term,
             last_log_index: whole.last_log_index,
             committed_index: whole.committed_index,
-            state_agreement: agreement.map(|it| Agreement {
-                index: it.index,
-                age_ms: it.age_ms,
+            state_agreement: agreement.map(|agreement| Agreement {
+                index: agreement.index,
+                age_ms: agreement.age_ms,
             }),
             level: Level::new(level, &nodes),
             caller: whole.caller,
             backup: whole.backup.map(Backups::from),
             security: ClusterSecurity::new(&nodes),
             nodes,
-            problems: problems.iter().map(|it| it.text.clone()).collect(),
+            problems: problems
+                .iter()
+                .map(|problem| problem.text.clone())
+                .collect(),
             typed_problems: problems,
         }
     }
@@ -493,14 +496,15 @@ impl From<proto::GetClusterStatusResponse> for Own {
             .map(|byte| format!("{byte:02x}"))
             .collect();
         let problems = wire.typed_problems.into_iter();
-        let cut_off = problems.filter(|it| it.kind() == ClusterProblemKind::ClientsCutOff);
+        let cut_off =
+            problems.filter(|problem| problem.kind() == ClusterProblemKind::ClientsCutOff);
         Self {
             applied_index: wire.applied_index,
             snapshot_index: wire.snapshot_index,
             state_hash: hash,
             version: wire.version,
             applied_level: wire.feature_level,
-            cut_off_clients: cut_off.map(|it| it.text).collect(),
+            cut_off_clients: cut_off.map(|problem| problem.text).collect(),
         }
     }
 }
@@ -556,9 +560,9 @@ impl Row for Member {
             own(|own| own.snapshot_index.to_string()),
             own(|own| own.state_hash.chars().take(16).collect()),
             own(|own| own.version.clone()),
-            size(|it| it.disk_live_bytes),
-            size(|it| it.disk_reclaimable_bytes),
-            size(|it| it.disk_log_bytes),
+            size(|room| room.disk_live_bytes),
+            size(|room| room.disk_reclaimable_bytes),
+            size(|room| room.disk_log_bytes),
             self.room
                 .as_ref()
                 .map(Room::sentence)
@@ -603,12 +607,12 @@ impl Card for Status {
             ("leader", leader),
             (
                 "voters",
-                self.tolerance.map_or_else(String::new, |it| {
+                self.tolerance.map_or_else(String::new, |tolerance| {
                     format!(
                         "{} of {} healthy; {}",
-                        it.healthy_voters,
-                        it.voters,
-                        it.sentence()
+                        tolerance.healthy_voters,
+                        tolerance.voters,
+                        tolerance.sentence()
                     )
                 }),
             ),
@@ -623,11 +627,11 @@ impl Card for Status {
                 "states",
                 self.state_agreement
                     .as_ref()
-                    .map_or_else(String::new, |it| {
+                    .map_or_else(String::new, |agreement| {
                         format!(
                             "a majority agreed at index {}, {} ago",
-                            it.index,
-                            span(it.age_ms)
+                            agreement.index,
+                            span(agreement.age_ms)
                         )
                     }),
             ),

@@ -245,7 +245,7 @@ impl ControlPlan {
         are_holds_added: bool,
     ) -> Result<Self, PlanError> {
         let is_meant =
-            |it: &&proto::DestinationState| destination.is_empty() || it.name == destination;
+            |state: &&proto::DestinationState| destination.is_empty() || state.name == destination;
         let mut planned = Vec::new();
         let mut unchanged = 0;
         let mut held_otherwise = 0;
@@ -289,8 +289,8 @@ impl ControlPlan {
             )));
         }
         // The turn of a destination without a hold rises with each automatic retry.
-        let plan_id = instance::plan_id(planned.iter().map(|it| {
-            let places = it.destinations.iter();
+        let plan_id = instance::plan_id(planned.iter().map(|interface| {
+            let places = interface.destinations.iter();
             let places = places.map(|at| {
                 (
                     &at.name,
@@ -304,8 +304,12 @@ impl ControlPlan {
                 Control::SwitchOver => ("switch over", None),
                 Control::SetFirstSequence => ("first", None),
             };
-            let step = (what, places.collect::<Vec<_>>(), it.refusal.is_empty());
-            (it.instance.as_str(), instance::step(step))
+            let step = (
+                what,
+                places.collect::<Vec<_>>(),
+                interface.refusal.is_empty(),
+            );
+            (interface.instance.as_str(), instance::step(step))
         }));
         Ok(Self {
             plan_id,
@@ -321,7 +325,8 @@ impl ControlPlan {
     /// Number of interfaces that cannot be changed.
     pub fn refused(&self) -> u64 {
         let all = self.interfaces.iter();
-        all.filter(|it| !it.refusal.is_empty()).count() as u64
+        all.filter(|interface| !interface.refusal.is_empty())
+            .count() as u64
     }
 
     /// Describes it for people.
@@ -397,7 +402,11 @@ impl ControlPlan {
 
 /// What keeps an interface from being switched back, as far as its description shows.
 fn why_not_back(interface: &proto::Interface) -> Option<String> {
-    if !interface.config.as_ref().is_some_and(|it| it.draining) {
+    if !interface
+        .config
+        .as_ref()
+        .is_some_and(|config| config.draining)
+    {
         return Some("it is not draining; run `ordo interface drain` first".to_owned());
     }
     match (changes::undelivered(interface), interface.dead_letters) {
@@ -420,7 +429,7 @@ impl PlannedDestination {
         let all: Vec<_> = OperatorHold::all(state)
             .into_iter()
             .filter(|hold| !hold.is_of_repair)
-            .map(|it| it.reason)
+            .map(|hold| hold.reason)
             .collect();
         let may_add = all.is_empty() || are_holds_added;
         let mut planned = Self {
@@ -430,11 +439,12 @@ impl PlannedDestination {
         };
         let changes = match control {
             Control::Hold { reason } => {
-                planned.has_others = all.iter().any(|it| it != reason);
+                planned.has_others = all.iter().any(|held_for| held_for != reason);
                 may_add && !all.contains(reason)
             }
             Control::EndHold { reason } => {
-                let is_meant = |it: &&String| reason.as_ref().is_none_or(|reason| reason == *it);
+                let is_meant =
+                    |held_for: &&String| reason.as_ref().is_none_or(|reason| reason == *held_for);
                 planned.reasons = all.iter().filter(is_meant).cloned().collect();
                 planned.reason = planned.reasons.first().cloned().unwrap_or_default();
                 planned.has_others = planned.reasons.len() < all.len();
@@ -509,13 +519,12 @@ impl Row for PlannedControl {
     const HEADINGS: &'static [&'static str] = &["interface", "operator holds", "refused because"];
 
     fn cells(&self) -> Vec<String> {
-        let holds = self
-            .destinations
-            .iter()
-            .map(|it| match it.reasons.join("; ").as_str() {
-                "" => it.name.clone(),
-                reasons => format!("{} ({reasons})", it.name),
-            });
+        let holds = self.destinations.iter().map(|destination| {
+            match destination.reasons.join("; ").as_str() {
+                "" => destination.name.clone(),
+                reasons => format!("{} ({reasons})", destination.name),
+            }
+        });
         vec![
             self.interface.clone(),
             holds.collect::<Vec<_>>().join(", "),
@@ -526,7 +535,6 @@ impl Row for PlannedControl {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

@@ -112,7 +112,13 @@ impl CountQuery {
         };
         let mut periods: Vec<_> = starts
             .windows(2)
-            .map(|it| empty(it[0].strftime(format).to_string(), &it[0], &it[1]))
+            .map(|bounds| {
+                empty(
+                    bounds[0].strftime(format).to_string(),
+                    &bounds[0],
+                    &bounds[1],
+                )
+            })
             .collect();
         let mut total = empty("total".to_owned(), &starts[0], &starts[periods.len()]);
         let mut request = CountMessagesRequest {
@@ -166,7 +172,7 @@ impl CountQuery {
             "" => Ok(default),
             text => Date::strptime("%Y-%m-%d", text)
                 .ok()
-                .filter(|it| (1970..9999).contains(&it.year()))
+                .filter(|date| (1970..9999).contains(&date.year()))
                 .ok_or_else(|| invalid(field, text, "a day such as 2026-01-05")),
         };
         let last = day("through", &self.through, now.date())?;
@@ -212,11 +218,11 @@ impl MessageCounts {
     pub fn csv(&self) -> Vec<u8> {
         let headings = MessageCount::HEADINGS
             .iter()
-            .map(|it| it.trim_start_matches('>'));
+            .map(|heading| heading.trim_start_matches('>'));
         let rows = self
             .periods
             .iter()
-            .map(|it| [it.cells(), vec![self.zone.clone()]].concat());
+            .map(|period| [period.cells(), vec![self.zone.clone()]].concat());
         Format::Csv.file(&headings.chain(["zone"]).collect::<Vec<_>>(), rows)
     }
 }
@@ -227,7 +233,7 @@ impl Row for MessageCount {
 
     fn cells(&self) -> Vec<String> {
         let mut cells = vec![self.period.clone()];
-        cells.extend([self.accepted, self.failed, self.resent].map(|it| it.to_string()));
+        cells.extend([self.accepted, self.failed, self.resent].map(|count| count.to_string()));
         cells.push(if self.complete { "complete" } else { "expired" }.to_owned());
         cells
     }

@@ -156,7 +156,7 @@ impl Selection {
         // Each query by key leaves an audit row.
         if is_affordable
             && self.filter.key.is_empty()
-            && summary.groups.iter().any(|it| !it.is_exact)
+            && summary.groups.iter().any(|group| !group.is_exact)
         {
             summary.add_reasons(&self.count(admin, true, calls_max).await?.groups);
         }
@@ -220,13 +220,13 @@ impl Selection {
             let mut page = admin.search_dead_letters(request.clone()).await?;
             if let Some(names) = &self.names {
                 page.dead_letters
-                    .retain(|it| names.0.contains(&it.interface));
+                    .retain(|dead_letter| names.0.contains(&dead_letter.interface));
             }
             request.cursor = page.next_cursor;
             request.limit = request.limit.saturating_sub(page.dead_letters.len() as u32);
-            dead_letters.extend(page.dead_letters.into_iter().map(|it| {
-                let withheld = page.withheld && it.key.is_empty();
-                DeadLetterRow::new(it, withheld)
+            dead_letters.extend(page.dead_letters.into_iter().map(|dead_letter| {
+                let withheld = page.withheld && dead_letter.key.is_empty();
+                DeadLetterRow::new(dead_letter, withheld)
             }));
             if request.cursor.is_empty() || request.limit == 0 {
                 break;
@@ -256,7 +256,11 @@ impl Summary {
                 cells.push(format!("  {reason}"));
                 Line(cells)
             };
-            lines.extend(shown.iter().map(|it| line(&it.id, it.count, &it.reason)));
+            lines.extend(
+                shown
+                    .iter()
+                    .map(|exact| line(&exact.id, exact.count, &exact.reason)),
+            );
             lines.extend((rest > 0).then(|| line("", rest, "(not listed)")));
         }
         table(&lines)
@@ -264,14 +268,14 @@ impl Summary {
 
     /// Distributes the groups of a count by exact reason, which are in order of their sizes.
     fn add_reasons(&mut self, parts: &[DeadLetterGroup]) {
-        for group in self.groups.iter_mut().filter(|it| !it.is_exact) {
+        for group in self.groups.iter_mut().filter(|group| !group.is_exact) {
             // Nodes before version 0.3 return whole groups.
             let prefix = format!("{}{}", group.id, reason_id::SEPARATOR);
-            let own = parts.iter().filter(|it| it.id.starts_with(&prefix));
-            let own = own.take(reasons::LISTED_MAX).map(|it| ExactReason {
-                id: it.id.clone(),
-                reason: it.reason.clone(),
-                count: it.dead_letters,
+            let own = parts.iter().filter(|part| part.id.starts_with(&prefix));
+            let own = own.take(reasons::LISTED_MAX).map(|part| ExactReason {
+                id: part.id.clone(),
+                reason: part.reason.clone(),
+                count: part.dead_letters,
             });
             group.reasons = own.collect();
             group.is_exact = matches!(&group.reasons[..], [only] if only.count >= group.dead_letters && only.reason == group.reason);
@@ -346,7 +350,7 @@ impl DeadLetterGroup {
     /// Its most frequent exact reasons, and the number of dead letters beyond them; 0 if there are no such reasons.
     pub fn split(&self, shown_max: usize) -> (&[ExactReason], u64) {
         let shown = &self.reasons[..self.reasons.len().min(shown_max)];
-        match shown.iter().map(|it| it.count).sum::<u64>() {
+        match shown.iter().map(|reason| reason.count).sum::<u64>() {
             0 => (shown, 0),
             counted => (shown, self.dead_letters.saturating_sub(counted)),
         }

@@ -106,27 +106,27 @@ impl ReceiverAnswer {
         ];
         let results = results
             .iter()
-            .filter(|it| only.is_empty() || it.destination == only);
-        let has_arrived = results.clone().any(|it| it.state == "delivered");
-        let answers = results.filter_map(|it| match &it.answer {
-            None if has_arrived && it.state == "waiting" => Some(Self {
+            .filter(|result| only.is_empty() || result.destination == only);
+        let has_arrived = results.clone().any(|result| result.state == "delivered");
+        let answers = results.filter_map(|result| match &result.answer {
+            None if has_arrived && result.state == "waiting" => Some(Self {
                 kind: "waiting".to_owned(),
                 is_committed: false,
-                destination: it.destination.clone(),
+                destination: result.destination.clone(),
                 reason: String::new(),
-                text: format!("{} has not answered yet", it.destination),
+                text: format!("{} has not answered yet", result.destination),
             }),
             answer => answer.clone(),
         });
-        answers.min_by_key(|it| {
-            let kind = if it.is_committed {
+        answers.min_by_key(|answer| {
+            let kind = if answer.is_committed {
                 "committed"
             } else {
-                &it.kind
+                &answer.kind
             };
             (
                 ORDER.iter().position(|known| *known == kind),
-                it.kind == "accepted",
+                answer.kind == "accepted",
             )
         })
     }
@@ -229,7 +229,7 @@ fn reply(result: &proto::DeliveryResult) -> ReplyKind {
 fn reason(result: &proto::DeliveryResult) -> String {
     let code = &result.code;
     let text = &result.text;
-    let mut words = text.split(|it: char| !it.is_alphanumeric());
+    let mut words = text.split(|character: char| !character.is_alphanumeric());
     if text.is_empty() {
         code.clone()
     } else if code.is_empty() || words.any(|word| word == code) {

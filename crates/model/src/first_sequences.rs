@@ -71,8 +71,8 @@ impl FirstSequences {
         admin: &Admin,
         interfaces: &[Interface],
     ) -> Result<ControlPlan, PlanError> {
-        let names = interfaces.iter().map(|it| &it.name);
-        let missing: Vec<_> = names.filter(|it| !self.0.contains_key(*it)).collect();
+        let names = interfaces.iter().map(|interface| &interface.name);
+        let missing: Vec<_> = names.filter(|name| !self.0.contains_key(*name)).collect();
         if !missing.is_empty() {
             return Err(PlanError::NotFound(format!(
                 "the file has no row for {}, so nothing was changed; the last sequence of an unused interface is 0",
@@ -95,10 +95,10 @@ impl FirstSequences {
         };
         let planned: Vec<_> = interfaces.iter().filter_map(plan).collect();
         let steps = planned.iter();
-        let steps = steps.map(|it| {
+        let steps = steps.map(|step| {
             (
-                it.instance.as_str(),
-                instance::step(("first", it.first_sequence)),
+                step.instance.as_str(),
+                instance::step(("first", step.first_sequence)),
             )
         });
         Ok(ControlPlan {
@@ -141,7 +141,10 @@ fn may_have_sequences(heading: &str) -> bool {
         "value", "message",
     ];
     is_about_sequences(heading)
-        || heading != "id" && heading.split(['_', '(', ')']).all(|it| WORDS.contains(&it))
+        || heading != "id"
+            && heading
+                .split(['_', '(', ')'])
+                .all(|word| WORDS.contains(&word))
 }
 
 /// True if a consumer has held the grant of a destination since the interface was created or restored.
@@ -152,9 +155,12 @@ pub fn has_had_consumer(interface: &Interface, epoch: u64) -> bool {
 /// Why the cluster would refuse a first sequence.
 fn why_not(interface: &Interface, first: u64) -> Option<String> {
     let current = interface.first_sequence.max(1);
-    let mut epochs = interface.destinations.iter().map(|it| it.epoch);
+    let mut epochs = interface
+        .destinations
+        .iter()
+        .map(|destination| destination.epoch);
     let is_known =
-        epochs.any(|it| has_had_consumer(interface, it)) || !interface.branches.is_empty();
+        epochs.any(|epoch| has_had_consumer(interface, epoch)) || !interface.branches.is_empty();
     if interface.last_sequence >= current {
         Some(format!(
             "it has had messages from #{current} on, so it cannot start at {first}"

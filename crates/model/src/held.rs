@@ -173,8 +173,8 @@ impl HeldRow {
         let count = |is_held: fn(&&proto::Interface) -> bool| {
             interfaces.iter().filter(is_held).count() as u64
         };
-        let ingest_held = count(|it| it.ingest_held);
-        let delivery_held = count(|it| it.delivery_held);
+        let ingest_held = count(|interface| interface.ingest_held);
+        let delivery_held = count(|interface| interface.delivery_held);
         Some(Self {
             command: release_command(
                 Selection::Prefix(prefix),
@@ -277,7 +277,9 @@ impl Row for HeldRow {
             self.reason.clone(),
             match self.resume_command.as_str() {
                 "" => self.command.clone(),
-                resume if self.ahead.as_ref().is_some_and(|it| it.unrelated) => resume.to_owned(),
+                resume if self.ahead.as_ref().is_some_and(|ahead| ahead.unrelated) => {
+                    resume.to_owned()
+                }
                 resume => format!("{}  or  {resume}", self.command),
             },
         ]

@@ -136,8 +136,8 @@ impl HoldSelection {
             .into_iter()
             .filter_map(|status| status.problem?.examples.pop());
         let heads: Heads = examples
-            .filter(|it| self.interface.is_empty() || it.interface == self.interface)
-            .map(|it| (it.interface, (it.sequence, it.turn)))
+            .filter(|example| self.interface.is_empty() || example.interface == self.interface)
+            .map(|example| (example.interface, (example.sequence, example.turn)))
             .collect();
         if heads.is_empty() {
             Err(gone())
@@ -238,7 +238,7 @@ impl HoldReason {
         };
         let whole = reasons::describe(&self.reason, self.exact.is_empty(), self.exact.len());
         let parts = self.exact.iter().take(shown_max);
-        let parts = parts.map(move |it| row(&it.id, it.reason.clone(), it.count));
+        let parts = parts.map(move |part| row(&part.id, part.reason.clone(), part.count));
         std::iter::once(row(&self.id, whole, self.holds)).chain(parts)
     }
 }

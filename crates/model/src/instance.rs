@@ -18,7 +18,7 @@ pub fn of(interface: &Interface) -> String {
 
 /// The short form of an instance; empty if there is none.
 pub fn short(instance: &str) -> String {
-    Instance::parse(FIELD, instance).map_or_else(|_| String::new(), |it| it.short())
+    Instance::parse(FIELD, instance).map_or_else(|_| String::new(), |instance| instance.short())
 }
 
 /// Formats the option `--instance` after a space; empty if there is none.
@@ -34,7 +34,11 @@ pub fn check(expected: &str, interface: &Interface) -> Result<(), CallError> {
 
 /// Returns true if a change was refused because it was meant for another instance.
 pub fn is_another(refusal: &Refusal) -> bool {
-    refusal.reason == Reason::Stale && refusal.fields.iter().any(|it| it.field == FIELD)
+    refusal.reason == Reason::Stale
+        && refusal
+            .fields
+            .iter()
+            .any(|violation| violation.field == FIELD)
 }
 
 /// Reads the instances that nodes before version 0.3 leave out of their lists. The items have the name of an interface.
@@ -47,9 +51,15 @@ pub async fn complete(admin: &Admin, mut items: Vec<(&str, &mut String)>) -> Res
     let shared = first.chars().zip(last.chars()).take_while(|(a, b)| a == b);
     let prefix: String = shared.map(|(letter, _)| letter).collect();
     let interfaces = admin.all_interfaces(&prefix).await?;
-    let by_name: BTreeMap<_, _> = interfaces.iter().map(|it| (it.name.as_str(), it)).collect();
+    let by_name: BTreeMap<_, _> = interfaces
+        .iter()
+        .map(|interface| (interface.name.as_str(), interface))
+        .collect();
     for (name, instance) in items {
-        *instance = by_name.get(name).map(|it| of(it)).unwrap_or_default();
+        *instance = by_name
+            .get(name)
+            .map(|interface| of(interface))
+            .unwrap_or_default();
     }
     Ok(())
 }

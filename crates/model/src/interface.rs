@@ -395,7 +395,7 @@ impl Card for Interface {
             ("stages since", self.stages_since()),
             (
                 "removed stages",
-                lines(&self.removed_stages, |it| it.sentence.clone()),
+                lines(&self.removed_stages, |stage| stage.sentence.clone()),
             ),
             ("suspended", lines(&self.suspensions, Suspension::sentence)),
             ("on failure", self.policy()),
@@ -528,7 +528,7 @@ impl Interface {
         let named = self
             .destinations
             .iter()
-            .filter(|it| destinations.contains(&it.name));
+            .filter(|destination| destinations.contains(&destination.name));
         let all = of_all.map(|(_, text)| text.to_owned());
         all.chain(named.flat_map(Destination::obstacles)).collect()
     }

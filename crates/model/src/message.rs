@@ -222,8 +222,11 @@ impl Message {
 
     /// Names the receivers that rejected it after its delivery, as the end of a sentence.
     fn late_rejections(&self) -> String {
-        let late = self.results.iter().filter(|it| it.is_rejected_late());
-        late.map(|it| format!(", then rejected by {}", it.destination))
+        let late = self
+            .results
+            .iter()
+            .filter(|result| result.is_rejected_late());
+        late.map(|result| format!(", then rejected by {}", result.destination))
             .collect()
     }
 

@@ -34,7 +34,7 @@ impl Names {
                 }
             }
         }
-        let names = file.rows.iter().map(|it| it.cell(file.names).to_owned());
+        let names = file.rows.iter().map(|row| row.cell(file.names).to_owned());
         errors
             .is_empty()
             .then(|| Self(names.collect()))
@@ -43,8 +43,8 @@ impl Names {
 
     /// The longest prefix of all names.
     pub fn prefix(&self) -> String {
-        let first = self.0.first().into_iter().flat_map(|it| it.chars());
-        let last = self.0.last().into_iter().flat_map(|it| it.chars());
+        let first = self.0.first().into_iter().flat_map(|name| name.chars());
+        let last = self.0.last().into_iter().flat_map(|name| name.chars());
         let shared = first.zip(last).take_while(|(a, b)| a == b);
         shared.map(|(letter, _)| letter).collect()
     }
@@ -52,9 +52,9 @@ impl Names {
     /// Reads the interfaces, ordered by name. Fails if one does not exist.
     pub async fn interfaces(&self, admin: &Admin) -> Result<Vec<Interface>, CallError> {
         let mut found = admin.all_interfaces(&self.prefix()).await?;
-        found.retain(|it| self.0.contains(&it.name));
-        let known: BTreeSet<&String> = found.iter().map(|it| &it.name).collect();
-        let unknown: Vec<_> = self.0.iter().filter(|it| !known.contains(it)).collect();
+        found.retain(|interface| self.0.contains(&interface.name));
+        let known: BTreeSet<&String> = found.iter().map(|interface| &interface.name).collect();
+        let unknown: Vec<_> = self.0.iter().filter(|name| !known.contains(name)).collect();
         if unknown.is_empty() {
             return Ok(found);
         }
@@ -72,7 +72,7 @@ pub(crate) fn some_of(names: &[&String]) -> String {
     let shown = names
         .iter()
         .take(SHOWN_MAX)
-        .map(|it| it.as_str())
+        .map(|name| name.as_str())
         .collect::<Vec<_>>()
         .join(", ");
     match names.len().saturating_sub(SHOWN_MAX) {

@@ -42,11 +42,11 @@ pub struct DestinationOutcome {
 impl Outcome {
     /// The outcome of a message as a node has described it.
     pub fn of(message: &proto::Message) -> Self {
-        let of = |it: &proto::MessageOutcome| DestinationOutcome {
-            destination: it.destination.clone(),
-            status: status_word(it.status()),
-            sequence: it.sequence,
-            corrected: it.corrected,
+        let of = |outcome: &proto::MessageOutcome| DestinationOutcome {
+            destination: outcome.destination.clone(),
+            status: status_word(outcome.status()),
+            sequence: outcome.sequence,
+            corrected: outcome.corrected,
         };
         let continued_as = continued_as(message);
         let (status, text) = summary(message, continued_as);
@@ -75,7 +75,7 @@ pub fn related_sequence(event: &proto::MessageEvent) -> Option<u64> {
 fn continued_as(message: &proto::Message) -> u64 {
     let copies = message.events.iter().filter_map(related_sequence);
     copies
-        .filter(|it| *it > message.sequence)
+        .filter(|copy| *copy > message.sequence)
         .max()
         .unwrap_or(0)
 }
@@ -84,7 +84,7 @@ fn summary(message: &proto::Message, continued_as: u64) -> (String, String) {
     use MessageStatus::{Cancelled, Delivered, Failed, Filtered, Parked, Pending, Ready, Skipped};
     let own = message.status();
     let outcomes = &message.outcomes;
-    let is_delivered = |it: &proto::MessageOutcome| it.status() == Delivered;
+    let is_delivered = |outcome: &proto::MessageOutcome| outcome.status() == Delivered;
     let is_unknown = if outcomes.is_empty() {
         own != Delivered
     } else {
@@ -94,20 +94,23 @@ fn summary(message: &proto::Message, continued_as: u64) -> (String, String) {
         let text = format!("continued as #{continued_as}; see there for the outcome");
         return ("continued".to_owned(), text);
     }
-    let is_own = |it: &proto::MessageOutcome| (it.sequence, it.status()) == (message.sequence, own);
+    let is_own = |outcome: &proto::MessageOutcome| {
+        (outcome.sequence, outcome.status()) == (message.sequence, own)
+    };
     if outcomes.iter().all(is_own) {
         return (status_word(own), String::new());
     }
-    let is_edit = |it: &proto::MessageEvent| it.kind() == MessageEventKind::Edited;
+    let is_edit = |event: &proto::MessageEvent| event.kind() == MessageEventKind::Edited;
     let is_new_version = message.is_reprocessed || message.events.iter().any(is_edit);
-    let is_earlier =
-        |it: &proto::MessageOutcome| is_delivered(it) && it.sequence < message.sequence;
+    let is_earlier = |outcome: &proto::MessageOutcome| {
+        is_delivered(outcome) && outcome.sequence < message.sequence
+    };
     if is_new_version && own != Delivered && continued_as == 0 && outcomes.iter().all(is_earlier) {
         let status = status_word(own);
         let text = format!("{status}; an earlier version was {}", sentence(message));
         return (status, text);
     }
-    let has = |status: &MessageStatus| outcomes.iter().any(|it| it.status() == *status);
+    let has = |status: &MessageStatus| outcomes.iter().any(|outcome| outcome.status() == *status);
     let open = [Failed, Parked, Pending, Ready, Skipped, Cancelled, Filtered];
     let status = match (open.into_iter().find(has), has(&Delivered)) {
         (None, _) => status_word(Delivered),
@@ -115,7 +118,11 @@ fn summary(message: &proto::Message, continued_as: u64) -> (String, String) {
         (Some(status), false) => status_word(status),
     };
     let mut text = sentence(message);
-    if own != Delivered && outcomes.iter().any(|it| it.sequence < message.sequence) {
+    if own != Delivered
+        && outcomes
+            .iter()
+            .any(|outcome| outcome.sequence < message.sequence)
+    {
         text += &format!("; this copy is {}", status_word(own));
     }
     (status, text)
@@ -128,13 +135,18 @@ fn sentence(message: &proto::Message) -> String {
         let same = (outcome.status, outcome.sequence);
         match parts
             .iter_mut()
-            .find(|(it, _)| (it.status, it.sequence) == same)
+            .find(|(other, _)| (other.status, other.sequence) == same)
         {
             Some((_, names)) => names.push(&outcome.destination),
             None => parts.push((outcome, vec![outcome.destination.as_str()])),
         }
     }
-    parts.sort_by_key(|(it, _)| (it.status() != MessageStatus::Delivered, it.sequence));
+    parts.sort_by_key(|(outcome, _)| {
+        (
+            outcome.status() != MessageStatus::Delivered,
+            outcome.sequence,
+        )
+    });
     let texts = parts.iter().map(|(outcome, names)| {
         let mut text = status_word(outcome.status());
         if parts.len() > 1 {
@@ -169,14 +181,15 @@ pub(crate) fn made_at_ms(message: &proto::Message) -> u64 {
     }
     let reason = format!("from sequence {source}");
     let mut events = message.events.iter();
-    let made = events.find(|it| matches!(it.kind(), Redriven | Resent) && it.reason == reason);
-    made.map_or(0, |it| it.at_ms)
+    let made =
+        events.find(|event| matches!(event.kind(), Redriven | Resent) && event.reason == reason);
+    made.map_or(0, |event| event.at_ms)
 }
 
 /// Returns true if an operator has edited a message for this destination alone.
 pub fn is_edited_for(message: &proto::Message, destination: &str) -> bool {
     let mut events = message.events.iter();
-    events.any(|it| it.kind() == MessageEventKind::Edited && it.place == destination)
+    events.any(|event| event.kind() == MessageEventKind::Edited && event.place == destination)
 }
 
 #[cfg(test)]

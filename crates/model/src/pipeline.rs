@@ -73,16 +73,19 @@ impl From<proto::GetPipelineResponse> for Pipeline {
             workers: stage.workers,
             suspended: stage.suspended,
         });
-        let destinations = wire.destinations.into_iter().map(|it| DestinationPipeline {
-            name: it.name,
-            waiting: it.waiting,
-            in_flight: it.in_flight,
-            delivered: it.delivered,
-            skipped: it.skipped,
-            consumer: it.consumer,
-        });
-        let problems =
-            (wire.problems.into_iter()).map(|it| Problem::new(it, &interface.name, now_ms()));
+        let destinations = wire
+            .destinations
+            .into_iter()
+            .map(|destination| DestinationPipeline {
+                name: destination.name,
+                waiting: destination.waiting,
+                in_flight: destination.in_flight,
+                delivered: destination.delivered,
+                skipped: destination.skipped,
+                consumer: destination.consumer,
+            });
+        let problems = (wire.problems.into_iter())
+            .map(|problem| Problem::new(problem, &interface.name, now_ms()));
         Self {
             problems: problems.collect(),
             interface,

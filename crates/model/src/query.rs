@@ -99,12 +99,16 @@ impl From<proto::QueryInterfacesResponse> for InterfacePage {
 impl From<proto::InterfaceStatus> for InterfaceStatus {
     fn from(wire: proto::InterfaceStatus) -> Self {
         let interface = Interface::from(wire.interface.unwrap_or_default());
-        let slowest = interface.destinations.iter().map(|it| it.checkpoint).min();
+        let slowest = interface
+            .destinations
+            .iter()
+            .map(|destination| destination.checkpoint)
+            .min();
         Self {
             unreleased: interface.last_sequence.saturating_sub(interface.watermark),
             undelivered: slowest.map_or(0, |slowest| interface.watermark.saturating_sub(slowest)),
             oldest_waiting_at_ms: wire.oldest_waiting_at_ms,
-            problem: (wire.problem).map(|it| Problem::new(it, &interface.name, now_ms())),
+            problem: (wire.problem).map(|problem| Problem::new(problem, &interface.name, now_ms())),
             problems: wire.problems,
             interface,
         }
@@ -163,7 +167,10 @@ pub async fn all(
         request.limit = (limit - found.len()).min(PAGE_MAX as usize) as u32;
         let page = admin.query_interfaces(request.clone()).await?;
         let all = *total.get_or_insert(page.total);
-        let last = page.interfaces.last().map(|it| name_of(it).to_owned());
+        let last = page
+            .interfaces
+            .last()
+            .map(|status| name_of(status).to_owned());
         // In any other order than by name, an interface may move to a later page between two calls.
         for status in page.interfaces {
             if names.insert(name_of(&status).to_owned()) {
@@ -183,7 +190,10 @@ pub async fn all(
 }
 
 fn name_of(status: &proto::InterfaceStatus) -> &str {
-    status.interface.as_ref().map_or("", |it| &it.name)
+    status
+        .interface
+        .as_ref()
+        .map_or("", |interface| &interface.name)
 }
 
 /// Returns a problem and its interfaces among those with a prefix; `None` if it no longer affects any.
@@ -194,7 +204,7 @@ pub async fn of_problem(
 ) -> Result<Option<(proto::Problem, Vec<proto::Interface>)>, CallError> {
     let found = statuses_of_problem(admin, id, prefix).await?;
     Ok(found.map(|(problem, statuses)| {
-        let interfaces = statuses.into_iter().filter_map(|it| it.interface);
+        let interfaces = statuses.into_iter().filter_map(|status| status.interface);
         (problem, interfaces.collect())
     }))
 }

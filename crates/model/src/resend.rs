@@ -460,20 +460,20 @@ impl Plan {
         self.parts.extend(
             planned
                 .into_iter()
-                .filter(|it| it.response.was_known || !it.request.sequences.is_empty()),
+                .filter(|part| part.response.was_known || !part.request.sequences.is_empty()),
         );
         self.parts
             .sort_by(|a, b| a.request.interface.cmp(&b.request.interface));
         let known: BTreeSet<_> = self
             .parts
             .iter()
-            .flat_map(|it| &it.response.destinations)
-            .map(|it| &it.name)
+            .flat_map(|part| &part.response.destinations)
+            .map(|destination| &destination.name)
             .collect();
         match repair
             .destinations
             .iter()
-            .find(|it| !known.contains(it) && !self.parts.is_empty())
+            .find(|name| !known.contains(name) && !self.parts.is_empty())
         {
             None => Ok(()),
             Some(name) => {
@@ -508,11 +508,11 @@ impl Plan {
         let parts = self
             .parts
             .iter()
-            .filter(|it| it.response.was_known || it.response.messages > 0);
-        self.id = instance::plan_id(parts.map(|it| {
+            .filter(|part| part.response.was_known || part.response.messages > 0);
+        self.id = instance::plan_id(parts.map(|part| {
             (
-                it.instance.as_str(),
-                format!("{what} {}", it.response.preview),
+                part.instance.as_str(),
+                format!("{what} {}", part.response.preview),
             )
         }));
         if let Some((from, before)) = time_range {
@@ -532,12 +532,12 @@ impl Plan {
 
     /// Number of selected messages that it sends.
     pub fn messages(&self) -> u64 {
-        self.parts.iter().map(|it| it.response.messages).sum()
+        self.parts.iter().map(|part| part.response.messages).sum()
     }
 
     /// Number of messages that earlier runs of it have appended.
     pub fn appended_before(&self) -> u64 {
-        self.parts.iter().map(|it| it.appended_before).sum()
+        self.parts.iter().map(|part| part.appended_before).sum()
     }
 
     /// Returns true if executing it again under its id sends nothing twice.
@@ -549,7 +549,7 @@ impl Plan {
     pub fn interfaces_left(&self) -> usize {
         self.parts
             .iter()
-            .filter(|it| !it.response.is_finished)
+            .filter(|part| !part.response.is_finished)
             .count()
     }
 }

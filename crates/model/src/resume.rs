@@ -141,7 +141,8 @@ pub async fn plan(admin: &Admin, selection: &ResumeSelection) -> Result<ResumePl
     let mut plan = ResumePlan::of(interfaces, &selection)?;
     // A destination that has gone from retrying to held since the survey needs another decision.
     let is_about_holds = problem.kind() == ProblemKind::DestinationHeld;
-    plan.deliveries.retain(|it| it.held == is_about_holds);
+    plan.deliveries
+        .retain(|delivery| delivery.held == is_about_holds);
     Ok(plan.identified())
 }
 
@@ -209,7 +210,8 @@ impl ResumePlan {
         for interface in interfaces {
             let instance = instance::of(&interface);
             let states = interface.destinations.into_iter();
-            for state in states.filter(|it| destination.is_empty() || it.name == destination) {
+            for state in states.filter(|state| destination.is_empty() || state.name == destination)
+            {
                 is_known = true;
                 if state.operator_hold.is_some() {
                     plan.operator_holds += 1;
@@ -244,9 +246,13 @@ impl ResumePlan {
 
     /// Sets its id. The turn of a suspended destination is no part of that, since each automatic retry raises it.
     fn identified(mut self) -> Self {
-        self.plan_id = instance::plan_id(self.deliveries.iter().map(|it| {
-            let head = (&it.destination, it.sequence, it.held.then_some(it.turn));
-            (it.instance.as_str(), instance::step(("resume", head)))
+        self.plan_id = instance::plan_id(self.deliveries.iter().map(|delivery| {
+            let head = (
+                &delivery.destination,
+                delivery.sequence,
+                delivery.held.then_some(delivery.turn),
+            );
+            (delivery.instance.as_str(), instance::step(("resume", head)))
         }));
         self
     }

@@ -96,8 +96,9 @@ impl SearchResults {
         for hit in page.hits {
             let matched_by = word(hit.matched_by().as_str_name(), "MATCHED_BY_");
             let message = hit.message.unwrap_or_default();
-            let is_same = |it: &MessageHit| {
-                it.message.sequence == message.sequence && it.message.interface == message.interface
+            let is_same = |other: &MessageHit| {
+                other.message.sequence == message.sequence
+                    && other.message.interface == message.interface
             };
             if self.hits.iter().any(is_same) {
                 continue;

@@ -17,15 +17,15 @@ const HOUR_MS: u64 = 3_600_000;
 /// Each row has a setting's key, which follows its command line option, its field in the protocol and in JSON, its value
 /// as text, and how text is read. Files may use either name.
 macro_rules! settings {
-    (|$it:ident, $text:ident, $unit:ident| $($key:ident, $field:ident: $show:expr, $set:expr;)+) => {
+    (|$config:ident, $text:ident, $unit:ident| $($key:ident, $field:ident: $show:expr, $set:expr;)+) => {
         const SETTINGS: &[(&str, &str)] = &[$((stringify!($key), stringify!($field))),+];
 
         /// The values in the order of [`SETTINGS`].
-        fn texts($it: &InterfaceConfig) -> [String; SETTINGS.len()] {
+        fn texts($config: &InterfaceConfig) -> [String; SETTINGS.len()] {
             [$($show.to_string()),+]
         }
 
-        fn set_field($it: &mut InterfaceConfig, spelling: &str, field: &str, $text: &str) -> Result<(), String> {
+        fn set_field($config: &mut InterfaceConfig, spelling: &str, field: &str, $text: &str) -> Result<(), String> {
             let $unit = |ms| (spelling == field).then_some(ms);
             $(if field == stringify!($field) {
                 $set;
@@ -36,35 +36,35 @@ macro_rules! settings {
 }
 
 settings! {
-    |it, text, unit|
-    stages, stages: value::parts_text(&it.stages, stage_non_defaults), it.stages = value::parts(text)?;
-    destinations, destinations: value::parts_text(&it.destinations, destination_non_defaults),
-        it.destinations = value::parts(text)?;
-    expect_every, silence_ms: span_text(it.silence_ms()), it.silence_ms = Some(value::milliseconds(text, unit(1))?);
-    on_failure, on_failure: on_failure_text(it.on_failure.as_ref()),
-        it.on_failure = Some(on_failure(&value::lowercase_words(text))?);
-    halt_after_failures, halt_after_failures: it.halt_after_failures, it.halt_after_failures = value::count(text, 0)?;
-    hold_key, hold_key: it.hold_key, it.hold_key = value::boolean(text)?;
-    window, window: it.window, it.window = value::count(text, 1)?;
-    backlog, backlog: it.backlog, it.backlog = value::count(text, 1)?;
-    dedup_messages, dedup_messages: it.dedup_messages, it.dedup_messages = value::count(text, 1)?;
-    payload_max, payload_bytes_max: value::size_text(it.payload_bytes_max.into()),
-        it.payload_bytes_max = value::size(text)?;
-    dead_letters_max, dead_letters_max: it.dead_letters_max, it.dead_letters_max = value::count(text, 1)?;
-    dead_letter_bytes_max, dead_letter_bytes_max: value::size_text(it.dead_letter_bytes_max),
-        it.dead_letter_bytes_max = value::size(text)?;
-    keep_payload, keep_payload_hours: hours_text(it.keep_payload_hours),
-        it.keep_payload_hours = value::hours(text, unit(HOUR_MS), 0)?;
-    keep_original, keep_original: it.keep_original(), set_keep_original(it, value::boolean(text)?);
-    keep_records, keep_record_hours: hours_text(it.keep_record_hours),
-        it.keep_record_hours = value::hours(text, unit(HOUR_MS), 1)?;
-    keep_ids, keep_id_hours: hours_text(id_hours(it)), set_id_hours(it, value::hours(text, unit(HOUR_MS), 1)?);
-    keep_headers, kept_headers: value::names_text(kept_headers(it)), set_kept_headers(it, &value::names(text)?);
-    index_headers, indexed_headers: value::names_text(&it.indexed_headers), it.indexed_headers = value::names(text)?;
-    index_ids, index_message_ids: it.index_message_ids, it.index_message_ids = value::boolean(text)?;
-    managed_by, managed_by: it.managed_by(), set_managed_by(it, text);
-    paused, paused: it.paused, it.paused = value::boolean(text)?;
-    draining, draining: it.draining, it.draining = value::boolean(text)?;
+    |config, text, unit|
+    stages, stages: value::parts_text(&config.stages, stage_non_defaults), config.stages = value::parts(text)?;
+    destinations, destinations: value::parts_text(&config.destinations, destination_non_defaults),
+        config.destinations = value::parts(text)?;
+    expect_every, silence_ms: span_text(config.silence_ms()), config.silence_ms = Some(value::milliseconds(text, unit(1))?);
+    on_failure, on_failure: on_failure_text(config.on_failure.as_ref()),
+        config.on_failure = Some(on_failure(&value::lowercase_words(text))?);
+    halt_after_failures, halt_after_failures: config.halt_after_failures, config.halt_after_failures = value::count(text, 0)?;
+    hold_key, hold_key: config.hold_key, config.hold_key = value::boolean(text)?;
+    window, window: config.window, config.window = value::count(text, 1)?;
+    backlog, backlog: config.backlog, config.backlog = value::count(text, 1)?;
+    dedup_messages, dedup_messages: config.dedup_messages, config.dedup_messages = value::count(text, 1)?;
+    payload_max, payload_bytes_max: value::size_text(config.payload_bytes_max.into()),
+        config.payload_bytes_max = value::size(text)?;
+    dead_letters_max, dead_letters_max: config.dead_letters_max, config.dead_letters_max = value::count(text, 1)?;
+    dead_letter_bytes_max, dead_letter_bytes_max: value::size_text(config.dead_letter_bytes_max),
+        config.dead_letter_bytes_max = value::size(text)?;
+    keep_payload, keep_payload_hours: hours_text(config.keep_payload_hours),
+        config.keep_payload_hours = value::hours(text, unit(HOUR_MS), 0)?;
+    keep_original, keep_original: config.keep_original(), set_keep_original(config, value::boolean(text)?);
+    keep_records, keep_record_hours: hours_text(config.keep_record_hours),
+        config.keep_record_hours = value::hours(text, unit(HOUR_MS), 1)?;
+    keep_ids, keep_id_hours: hours_text(id_hours(config)), set_id_hours(config, value::hours(text, unit(HOUR_MS), 1)?);
+    keep_headers, kept_headers: value::names_text(kept_headers(config)), set_kept_headers(config, &value::names(text)?);
+    index_headers, indexed_headers: value::names_text(&config.indexed_headers), config.indexed_headers = value::names(text)?;
+    index_ids, index_message_ids: config.index_message_ids, config.index_message_ids = value::boolean(text)?;
+    managed_by, managed_by: config.managed_by(), set_managed_by(config, text);
+    paused, paused: config.paused, config.paused = value::boolean(text)?;
+    draining, draining: config.draining, config.draining = value::boolean(text)?;
 }
 
 /// The keys that are no part of a configuration, and act only at creation.
@@ -118,7 +118,9 @@ impl Key {
             .copied()
             .chain(START_KEYS.map(|key| (key, key)));
         let found = all.find_map(|(key, field)| {
-            let spelling = [key, field].into_iter().find(|it| *it == wanted)?;
+            let spelling = [key, field]
+                .into_iter()
+                .find(|spelling| *spelling == wanted)?;
             Some(Self::Interface { spelling, field })
         });
         found.ok_or_else(|| {
@@ -251,7 +253,10 @@ pub fn keep_records_for_payloads(config: &mut InterfaceConfig) -> bool {
 
 /// The names of the headers that are kept with records.
 pub fn kept_headers(config: &InterfaceConfig) -> &[String] {
-    config.kept_headers.as_ref().map_or(&[], |it| &it.names)
+    config
+        .kept_headers
+        .as_ref()
+        .map_or(&[], |headers| &headers.names)
 }
 
 /// Sets the kept headers. A node sends no value for none, and an unchanged configuration stays equal to the one that it
@@ -421,7 +426,7 @@ fn changed(
 fn changed_parts<T: Part>(old: &[T], new: &[T], default: &T) -> Vec<String> {
     let mut lines = Vec::new();
     for part in new {
-        let before = old.iter().find(|it| it.name() == part.name());
+        let before = old.iter().find(|earlier| earlier.name() == part.name());
         let before = before.unwrap_or(default).settings().into_iter();
         let (keys, after): (Vec<_>, Vec<_>) = part.settings().into_iter().unzip();
         let prefix = format!("{}.{}.", T::KIND, part.name());
@@ -444,7 +449,7 @@ fn match_case<T: Part>(name: &mut String, parts: &[T]) {
     let mut fitting = parts
         .iter()
         .map(Part::name)
-        .filter(|it| it.eq_ignore_ascii_case(name));
+        .filter(|known| known.eq_ignore_ascii_case(name));
     if let (Some(only), None) = (fitting.next(), fitting.next()) {
         *name = only.to_owned();
     }

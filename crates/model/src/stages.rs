@@ -36,7 +36,7 @@ impl From<proto::RemovedStage> for RemovedStage {
             let mut named: Vec<_> = wire
                 .dead_letter_sequences
                 .iter()
-                .map(|it| format!("#{it}"))
+                .map(|sequence| format!("#{sequence}"))
                 .collect();
             named.extend((wire.dead_letters > named.len() as u64).then(|| "…".to_owned()));
             users.push(format!(
@@ -58,8 +58,8 @@ impl From<proto::RemovedStage> for RemovedStage {
 pub fn names(config: Option<&InterfaceConfig>) -> Vec<String> {
     config
         .iter()
-        .flat_map(|it| &it.stages)
-        .map(|it| it.name.clone())
+        .flat_map(|config| &config.stages)
+        .map(|stage| stage.name.clone())
         .collect()
 }
 
@@ -77,8 +77,8 @@ pub fn needed_after(interface: &proto::Interface, config: &InterfaceConfig) -> V
         interface
             .removed_stages
             .iter()
-            .filter(|it| it.messages > 0)
-            .map(|it| it.name.clone()),
+            .filter(|stage| stage.messages > 0)
+            .map(|stage| stage.name.clone()),
     );
     needed
 }
@@ -121,7 +121,7 @@ pub async fn unserved_of_many(
         for worker in page
             .clients
             .into_iter()
-            .filter(|it| !it.draining && !it.unresponsive)
+            .filter(|worker| !worker.draining && !worker.unresponsive)
         {
             for stage in worker.stages {
                 prefixes
@@ -138,7 +138,7 @@ pub async fn unserved_of_many(
                 .get(stage)
                 .into_iter()
                 .flatten()
-                .any(|it| interface.starts_with(it))
+                .any(|prefix| interface.starts_with(prefix))
             {
                 let text = format!(
                     "no connected worker serves stage {stage}; a message that needs it holds up those behind it"

@@ -149,7 +149,7 @@ impl BackupStatus {
             let age = report.last_backup_age_ms.map(Duration::from_millis);
             report
                 .last_backup
-                .inspect(|it| state.learn_backup(*it, age));
+                .inspect(|backup| state.learn_backup(*backup, age));
         }
         state.others.insert(node_id, (report, Instant::now()));
     }
@@ -176,7 +176,7 @@ impl BackupStatus {
     /// The configured limit, or less on a tight disk: unarchived log then takes no more than it leaves for ingest. A
     /// purge could not free less than a segment.
     pub(crate) fn retained_bytes_max(&self, space: Option<&Space>) -> u64 {
-        let fits = space.map_or(u64::MAX, |it| it.headroom().max(it.limits.segment));
+        let fits = space.map_or(u64::MAX, |space| space.headroom().max(space.limits.segment));
         self.config.unarchived_bytes.min(fits)
     }
 
@@ -188,7 +188,7 @@ impl BackupStatus {
     /// Notes how far this node has seen the archive reach, and the last range of entries that it lacks before that.
     pub(crate) fn archived(&self, next_index: u64, gap: Option<ArchiveGap>) {
         let mut state = self.lock();
-        state.unchecked_gap = state.unchecked_gap.max(gap.map(|it| it.last_index));
+        state.unchecked_gap = state.unchecked_gap.max(gap.map(|gap| gap.last_index));
         state.learn_archive(Some(next_index), gap);
     }
 
@@ -206,7 +206,9 @@ impl BackupStatus {
 
     /// Notes that the repository has a backup after the gap that ends at `last_index`.
     pub(crate) fn gap_checked(&self, last_index: u64) {
-        self.lock().unchecked_gap.take_if(|it| *it <= last_index);
+        self.lock()
+            .unchecked_gap
+            .take_if(|index| *index <= last_index);
     }
 
     /// Asks for the entries through `index` to be archived now, if this node archives.
@@ -231,7 +233,8 @@ impl BackupStatus {
             return false;
         };
         let mut reports = state.reports(self.own);
-        reports.any(|(node_id, it)| Some(node_id) == state.leader && it.log_first_index > next)
+        reports
+            .any(|(node_id, report)| Some(node_id) == state.leader && report.log_first_index > next)
             && state.holder_of(self.own, next) == Some(self.own)
     }
 
@@ -256,10 +259,11 @@ impl BackupStatus {
     /// and among them the node of the last backup comes first, because its files are in the repository.
     pub(crate) fn is_chosen(&self) -> bool {
         let state = self.lock();
-        let last = state.report.last_backup.map(|it| it.node_id);
+        let last = state.report.last_backup.map(|backup| backup.node_id);
         // Nodes of earlier versions do not know of damage, of histories, or of a wanted backup.
         let is_repair = state.needs_repair();
-        let wanted = state.report.backup_wanted_index > state.report.last_backup.map(|it| it.index);
+        let wanted =
+            state.report.backup_wanted_index > state.report.last_backup.map(|backup| backup.index);
         let needs_history = state.report.history > 1 || wanted;
         let able = state.reports(self.own).filter(|(node_id, report)| {
             let is_apart = *node_id == self.own && state.checks.is_apart;
@@ -343,8 +347,9 @@ impl State {
     }
 
     fn holder_of(&self, own: u64, index: u64) -> Option<u64> {
-        let has =
-            |it: &BackupReport| it.log_first_index <= index && it.committed_index >= Some(index);
+        let has = |report: &BackupReport| {
+            report.log_first_index <= index && report.committed_index >= Some(index)
+        };
         let holders = self.reports(own).filter(|(_, report)| has(report));
         holders.map(|(node_id, _)| node_id).min()
     }
@@ -352,7 +357,7 @@ impl State {
     fn learn_archive(&mut self, next_index: Option<u64>, gap: Option<ArchiveGap>) {
         let report = &mut self.report;
         report.archive_next_index = report.archive_next_index.max(next_index);
-        if gap.map(|it| it.last_index) > report.gap.map(|it| it.last_index) {
+        if gap.map(|gap| gap.last_index) > report.gap.map(|gap| gap.last_index) {
             report.gap = gap;
         }
         self.sample();
@@ -385,10 +390,10 @@ impl State {
     }
 
     fn is_due(&self, config: &BackupConfig) -> bool {
-        let backed_up = self.report.last_backup.map(|it| it.index);
+        let backed_up = self.report.last_backup.map(|backup| backup.index);
         self.backup_age_ms()
             .is_none_or(|ms| ms >= config.interval_ms)
-            || self.report.gap.map(|it| it.last_index) > backed_up
+            || self.report.gap.map(|gap| gap.last_index) > backed_up
             || self.report.backup_wanted_index > backed_up
             || self.needs_repair()
     }

@@ -129,7 +129,10 @@ impl Checks {
     /// A sentence for each setting in which the nodes differ.
     pub(crate) fn differences(&self) -> Vec<String> {
         let state = self.lock();
-        let others = state.others.iter().map(|(id, it)| (*id, &it.settings[..]));
+        let others = state
+            .others
+            .iter()
+            .map(|(id, other)| (*id, &other.settings[..]));
         let own = (self.node_id, &state.settings[..]);
         settings::differences(others.chain([own]).collect())
     }
@@ -142,8 +145,10 @@ impl Checks {
     /// The greatest difference to another clock that no delay explains, or that to the log's time.
     pub(crate) fn clock_difference_ms(&self) -> u64 {
         let state = self.lock();
-        let offsets = state.others.values().filter_map(|it| it.offset);
-        let all = offsets.map(|it| it.certain_ms).chain(state.log_ahead_ms);
+        let offsets = state.others.values().filter_map(|other| other.offset);
+        let all = offsets
+            .map(|offset| offset.certain_ms)
+            .chain(state.log_ahead_ms);
         all.max().unwrap_or(0)
     }
 
@@ -151,26 +156,28 @@ impl Checks {
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
         let differences = self.differences().into_iter();
         let mut problems: Vec<_> = differences
-            .map(|it| Kind::SettingsDiffer.problem(it))
+            .map(|text| Kind::SettingsDiffer.problem(text))
             .collect();
         let overdue = self.overdue_erasure();
-        problems.extend(overdue.map(|it| Kind::ErasureOverdue.problem(it)));
+        problems.extend(overdue.map(|text| Kind::ErasureOverdue.problem(text)));
         let provider = self.provider_problem();
-        problems.extend(provider.map(|it| Kind::IdentityProvider.problem(it)));
+        problems.extend(provider.map(|text| Kind::IdentityProvider.problem(text)));
         let state = self.lock();
         let startup = state.startup.iter();
-        problems.extend(startup.map(|it| Kind::ConfigurationFile.problem(it)));
+        problems.extend(startup.map(|text| Kind::ConfigurationFile.problem(text)));
         let others = state.others.iter();
-        let clocks = others.filter_map(|(id, it)| it.offset?.sentence(self.node_id, *id));
+        let clocks = others.filter_map(|(id, other)| other.offset?.sentence(self.node_id, *id));
         let clocks = clocks.chain(state.log_ahead_ms.map(clocks::log_is_ahead));
-        problems.extend(clocks.map(|it| Kind::ClocksDiffer.problem(it)));
+        problems.extend(clocks.map(|text| Kind::ClocksDiffer.problem(text)));
         problems
     }
 
     /// The state, without the nodes that no longer answer.
     fn lock(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.others.retain(|_, it| it.at.elapsed() < RESOURCES_OLD);
+        state
+            .others
+            .retain(|_, other| other.at.elapsed() < RESOURCES_OLD);
         state
     }
 }

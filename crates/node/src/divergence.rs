@@ -93,7 +93,9 @@ impl Divergence {
         let identity = &self.identity;
         let own = (identity.cluster_id(), identity.storage_id());
         let marker = Diverged::read(identity.data_dir())?;
-        if let Some(marker) = marker.filter(|it| (Some(it.cluster_id), it.storage_id) == own) {
+        if let Some(marker) =
+            marker.filter(|marker| (Some(marker.cluster_id), marker.storage_id) == own)
+        {
             tracing::error!("{}", diverged(identity.node_id(), marker.index));
             let mut state = self.lock();
             state.own.diverged_index = Some(marker.index);

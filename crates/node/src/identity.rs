@@ -292,8 +292,8 @@ pub(crate) fn sync_directory(directory: &Path) -> Result<(), IdentityError> {
 
 /// Removes a file, or a directory with its contents, if it exists.
 pub(crate) fn remove(path: &Path) -> Result<(), IdentityError> {
-    let removed = path.symlink_metadata().and_then(|it| {
-        if it.is_dir() {
+    let removed = path.symlink_metadata().and_then(|metadata| {
+        if metadata.is_dir() {
             fs::remove_dir_all(path)
         } else {
             fs::remove_file(path)

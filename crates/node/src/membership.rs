@@ -551,7 +551,8 @@ fn unreachable(node_id: u64, address: &str, status: &Status) -> Failure {
         ));
     }
     let handshake = causes.find_map(|cause| HandshakeError::within(cause.downcast_ref()?));
-    if let Some(error) = handshake.filter(|it| !matches!(it.cause, Cause::Closed | Cause::Timeout))
+    if let Some(error) =
+        handshake.filter(|error| !matches!(error.cause, Cause::Closed | Cause::Timeout))
     {
         return refused(text(&error.to_string()));
     }

@@ -113,7 +113,7 @@ impl Future for Pending {
         // The task drops a listener only when it ends with entries on their way.
         Pin::new(&mut self.0)
             .poll(context)
-            .map(|there| there.unwrap_or(Err(ProposeError::OutcomeUnknown)))
+            .map(|result| result.unwrap_or(Err(ProposeError::OutcomeUnknown)))
     }
 }
 

@@ -106,8 +106,8 @@ impl TestState {
     pub(crate) fn report(&mut self, name: &str, sequence: u64, outcome: Outcome) {
         let interface = id(name);
         let sequence = Sequence(sequence);
-        let there = self.state.interface(interface);
-        let slot = there.and_then(|there| there.slot(sequence));
+        let found = self.state.interface(interface);
+        let slot = found.and_then(|interface| interface.slot(sequence));
         let turn = slot.expect("the message is unfinished").turn;
         self.done(Command::Report(Report {
             interface,

@@ -44,15 +44,17 @@ pub fn check_plain(headers: &HeaderMap) -> Result<(), Indirect> {
     for (name, plain) in CODINGS {
         let lists = headers.get_all(name).iter();
         let codings = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
-        let mut codings = codings.map(<[u8]>::trim_ascii).filter(|it| !it.is_empty());
+        let mut codings = codings
+            .map(<[u8]>::trim_ascii)
+            .filter(|coding| !coding.is_empty());
         let is_plain = |coding: &[u8]| {
             plain
                 .iter()
-                .any(|it| coding.eq_ignore_ascii_case(it.as_bytes()))
+                .any(|name| coding.eq_ignore_ascii_case(name.as_bytes()))
         };
         // The HTTP library removes only one `chunked`.
         if !codings.next().is_none_or(is_plain)
-            || codings.any(|it| !it.eq_ignore_ascii_case(b"identity"))
+            || codings.any(|coding| !coding.eq_ignore_ascii_case(b"identity"))
         {
             return Err(Indirect::Coded(name));
         }
@@ -68,8 +70,9 @@ pub fn check_plain(headers: &HeaderMap) -> Result<(), Indirect> {
 #[must_use]
 pub fn is_multipart(headers: &HeaderMap) -> bool {
     let mut types = headers.get_all(CONTENT_TYPE).iter();
-    types.any(|it| {
-        it.as_bytes()
+    types.any(|value| {
+        value
+            .as_bytes()
             .to_ascii_lowercase()
             .starts_with(b"multipart/form-data")
     })

@@ -87,7 +87,8 @@ impl ProviderClient {
             http = http.no_proxy();
         }
         if let Some(path) = ca {
-            let pem = std::fs::read(path).map_err(|it| unusable(format!("{path:?}: {it}")))?;
+            let pem =
+                std::fs::read(path).map_err(|error| unusable(format!("{path:?}: {error}")))?;
             let certificates = Certificate::from_pem_bundle(&pem).unwrap_or_default();
             if certificates.is_empty() {
                 return Err(unusable(format!("{path:?} contains no certificate")));

@@ -64,7 +64,7 @@ impl Scrub {
             },
             Part::Snapshot(cursor) => {
                 let newest = self.store.snapshots().newest_kept();
-                return Ok(newest.map_or(Ok(None), |it| it.verify_step(cursor))?);
+                return Ok(newest.map_or(Ok(None), |snapshot| snapshot.verify_step(cursor))?);
             }
         }
         Ok(Some(0))
@@ -73,18 +73,19 @@ impl Scrub {
 
 impl Kept {
     fn verify_step(&self, cursor: &mut Option<FileCursor>) -> Result<Option<u64>, StoreError> {
-        let is_unfinished =
-            |it: &&FileCursor| it.offset < it.file.bytes && self.manifest.has(&it.file);
+        let is_unfinished = |cursor: &&FileCursor| {
+            cursor.offset < cursor.file.bytes && self.manifest.has(&cursor.file)
+        };
         let (file, offset, crc32c) = match cursor.as_ref().filter(is_unfinished) {
-            Some(it) => (it.file.clone(), it.offset, it.crc32c),
+            Some(cursor) => (cursor.file.clone(), cursor.offset, cursor.crc32c),
             None => {
-                let last = cursor.as_ref().map(|it| &it.file.name);
+                let last = cursor.as_ref().map(|cursor| &cursor.file.name);
                 let later = self
                     .manifest
                     .files
                     .iter()
-                    .filter(|it| Some(&it.name) > last);
-                match later.min_by_key(|it| &it.name) {
+                    .filter(|file| Some(&file.name) > last);
+                match later.min_by_key(|file| &file.name) {
                     Some(next) => (next.clone(), 0, 0),
                     None => return Manifest::read(&self.path).map(|_| None),
                 }
@@ -92,9 +93,9 @@ impl Kept {
         };
         let path = self.path.join(&file.name);
         let mut data = vec![0; STEP_BYTES.min(file.bytes - offset) as usize];
-        let read = File::open(&path).and_then(|it| {
-            it.read_exact_at(&mut data, offset)?;
-            Ok(it.metadata()?.len())
+        let read = File::open(&path).and_then(|opened| {
+            opened.read_exact_at(&mut data, offset)?;
+            Ok(opened.metadata()?.len())
         });
         let length = read.map_err(StoreError::io("read", &path))?;
         let crc32c = crc32c::crc32c_append(crc32c, &data);

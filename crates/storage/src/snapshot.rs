@@ -232,11 +232,8 @@ impl SnapshotStore {
         unverified.files.retain(|file| !verified.contains(file));
         unverified.verify(from, &self.progress)?;
         // Already in its place: it is being installed again after a crash.
-        if let Some(there) = lock(&self.newest)
-            .as_ref()
-            .filter(|there| there.path == from)
-        {
-            return Ok((there.path.clone(), there.manifest.names()));
+        if let Some(kept) = lock(&self.newest).as_ref().filter(|kept| kept.path == from) {
+            return Ok((kept.path.clone(), kept.manifest.names()));
         }
         let path = if from.parent() == Some(&self.directory) {
             from.to_owned()
@@ -338,12 +335,12 @@ impl SnapshotStore {
     fn keep(&self, path: PathBuf, manifest: Manifest) -> Result<Kept, StoreError> {
         let mut newest = lock(&self.newest);
         let name = match newest.as_ref() {
-            Some(there) if there.manifest.index() >= manifest.index() => {
-                if there.manifest.meta != manifest.meta || there.manifest.has_tables_of(&manifest) {
+            Some(kept) if kept.manifest.index() >= manifest.index() => {
+                if kept.manifest.meta != manifest.meta || kept.manifest.has_tables_of(&manifest) {
                     remove_directory(&path)?;
-                    return Ok(there.clone());
+                    return Ok(kept.clone());
                 }
-                name_after(there)
+                name_after(kept)
             }
             _ => name_of(&manifest),
         };

@@ -57,7 +57,7 @@ impl Acceptor {
 
     /// Like [`Reload::reload`], with what a connector with the same files has read, or the reason not to use that.
     pub fn load(&self, files: Result<&FilesOnDisk, &LoadError>) -> bool {
-        self.0.load(files.map(|it| &it.contents))
+        self.0.load(files.map(|files| &files.contents))
     }
 
     /// Performs the handshake, within [`HANDSHAKE_WITHIN`]. Run it apart from the loop that accepts connections.

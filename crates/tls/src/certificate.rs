@@ -49,7 +49,9 @@ impl Certificate {
             _ => "",
         };
         let alternatives = parsed.subject_alternative_name().ok()?;
-        let alternatives = alternatives.iter().flat_map(|it| &it.value.general_names);
+        let alternatives = alternatives
+            .iter()
+            .flat_map(|extension| &extension.value.general_names);
         Some(Self {
             common_name: common_name.to_owned(),
             names: alternatives.filter_map(host_of).collect(),
@@ -65,7 +67,7 @@ impl Certificate {
     /// Returns true if `name` is one of its [`names`](Self::names). A wildcard does not count.
     #[must_use]
     pub fn has_name(&self, name: &str) -> bool {
-        self.names.iter().any(|it| it.eq_ignore_ascii_case(name))
+        self.names.iter().any(|own| own.eq_ignore_ascii_case(name))
     }
 
     /// The first of its names, for an error.

@@ -61,12 +61,14 @@ impl<'a> Chain<'a> {
     /// Leaves out what is no certificate.
     pub(crate) fn parse(ders: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let parsed = ders.into_iter().map(X509Certificate::from_der);
-        Self(parsed.filter_map(|it| Some(it.ok()?.1)).collect())
+        Self(parsed.filter_map(|parsed| Some(parsed.ok()?.1)).collect())
     }
 
     /// The place of the certificate with this subject public key info.
     pub(crate) fn position_of(&self, key: &[u8]) -> Option<usize> {
-        self.0.iter().position(|it| it.public_key().raw == key)
+        self.0
+            .iter()
+            .position(|certificate| certificate.public_key().raw == key)
     }
 
     /// Returns true if a CA comes first, and a certificate that is no CA comes later.
@@ -76,7 +78,7 @@ impl<'a> Chain<'a> {
         };
         let mut leaves = others
             .iter()
-            .filter(|it| !it.is_ca() && !is_self_signed(it));
+            .filter(|certificate| !certificate.is_ca() && !is_self_signed(certificate));
         leaves.any(|leaf| first.is_ca() || has_issued(first, leaf))
     }
 
@@ -86,16 +88,21 @@ impl<'a> Chain<'a> {
 
     /// The first certificate and the intermediate CAs that lead from it towards `roots`. A verifier ignores the others.
     fn path(&self, roots: Option<&RootCertStore>, now_ms: u64) -> Vec<&X509Certificate<'a>> {
-        let roots = roots.map_or(&[][..], |it| &it.roots);
+        let roots = roots.map_or(&[][..], |store| &store.roots);
         let issuer_of = |head: &&X509Certificate<'a>| {
             // An anchor has its name without the header of the sequence.
             let issuer = head.issuer().as_raw();
-            if is_self_signed(head) || roots.iter().any(|it| issuer.ends_with(&it.subject)) {
+            if is_self_signed(head) || roots.iter().any(|root| issuer.ends_with(&root.subject)) {
                 return None;
             }
-            let issuers = self.0.iter().filter(|it| has_issued(it, head));
-            let issuers = issuers.filter(|it| !is_self_signed(it));
-            issuers.max_by_key(|it| (dates(it, now_ms).is_none(), ms(it.validity().not_after)))
+            let issuers = self.0.iter().filter(|issuer| has_issued(issuer, head));
+            let issuers = issuers.filter(|issuer| !is_self_signed(issuer));
+            issuers.max_by_key(|issuer| {
+                (
+                    dates(issuer, now_ms).is_none(),
+                    ms(issuer.validity().not_after),
+                )
+            })
         };
         let path = std::iter::successors(self.0.first(), issuer_of);
         path.take(PATH_MAX).collect()
@@ -112,7 +119,11 @@ impl<'a> Chain<'a> {
         for (depth, certificate) in self.path(roots, now_ms).into_iter().enumerate() {
             let mut flaws = weaknesses(certificate);
             flaws.extend(dates(certificate, now_ms));
-            flaws.extend(purposes.iter().filter_map(|it| purpose(certificate, *it)));
+            flaws.extend(
+                purposes
+                    .iter()
+                    .filter_map(|wanted| purpose(certificate, *wanted)),
+            );
             if depth == 0 {
                 flaws.extend(may_not_sign(certificate));
                 if purposes.contains(&Purpose::Server) {
@@ -137,14 +148,15 @@ impl<'a> Chain<'a> {
     /// When the next certificate on the path expires.
     pub(crate) fn expires_at_ms(&self, roots: Option<&RootCertStore>, now_ms: u64) -> Option<u64> {
         let path = self.path(roots, now_ms).into_iter();
-        let ends = path.map(|it| ms(it.validity().not_after));
+        let ends = path.map(|certificate| ms(certificate.validity().not_after));
         ends.filter(|at_ms| *at_ms >= now_ms).min()
     }
 
     /// The name of the CA at which the path ends, quoted.
     pub(crate) fn last_issuer(&self, now_ms: u64) -> String {
         let last = self.path(None, now_ms).pop();
-        last.map(|it| quoted(it.issuer())).unwrap_or_default()
+        last.map(|certificate| quoted(certificate.issuer()))
+            .unwrap_or_default()
     }
 
     /// Returns true if `previous` has the intermediate CA that issued this certificate, and this chain has none.
@@ -153,7 +165,7 @@ impl<'a> Chain<'a> {
             return false;
         };
         let mut intermediates = previous.path(None, now_ms).into_iter().skip(1);
-        intermediates.any(|it| has_issued(it, only))
+        intermediates.any(|certificate| has_issued(certificate, only))
     }
 
     /// What may be wrong with each certificate, whose use is not known.
@@ -180,7 +192,7 @@ impl<'a> Chain<'a> {
 
 /// Joins findings into a text that completes "the certificate". `None` if there are none.
 pub(crate) fn joined<'a>(findings: impl Iterator<Item = &'a Finding>) -> Option<String> {
-    let texts: Vec<_> = findings.map(|it| it.text.as_str()).collect();
+    let texts: Vec<_> = findings.map(|finding| finding.text.as_str()).collect();
     (!texts.is_empty()).then(|| texts.join("; it also "))
 }
 

@@ -54,7 +54,7 @@ impl Connector {
 
     /// Like [`Reload::reload`], with the result of [`read_files`](Self::read_files), or the reason not to use that.
     pub fn load(&self, files: Result<&FilesOnDisk, &LoadError>) -> bool {
-        self.0.load(files.map(|it| &it.contents))
+        self.0.load(files.map(|files| &files.contents))
     }
 
     /// The host of `address`, which is `host:port`: the name that its certificate normally has.
@@ -99,7 +99,7 @@ impl Connector {
         let mut failure = HandshakeError::of_io(error);
         let inner = error
             .get_ref()
-            .and_then(|it| it.downcast_ref::<rustls::Error>());
+            .and_then(|inner| inner.downcast_ref::<rustls::Error>());
         if matches!(inner, Some(rustls::Error::AlertReceived(_))) {
             let mut texts = self.0.status().warnings;
             texts.insert(0, failure.text);

@@ -161,7 +161,7 @@ pub(crate) fn certified(
     let signer = signer.map_err(|_| key.error(supported))?;
     // `CertifiedKey::keys_match` cannot read X.509 v1.
     let found = Chain::parse(chain.iter().map(|der| &**der));
-    let position = signer.public_key().and_then(|it| found.position_of(&it));
+    let position = signer.public_key().and_then(|key| found.position_of(&key));
     if position.is_some_and(|position| position > 0) {
         return Err(certificate.error(REVERSED));
     }

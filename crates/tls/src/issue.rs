@@ -151,7 +151,7 @@ impl Authority {
         let suffix: String = suffix
             .iter()
             .take(4)
-            .map(|it| format!("{it:02x}"))
+            .map(|byte| format!("{byte:02x}"))
             .collect();
         let names = &mut params.distinguished_name;
         names.push(DnType::OrganizationalUnitName, suffix);

@@ -88,7 +88,7 @@ impl Checked {
         // A partner whose certificate is pinned here probably pins ours.
         let is_pinned = protocol != Protocol::Grpc
             && (chain.is_self_signed() || !settings.fingerprints.is_empty());
-        let warning = |it: &Finding| refusal(settings, &it.text).text;
+        let warning = |finding: &Finding| refusal(settings, &finding.text).text;
         let mut warnings = if is_pinned {
             Vec::new()
         } else {
@@ -104,7 +104,7 @@ impl Checked {
         if let Some(host) = settings
             .own_host
             .as_deref()
-            .filter(|it| !is_valid_for(&key.cert[0], it))
+            .filter(|host| !is_valid_for(&key.cert[0], host))
         {
             let names = certificate.names_shown();
             let text = format!("is for {names:?}, not for {host:?}, at which clients reach it");
@@ -138,7 +138,8 @@ impl Checked {
         if self.chain == previous.chain || has_expired {
             return Ok(());
         }
-        let is_new = |it: &&Finding| previous.doubts.iter().all(|old| old.flaw != it.flaw);
+        let is_new =
+            |finding: &&Finding| previous.doubts.iter().all(|old| old.flaw != finding.flaw);
         let chain = parse(&self.chain);
         let names = previous.certificate.names_shown();
         let text = if let Some(text) = joined(self.doubts.iter().filter(is_new)) {
@@ -164,7 +165,7 @@ impl Checked {
     }
 
     fn has(&self, flaw: Flaw) -> bool {
-        self.doubts.iter().any(|it| it.flaw == flaw)
+        self.doubts.iter().any(|finding| finding.flaw == flaw)
     }
 
     fn has_lost_all_names(&self, previous: &Self) -> bool {
@@ -189,7 +190,7 @@ fn refusal(settings: &Settings, text: &str) -> LoadError {
 /// The findings for which nodes and Ordo's commands refuse a certificate, as a text that completes "the certificate".
 fn refused_by_ordo(findings: &[Finding]) -> Option<String> {
     // What follows the issuer may be a cross-signed copy of a CA that the other end trusts directly.
-    let is_refused = |it: &&Finding| it.depth <= 1 && it.flaw != Flaw::MayNotSign;
+    let is_refused = |finding: &&Finding| finding.depth <= 1 && finding.flaw != Flaw::MayNotSign;
     joined(findings.iter().filter(is_refused))
 }
 

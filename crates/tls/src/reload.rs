@@ -99,10 +99,10 @@ impl<T> Reloading<T> {
             contents,
             config: Arc::new(build(&settings, protocol, &material)?),
             status: FileStatus {
-                certificate: own.as_ref().map(|it| it.certificate.clone()),
+                certificate: own.as_ref().map(|own| own.certificate.clone()),
                 ca_expires_at_ms: material.ca_expires_at_ms,
                 error: None,
-                warnings: own.iter().flat_map(|it| it.warnings.clone()).collect(),
+                warnings: own.iter().flat_map(|own| own.warnings.clone()).collect(),
             },
             own,
             at_ms,
@@ -153,7 +153,7 @@ impl<T> Reloading<T> {
     pub(crate) fn load(&self, read: Result<&Contents, &LoadError>) -> bool {
         let changed = read
             .map_err(LoadError::clone)
-            .and_then(|it| self.renewed(it));
+            .and_then(|contents| self.renewed(contents));
         let mut loaded = self.loaded();
         match changed {
             Ok(Some(new)) => {

@@ -52,7 +52,7 @@ impl Resolver {
         let mut host = self.refresh(name).subscribe();
         let deadline = host.borrow().deadline();
         if let Some(deadline) = deadline {
-            let _ = timeout_at(deadline, host.wait_for(|it| it.asked_at.is_none())).await;
+            let _ = timeout_at(deadline, host.wait_for(|state| state.asked_at.is_none())).await;
         }
         let addresses = host.borrow().addresses.clone();
         if addresses.is_empty() {
@@ -90,7 +90,7 @@ impl Resolver {
         if host.borrow().asked_at.is_some() {
             return host;
         }
-        host.send_modify(|it| it.asked_at = Some(Instant::now()));
+        host.send_modify(|state| state.asked_at = Some(Instant::now()));
         let look_up = Arc::clone(&self.look_up);
         let name = name.to_owned();
         let asked = host.clone();
@@ -104,10 +104,10 @@ impl Resolver {
                     "DNS cannot resolve {name}, so its last addresses are used: {error}"
                 );
             }
-            asked.send_modify(|it| it.answered(answer));
+            asked.send_modify(|state| state.answered(answer));
         });
         if let Err(error) = started {
-            host.send_modify(|it| it.answered(Err(error)));
+            host.send_modify(|state| state.answered(Err(error)));
         }
         host
     }

@@ -133,7 +133,7 @@ impl Verifier {
             clients.verify_client_cert(end_entity, intermediates, now)?;
         }
         let patterns = &self.settings.node_names;
-        let is_node = |name: &String| patterns.iter().any(|it| is_node_name(it, name));
+        let is_node = |name: &String| patterns.iter().any(|pattern| is_node_name(pattern, name));
         if patterns.is_empty() || certificate.names.iter().any(is_node) {
             Ok(())
         } else {
@@ -153,9 +153,9 @@ impl Verifier {
         let intermediates = intermediates.iter().take(EXPLAINED_MAX).map(|der| &**der);
         let chain = Chain::parse(std::iter::once(&**end_entity).chain(intermediates));
         let cause = of_rustls(&error).cause;
-        let is_cause = |it: &&Finding| match it.flaw {
-            Flaw::Expired => cause == Cause::Expired && it.depth > 0,
-            Flaw::NotYetValid => cause == Cause::NotYetValid && it.depth > 0,
+        let is_cause = |finding: &&Finding| match finding.flaw {
+            Flaw::Expired => cause == Cause::Expired && finding.depth > 0,
+            Flaw::NotYetValid => cause == Cause::NotYetValid && finding.depth > 0,
             Flaw::MayNotSign => false,
             _ => cause == Cause::BadCertificate,
         };
@@ -201,7 +201,11 @@ impl Verifier {
         };
         checked.map_err(|error| {
             let findings = Chain::parse([&**der]).findings(&[], None, 0);
-            let text = match joined(findings.iter().filter(|it| it.flaw == Flaw::ShortKey)) {
+            let text = match joined(
+                findings
+                    .iter()
+                    .filter(|finding| finding.flaw == Flaw::ShortKey),
+            ) {
                 Some(text) => text,
                 None if error == CertificateError::BadSignature.into() => {
                     "does not match the key that signed the handshake".to_owned()
@@ -228,7 +232,7 @@ impl Verifier {
             .filter(|(scheme, _)| *scheme == signed.scheme);
         let algorithm = schemes
             .flat_map(|(_, algorithms)| *algorithms)
-            .find(|it| *public_key_to_spki(&it.public_key_alg_id(), bits) == *key.raw)
+            .find(|algorithm| *public_key_to_spki(&algorithm.public_key_alg_id(), bits) == *key.raw)
             .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
         match algorithm.verify_signature(bits, message, signed.signature()) {
             Ok(()) => Ok(HandshakeSignatureValid::assertion()),

@@ -56,7 +56,10 @@ pub(crate) async fn read(mut body: Body, bytes_max: usize) -> Result<Bytes, Prob
         let mut buffer = Buffer::default();
         while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
             let frame = frame.map_err(|_| Problem::invalid("body", "the body is incomplete"))?;
-            if frame.trailers_ref().is_some_and(|it| !it.is_empty()) {
+            if frame
+                .trailers_ref()
+                .is_some_and(|trailers| !trailers.is_empty())
+            {
                 return Err(Problem::invalid(
                     "body",
                     "trailers are not read; send them as headers",

@@ -73,7 +73,7 @@ fn check(config: &Config, method: &Method, headers: &HeaderMap) -> Result<(), Pr
         (Some(host), None) => Authority::try_from(host.as_bytes()).ok(),
         _ => None,
     };
-    let Some(authority) = authority.filter(|it| !it.as_str().contains('@')) else {
+    let Some(authority) = authority.filter(|authority| !authority.as_str().contains('@')) else {
         return Err(Problem::invalid("Host", "exactly one host is required"));
     };
     if !is_own_host(config, authority.host()) {

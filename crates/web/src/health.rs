@@ -51,7 +51,10 @@ impl Probe {
         if let Some((_, is_ready)) = last.filter(|(at, _)| at.elapsed() < PROBE_TIME) {
             return is_ready;
         }
-        let attempts = self.addresses.iter().map(|it| connect(it).boxed());
+        let attempts = self
+            .addresses
+            .iter()
+            .map(|address| connect(address).boxed());
         let attempts: Vec<_> = attempts.collect();
         let is_ready = matches!(timeout(PROBE_TIME, select_ok(attempts)).await, Ok(Ok(_)));
         *last = Some((Instant::now(), is_ready));
@@ -61,6 +64,8 @@ impl Probe {
 
 async fn connect(address: &str) -> std::io::Result<()> {
     let uri: Uri = address.parse().map_err(std::io::Error::other)?;
-    let authority = uri.authority().map_or(address, |it| it.as_str());
+    let authority = uri
+        .authority()
+        .map_or(address, |authority| authority.as_str());
     TcpStream::connect(authority).await.map(drop)
 }

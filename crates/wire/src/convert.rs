@@ -97,7 +97,10 @@ impl Zero {
 pub fn interface_config_from_proto(
     config: v1::InterfaceConfig,
 ) -> Result<InterfaceConfig, ConfigError> {
-    let policies = config.destinations.iter().map(|there| there.on_failure);
+    let policies = config
+        .destinations
+        .iter()
+        .map(|destination| destination.on_failure);
     for policy in policies.chain([config.on_failure]).flatten() {
         if FailureAction::try_from(policy.action).is_err() {
             return Err(ConfigError {
@@ -296,7 +299,7 @@ pub fn interface_config_to_proto(config: &InterfaceConfig) -> v1::InterfaceConfi
         keep_original: config.keep_original.then_some(true),
         keep_id_hours: Some(config.keep_id_hours)
             .filter(|hours| u64::from(*hours) != limits::DEDUP_HOURS),
-        managed_by: Some(config.managed_by.clone()).filter(|it| !it.is_empty()),
+        managed_by: Some(config.managed_by.clone()).filter(|manager| !manager.is_empty()),
     }
 }
 

@@ -43,7 +43,8 @@ impl Instance {
     /// If it is not an instance.
     pub fn parse(field: &str, text: &str) -> Result<Self, Failure> {
         let parsed = text.split_once('@').and_then(|(id, incarnation)| {
-            let is_short = id.len() == SHORT_DIGITS && id.bytes().all(|it| it.is_ascii_hexdigit());
+            let is_short =
+                id.len() == SHORT_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit());
             let id = if is_short {
                 id.to_ascii_lowercase()
             } else {

@@ -55,7 +55,7 @@ include!(concat!(env!("OUT_DIR"), "/settings.rs"));
 
 /// The stage or destination among `parts` that has the name of `part`.
 pub fn same_name<'a, T: Settings>(parts: &'a [T], part: &T) -> Option<&'a T> {
-    parts.iter().find(|it| !it.differs(part, "name"))
+    parts.iter().find(|other| !other.differs(part, "name"))
 }
 
 /// The mask that changes `before` into `after`; `None` if they are equal.
@@ -87,7 +87,7 @@ fn between_parts<T: Settings>(
     let differs = move |field: &str| {
         after
             .iter()
-            .any(|part| same_name(before, part).is_some_and(|it| it.differs(part, field)))
+            .any(|part| same_name(before, part).is_some_and(|other| other.differs(part, field)))
     };
     let fields = T::FIELDS
         .iter()
@@ -112,7 +112,7 @@ pub fn apply(
     let (first, rest): (Vec<_>, Vec<_>) = paths
         .iter()
         .copied()
-        .partition(|it| !it.contains('.') || it.ends_with(".name"));
+        .partition(|path| !path.contains('.') || path.ends_with(".name"));
     for path in first.into_iter().chain(rest) {
         match path.split_once('.') {
             Some(("stages", field)) => {
@@ -147,12 +147,12 @@ fn apply_to_parts<T: Settings>(
     if known::<T>(path, field)? == "name" {
         *parts = given
             .iter()
-            .map(|it| same_name(parts, it).unwrap_or(it).clone())
+            .map(|part| same_name(parts, part).unwrap_or(part).clone())
             .collect();
         return Ok(());
     }
     for (index, given) in given.iter().enumerate() {
-        let part = parts.iter_mut().find(|it| !it.differs(given, "name"));
+        let part = parts.iter_mut().find(|part| !part.differs(given, "name"));
         let unknown = || {
             invalid(&format!(
                 "{path:?}, but the interface lacks item {index} of that list"

@@ -190,8 +190,10 @@ pub fn ingest_of(
         interface,
         message_id,
         digest: match (supplied, level >= ordo_core::FeatureLevel::V5) {
-            (Some(it), true) => ordo_core::supplied_in_any_order(it, &message.payload, &headers),
-            (Some(it), false) => it,
+            (Some(digest), true) => {
+                ordo_core::supplied_in_any_order(digest, &message.payload, &headers)
+            }
+            (Some(digest), false) => digest,
             (None, true) => ordo_core::digest_in_any_order(&message.payload, &headers),
             (None, false) => digest(&message.payload, &headers),
         },
@@ -358,13 +360,15 @@ pub fn report_of(
 /// after any of them and then needs that stage's payload.
 fn cut_large_chain(report: &mut v1::WorkReport) {
     let mut bytes = match &report.outcome {
-        Some(work_report::Outcome::Complete(it)) => it.payload.as_ref().map_or(0, |it| it.len()),
+        Some(work_report::Outcome::Complete(complete)) => {
+            complete.payload.as_ref().map_or(0, |payload| payload.len())
+        }
         _ => 0,
     };
     report.chain.retain(|next| {
         let is_kept = bytes <= crate::limits::CHAIN_BYTES_TARGET;
-        if let Some(work_chained_outcome::Outcome::Complete(it)) = &next.outcome {
-            bytes += it.payload.as_ref().map_or(0, |it| it.len());
+        if let Some(work_chained_outcome::Outcome::Complete(complete)) = &next.outcome {
+            bytes += complete.payload.as_ref().map_or(0, |payload| payload.len());
         }
         is_kept
     });
@@ -382,10 +386,9 @@ fn chain_of(
     for next in reported.into_iter().take(STAGES_MAX) {
         // After a live change, only apply knows which stage follows.
         let may_follow = |number| number == stage.next() || !config.numbered_stages.is_empty();
-        let Some((number, _)) = config
-            .all_stages()
-            .find(|(number, it)| may_follow(*number) && it.chained && it.name == next.stage)
-        else {
+        let Some((number, _)) = config.all_stages().find(|(number, stage)| {
+            may_follow(*number) && stage.chained && stage.name == next.stage
+        }) else {
             break;
         };
         let outcome = next.outcome.map(as_own_outcome);
@@ -409,12 +412,12 @@ fn chain_of(
 fn as_own_outcome(outcome: work_chained_outcome::Outcome) -> work_report::Outcome {
     use work_chained_outcome::Outcome as Chained;
     match outcome {
-        Chained::Complete(it) => work_report::Outcome::Complete(it),
-        Chained::Retry(it) => work_report::Outcome::Retry(it),
-        Chained::Reject(it) => work_report::Outcome::Reject(it),
-        Chained::Filter(it) => work_report::Outcome::Filter(it),
-        Chained::Defer(it) => work_report::Outcome::Defer(it),
-        Chained::Unavailable(it) => work_report::Outcome::Unavailable(it),
+        Chained::Complete(complete) => work_report::Outcome::Complete(complete),
+        Chained::Retry(retry) => work_report::Outcome::Retry(retry),
+        Chained::Reject(reject) => work_report::Outcome::Reject(reject),
+        Chained::Filter(filter) => work_report::Outcome::Filter(filter),
+        Chained::Defer(defer) => work_report::Outcome::Defer(defer),
+        Chained::Unavailable(unavailable) => work_report::Outcome::Unavailable(unavailable),
     }
 }
 

@@ -129,7 +129,7 @@ fn obstacle(
     after: &Assessment,
 ) -> Option<Obstacle> {
     let (Change::Stop(node_id) | Change::Remove(node_id) | Change::Promote(node_id)) = change;
-    let voters = |change| leader.nodes.iter().filter(move |it| votes(it, change));
+    let voters = |change| leader.nodes.iter().filter(move |node| votes(node, change));
     let member = |node, proof| Member {
         node,
         own: None,
@@ -137,10 +137,10 @@ fn obstacle(
     };
     let stores = |node, proof| member(node, proof).stores_entries(leader);
     let commits = |change| {
-        let storing = voters(change).filter(|it| stores(it, proof));
+        let storing = voters(change).filter(|node| stores(node, proof));
         storing.count() >= quorum_of(voters(change).count())
     };
-    let remaining = voters(Some(change)).filter(|it| stays(it, Some(change)));
+    let remaining = voters(Some(change)).filter(|node| stays(node, Some(change)));
     if remaining.count() < after.quorum() {
         return Some(Obstacle::TooFewVoters);
     }
@@ -189,15 +189,19 @@ fn examine(
     change: Option<Change>,
     proof: Option<Proof>,
 ) -> Assessment {
-    let voters = leader.nodes.iter().filter(|it| votes(it, change)).count();
+    let voters = leader
+        .nodes
+        .iter()
+        .filter(|node| votes(node, change))
+        .count();
     let mut healthy = Vec::new();
     let mut flaws = Vec::new();
-    for node in leader.nodes.iter().filter(|it| stays(it, change)) {
+    for node in leader.nodes.iter().filter(|node| stays(node, change)) {
         let node_id = node.node_id;
         let own = answers.get(&node_id).cloned().transpose();
         let member = own.map(|own| Member { node, own, proof });
         let member = member.map_err(|why| (Cause::Absent, why));
-        match member.and_then(|it| it.check(leader).map(|()| it)) {
+        match member.and_then(|member| member.check(leader).map(|()| member)) {
             Ok(member) => healthy.extend(votes(node, change).then_some(member)),
             Err((cause, why)) => flaws.push(Flaw {
                 node_id,
@@ -208,12 +212,12 @@ fn examine(
     }
     // Any of them may have to lead, so all that count must reach each other.
     while let Some(flaw) = worst_connected(&healthy) {
-        healthy.retain(|it| it.node.node_id != flaw.node_id);
+        healthy.retain(|member| member.node.node_id != flaw.node_id);
         flaws.push(flaw);
     }
     Assessment {
         voters,
-        healthy: healthy.iter().map(|it| it.node.node_id).collect(),
+        healthy: healthy.iter().map(|member| member.node.node_id).collect(),
         flaws,
         expected: expected(leader, voters),
         obstacle: None,
@@ -241,7 +245,7 @@ struct Member<'a> {
 impl Member<'_> {
     /// What the node says about itself, or else the leader.
     fn itself(&self) -> &Node {
-        let own = self.own.and_then(|it| entry(it, self.node.node_id));
+        let own = self.own.and_then(|status| entry(status, self.node.node_id));
         own.unwrap_or(self.node)
     }
 
@@ -255,13 +259,16 @@ impl Member<'_> {
 
     /// Returns true if it helps this leader to commit, as a node that has diverged or lacks capacity still does.
     fn stores_entries(&self, leader: &Status) -> bool {
-        let is_stalled = self.itself().faults().any(|it| it == Kind::StorageStalled);
+        let is_stalled = self
+            .itself()
+            .faults()
+            .any(|fault| fault == Kind::StorageStalled);
         !is_stalled && !self.is_unreached(leader) && self.check_progress(leader).is_ok()
     }
 
     fn is_unreached(&self, leader: &Status) -> bool {
         let leader = entry(leader, leader.node_id);
-        leader.is_some_and(|it| it.unreached_node_ids.contains(&self.node.node_id))
+        leader.is_some_and(|node| node.unreached_node_ids.contains(&self.node.node_id))
     }
 
     fn check_progress(&self, leader: &Status) -> Result<(), (Cause, String)> {
@@ -325,13 +332,13 @@ impl Member<'_> {
 
     fn fault(&self) -> Option<(Kind, String)> {
         let itself = self.itself();
-        let problems = self.own.map_or(&[][..], |it| &it.typed_problems);
+        let problems = self.own.map_or(&[][..], |status| &status.typed_problems);
         let room = itself.room.or(self.node.room).unwrap_or_default();
         let known = [
             (itself.diverged_index > 0).then_some(Kind::Diverged),
             (room
                 .disk_free_bytes
-                .is_some_and(|it| it < room.disk_free_bytes_min))
+                .is_some_and(|free| free < room.disk_free_bytes_min))
             .then_some(Kind::Disk),
             (room.memory_bytes > Some(room.memory_bytes_max)).then_some(Kind::Memory),
         ];
@@ -348,24 +355,26 @@ impl Member<'_> {
             };
             return Some((kind, why.to_owned()));
         }
-        let serious = problems.iter().find(|it| match it.kind() {
-            Kind::PeerConnection => it.unreachable_node_id == 0,
+        let serious = problems.iter().find(|problem| match problem.kind() {
+            Kind::PeerConnection => problem.unreachable_node_id == 0,
             kind => matches!(kind, Kind::CertificateExpired | Kind::NodeReplaced),
         });
-        serious.map(|it| (it.kind(), format!("reports: {}", it.text)))
+        serious.map(|problem| (problem.kind(), format!("reports: {}", problem.text)))
     }
 
     /// Says why requests from this node do not arrive at another.
     fn link_failure(&self, to: u64) -> Option<String> {
-        let mut problems = self.own.iter().flat_map(|it| &it.typed_problems);
-        let reported = problems.find(|it| it.unreachable_node_id == to);
+        let mut problems = self.own.iter().flat_map(|status| &status.typed_problems);
+        let reported = problems.find(|problem| problem.unreachable_node_id == to);
         let is_unproven = self.own.zip(self.proof).is_some_and(|(own, proof)| {
             // Every node asks every other one for its capacity once a second, and forgets old answers.
-            entry(own, to).is_none_or(|it| it.room.is_none()) || is_silent(own, to, proof)
+            entry(own, to).is_none_or(|node| node.room.is_none()) || is_silent(own, to, proof)
         });
         let is_broken = is_unproven || self.itself().unreached_node_ids.contains(&to);
         let text = || format!("node {} gets no response from node {to}", self.node.node_id);
-        reported.map(|it| it.text.clone()).or(is_broken.then(text))
+        reported
+            .map(|problem| problem.text.clone())
+            .or(is_broken.then(text))
     }
 }
 
@@ -374,7 +383,7 @@ fn worst_connected(voters: &[Member<'_>]) -> Option<Flaw> {
     let failures = voters.iter().map(|one| {
         let others = voters
             .iter()
-            .filter(|it| it.node.node_id != one.node.node_id);
+            .filter(|other| other.node.node_id != one.node.node_id);
         let failures = others.filter_map(|other| {
             let inbound = other.link_failure(one.node.node_id);
             inbound.or_else(|| one.link_failure(other.node.node_id))
@@ -392,12 +401,12 @@ fn worst_connected(voters: &[Member<'_>]) -> Option<Flaw> {
 
 /// Returns true if `from` has had no response from a node since the check began. Nodes before version 0.3 do not tell.
 fn is_silent(from: &Status, to: u64, proof: Proof) -> bool {
-    let silent_ms = entry(from, to).and_then(|it| it.silent_ms);
+    let silent_ms = entry(from, to).and_then(|node| node.silent_ms);
     from.feature_level_max >= FeatureLevel::V4.0 && silent_ms.is_none_or(|ms| ms > proof.age_ms)
 }
 
 /// What a status says about a member.
 #[must_use]
 pub fn entry(status: &Status, node_id: u64) -> Option<&Node> {
-    status.nodes.iter().find(|it| it.node_id == node_id)
+    status.nodes.iter().find(|node| node.node_id == node_id)
 }

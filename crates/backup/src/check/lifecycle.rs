@@ -14,8 +14,8 @@ const SMALL_BYTES: u64 = 128 << 10;
 
 /// Of objects in the order of their age: the oldest, the oldest that is not small, and the largest.
 fn samples<'a, T: PartialEq>(objects: &[&'a T], bytes: fn(&T) -> u64) -> Vec<&'a T> {
-    let large = objects.iter().find(|it| bytes(it) > SMALL_BYTES);
-    let largest = objects.iter().min_by_key(|it| Reverse(bytes(it)));
+    let large = objects.iter().find(|object| bytes(object) > SMALL_BYTES);
+    let largest = objects.iter().min_by_key(|object| Reverse(bytes(object)));
     let mut samples: Vec<_> = [objects.first(), large, largest]
         .into_iter()
         .flatten()
@@ -28,8 +28,8 @@ fn samples<'a, T: PartialEq>(objects: &[&'a T], bytes: fn(&T) -> u64) -> Vec<&'a
 /// The files of a backup that rules move first.
 pub(super) fn sample_files(manifest: &Manifest) -> Vec<&StoredFile> {
     let mut files: Vec<_> = manifest.files.iter().collect();
-    files.sort_by_key(|it| (&it.uploaded_by, Reverse(it.stored_bytes)));
-    samples(&files, |it| it.stored_bytes)
+    files.sort_by_key(|file| (&file.uploaded_by, Reverse(file.stored_bytes)));
+    samples(&files, |file| file.stored_bytes)
 }
 
 /// The same for the segments that follow a backup.
@@ -39,8 +39,8 @@ pub(super) fn sample_segments<'a>(
 ) -> Vec<&'a Segment> {
     let later = segments
         .iter()
-        .filter(|it| it.last > manifest.snapshot.index);
-    samples(&later.collect::<Vec<_>>(), |it| it.stored_bytes)
+        .filter(|segment| segment.last > manifest.snapshot.index);
+    samples(&later.collect::<Vec<_>>(), |segment| segment.stored_bytes)
 }
 
 impl ClusterDirectory {
@@ -106,7 +106,7 @@ impl ClusterDirectory {
         {
             let start = inventory
                 .segments
-                .partition_point(|it| it.last <= backup.snapshot.index);
+                .partition_point(|segment| segment.last <= backup.snapshot.index);
             if let Some(error) = self
                 .unreadable_segment(&backup, &inventory.segments[start..end])
                 .await?
@@ -118,7 +118,7 @@ impl ClusterDirectory {
             end = start;
             let names = sample_files(&backup)
                 .iter()
-                .map(|it| backup.object_name(it))
+                .map(|file| backup.object_name(file))
                 .collect();
             match self.first_unreadable(FILES, names).await? {
                 Some(error) => inventory.backups.unreadable.push(Unreadable {

@@ -49,7 +49,8 @@ impl Search {
     /// Takes the backups, the newest last.
     pub(super) fn set_backups(&mut self, backups: Vec<Manifest>) {
         if backups != self.backups {
-            let is_gone = |it: &mut Oldest| backups.iter().all(|backup| backup.id != it.backup_id);
+            let is_gone =
+                |oldest: &mut Oldest| backups.iter().all(|backup| backup.id != oldest.backup_id);
             self.found.take_if(is_gone);
             (self.backups, self.pass) = (backups, None);
             (self.is_current, self.budget) = (false, 0);
@@ -85,7 +86,7 @@ impl Search {
                 backup_id: oldest.id.clone(),
                 time_ms: oldest.time_ms(),
                 // Backups from before the archive was turned on promised only their own points.
-                had_earlier: earlier.map_or(oldest.number > 1, |it| it.archive.is_some()),
+                had_earlier: earlier.map_or(oldest.number > 1, |earlier| earlier.archive.is_some()),
             });
             (self.pass, self.is_current) = (None, true);
             self.budget = self.budget.min(0);
@@ -130,9 +131,9 @@ impl Search {
 
 /// The index from which these segments, ordered by their ends, have every entry before `index`.
 fn reach_back(index: u64, segments: &[Segment]) -> u64 {
-    segments.iter().rev().fold(index, |index, it| {
-        if it.last + 1 >= index {
-            index.min(it.first)
+    segments.iter().rev().fold(index, |index, segment| {
+        if segment.last + 1 >= index {
+            index.min(segment.first)
         } else {
             index
         }

@@ -69,7 +69,7 @@ impl Directory {
         blocking(move || {
             scan(&directory, |name, entry| {
                 if name <= after
-                    || before.as_ref().is_some_and(|it| name >= *it)
+                    || before.as_ref().is_some_and(|before| name >= *before)
                     || name.starts_with('.')
                 {
                     return Ok(None);
@@ -91,7 +91,9 @@ impl Directory {
         let length = move |name: String| {
             let path = directory.join(name);
             let metadata = unless_missing(fs::metadata(&path)).map_err(failed("read", &path))?;
-            Ok(metadata.filter(fs::Metadata::is_file).map(|it| it.len()))
+            Ok(metadata
+                .filter(fs::Metadata::is_file)
+                .map(|metadata| metadata.len()))
         };
         blocking(move || names.into_iter().map(length).collect()).await
     }
@@ -101,7 +103,7 @@ impl Directory {
         // Opening it makes a network file system ask its server.
         blocking(move || {
             File::open(path)
-                .and_then(|it| it.metadata()?.modified())
+                .and_then(|file| file.metadata()?.modified())
                 .ok()
         })
         .await

@@ -123,7 +123,8 @@ pub fn free_addresses(ports: impl Iterator<Item = u16>, count: usize) -> Option<
     let mut candidates = ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     let mut found = Vec::new();
     while found.len() < count {
-        let address = candidates.find(|it| !found.contains(it) && TcpListener::bind(it).is_ok())?;
+        let address = candidates
+            .find(|address| !found.contains(address) && TcpListener::bind(address).is_ok())?;
         found.push(address);
     }
     Some(found)

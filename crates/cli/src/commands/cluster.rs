@@ -203,10 +203,11 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             let members = admin
                 .cluster_status()
                 .await
-                .map(|it| it.nodes)
+                .map(|status| status.nodes)
                 .unwrap_or_default();
-            if members.iter().any(|it| {
-                it.node_id == node_id && matches!(it.role(), NodeRole::Leader | NodeRole::Follower)
+            if members.iter().any(|member| {
+                member.node_id == node_id
+                    && matches!(member.role(), NodeRole::Leader | NodeRole::Follower)
             }) {
                 let sentence = format!("node {node_id} is a voter already; nothing was changed");
                 return output.done(&sentence, &json!({ "node_id": node_id, "role": "voter" }));

@@ -223,7 +223,7 @@ impl Card for Checked {
         }
         properties.extend(self.tls.properties());
         properties.push(("access", self.access.text()));
-        properties.extend(self.backup.iter().map(|it| ("backup", it.text())));
+        properties.extend(self.backup.iter().map(|backup| ("backup", backup.text())));
         properties.push(("warnings", self.warnings.join("\n")));
         properties
     }

@@ -309,7 +309,7 @@ fn write(directory: &Path, delivery: &Delivery) -> Result<()> {
     let path = directory.join(&name);
     let unfinished = directory.join(format!(".{name}.part"));
     // The same contents are a repeated delivery.
-    if std::fs::read(&path).is_ok_and(|there| there != *delivery.payload()) {
+    if std::fs::read(&path).is_ok_and(|existing| existing != *delivery.payload()) {
         bail!(Conflict(format!(
             "{} already exists with different contents; move it or use another directory",
             path.display()

@@ -73,7 +73,7 @@ pub async fn carry_out<T: Row>(
     if dry_run {
         // Those that would be refused come first, so that the table has them.
         let mut rows = plan.interfaces.clone();
-        rows.sort_by_key(|it| it.refusal.is_empty());
+        rows.sort_by_key(|row| row.refusal.is_empty());
         let rows: Vec<_> = rows.into_iter().map(row).collect();
         let printed = output.done(&preview(&rows, &plan.sentence()), &plan);
         if plan.refused() > 0 {
@@ -104,7 +104,7 @@ pub async fn carry_out<T: Row>(
         },
     );
     let failures = outcome.failures.iter();
-    let failures = failures.map(|it| format!("{}: {}", it.interface, it.error));
+    let failures = failures.map(|failure| format!("{}: {}", failure.interface, failure.error));
     let left = counted(outcome.failed + outcome.unfinished, "interface");
     report_failures(output, outcome.error, failures, &format!("{verb} {left}")).and(printed)
 }

@@ -64,7 +64,7 @@ fn loopback(text: &str) -> Result<SocketAddr, String> {
         None => text.parse(),
     };
     let allowed = "allowed: a loopback address with a port, such as 127.0.0.1:7400; use `ordo serve` for others";
-    (address.ok().filter(|it| it.ip().is_loopback())).ok_or_else(|| allowed.to_owned())
+    (address.ok().filter(|address| address.ip().is_loopback())).ok_or_else(|| allowed.to_owned())
 }
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
@@ -170,7 +170,7 @@ async fn lead(public: SocketAddr, peer: SocketAddr) -> Result<()> {
             _ => sleep(ASK_AGAIN).await,
         }
     };
-    if !(nodes.iter()).any(|it| it.public_address == public && it.peer_address == peer) {
+    if !(nodes.iter()).any(|node| node.public_address == public && node.peer_address == peer) {
         let request = MoveNodeRequest {
             node_id: NODE_ID,
             peer_address: peer,

@@ -311,7 +311,7 @@ fn for_reading(filter: &Filter) -> DeadLetterFilter {
 fn rows(output: Output, dead_letters: Vec<proto::DeadLetter>, withheld: bool) -> Result<()> {
     let rows: Vec<_> = dead_letters
         .into_iter()
-        .map(|it| DeadLetterRow::new(it, withheld))
+        .map(|dead_letter| DeadLetterRow::new(dead_letter, withheld))
         .collect();
     output.rows(&rows, "no dead letters")
 }
@@ -379,14 +379,14 @@ async fn dry_run_of_one(
     sequence: u64,
     destination: &str,
 ) -> Result<()> {
-    let there = admin.get_dead_letter(interface, sequence, destination);
-    let there = there.await?.dead_letter.unwrap_or_default();
+    let call = admin.get_dead_letter(interface, sequence, destination);
+    let dead_letter = call.await?.dead_letter.unwrap_or_default();
     let request = RedriveDeadLettersRequest {
         interface: interface.to_owned(),
         filter: Some(DeadLetterFilter {
             destination: destination.to_owned(),
-            failed_from_ms: there.failed_at_ms,
-            failed_before_ms: there.failed_at_ms + 1,
+            failed_from_ms: dead_letter.failed_at_ms,
+            failed_before_ms: dead_letter.failed_at_ms + 1,
             ..DeadLetterFilter::default()
         }),
         limit: 0,
@@ -399,7 +399,7 @@ async fn dry_run_of_one(
     if !answer.redrives.is_empty() {
         (answer.being_redriven, answer.key_held) = (0, 0);
     }
-    warn_of_unserved(admin, interface, &there.stages_left).await;
+    warn_of_unserved(admin, interface, &dead_letter.stages_left).await;
     answer.more = false;
     redrive_rows(output, answer)
 }
@@ -482,13 +482,13 @@ async fn discard(admin: &Admin, output: Output, discard: Discard) -> Result<()> 
     let destination = name.destination(admin).await?;
     let interface = name.interface;
     if discard.dry_run {
-        let there = admin
+        let found = admin
             .get_dead_letter(&interface, sequence, &destination)
             .await?;
         return rows(
             output,
-            there.dead_letter.into_iter().collect(),
-            there.withheld,
+            found.dead_letter.into_iter().collect(),
+            found.withheld,
         );
     }
     let sentence = format!("discarded the dead letter of {interface} #{sequence}");
@@ -556,7 +556,9 @@ async fn export(admin: &Admin, output: Output, export: Export) -> Result<()> {
         if withheld {
             return Err(denied());
         }
-        let found = found.into_iter().map(|it| DeadLetterRow::new(it, false));
+        let found = found
+            .into_iter()
+            .map(|dead_letter| DeadLetterRow::new(dead_letter, false));
         return export_each(admin, output, found).await;
     }
     require_interfaces(admin, &selection.prefix).await?;

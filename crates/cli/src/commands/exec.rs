@@ -232,8 +232,9 @@ impl Exec {
         command.env_remove(TOKEN_VARIABLE);
         command.envs(header_variables(headers));
         for variable in TRACE_VARIABLES {
-            let is_it =
-                |it: &&Header| it.name.eq_ignore_ascii_case(variable) && !it.value.contains('\0');
+            let is_it = |header: &&Header| {
+                header.name.eq_ignore_ascii_case(variable) && !header.value.contains('\0')
+            };
             // This process's own context is not that of the message.
             match headers.iter().find(is_it) {
                 Some(header) => command.env(variable, &header.value),

@@ -29,7 +29,9 @@ pub struct ExpectedPlan {
 
 fn parse(text: &str) -> Result<String, String> {
     let parsed = Instance::parse("the instance", text);
-    parsed.map(|it| it.to_string()).map_err(|it| it.text)
+    parsed
+        .map(|instance| instance.to_string())
+        .map_err(|failure| failure.text)
 }
 
 impl ExpectedInstance {

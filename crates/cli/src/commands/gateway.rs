@@ -129,13 +129,13 @@ fn check(global: &Global, args: &CheckArgs) -> Result<()> {
             .iter()
             .map(|warning| format!("\nwarning: {warning}")),
     );
-    let row = |it: &Endpoint| {
+    let row = |endpoint: &Endpoint| {
         json!({
-            "key": it.key,
-            "address": it.address,
-            "tls": it.tls.as_str(),
-            "peer_certificate": it.peer_certificate.as_str(),
-            "pinned": it.is_pinned,
+            "key": endpoint.key,
+            "address": endpoint.address,
+            "tls": endpoint.tls.as_str(),
+            "peer_certificate": endpoint.peer_certificate.as_str(),
+            "pinned": endpoint.is_pinned,
         })
     };
     let endpoints: Vec<_> = endpoints.iter().map(row).collect();

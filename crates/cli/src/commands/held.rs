@@ -58,7 +58,12 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         held.expired_orders == 0 && held.ahead.is_none() && held.receiver_behind.is_none()
     });
     let restore = HeldRow::of_restore(&prefix, &interfaces);
-    let is_held = |it: &&Interface| it.destinations.iter().any(|at| at.operator_hold.is_some());
+    let is_held = |interface: &&Interface| {
+        interface
+            .destinations
+            .iter()
+            .any(|at| at.operator_hold.is_some())
+    };
     let by_operator =
         HeldRow::of_operator_holds(&prefix, interfaces.iter().filter(is_held).count() as u64);
     let by_repair = HeldRow::of_repair_holds(&prefix, &interfaces);

@@ -45,6 +45,8 @@ fn write(command: &clap::Command, directory: &Path) -> io::Result<()> {
         section.text([roman(examples)]).to_writer(&mut page)?;
     }
     fs::write(directory.join(man.get_filename()), page)?;
-    let mut visible = command.get_subcommands().filter(|it| !it.is_hide_set());
+    let mut visible = command
+        .get_subcommands()
+        .filter(|subcommand| !subcommand.is_hide_set());
     visible.try_for_each(|below| write(below, directory))
 }

@@ -288,8 +288,8 @@ impl Read {
         let admin = admin.clone().without_contents();
         let selector = MessageSelector::Sequence(self.sequence);
         let results = admin.get_message(&self.interface, selector).await?.results;
-        let kept = results.into_iter().filter(|it| it.reply_bytes > 0);
-        match &kept.map(|it| it.destination).collect::<Vec<_>>()[..] {
+        let kept = results.into_iter().filter(|result| result.reply_bytes > 0);
+        match &kept.map(|result| result.destination).collect::<Vec<_>>()[..] {
             [] => bail!(NotFound(format!(
                 "{} #{}: no reply is kept",
                 self.interface, self.sequence

@@ -102,11 +102,18 @@ async fn missing(
     };
     loop {
         let page = admin.list_interfaces(request.clone()).await?;
-        let configs = page.interfaces.iter().flat_map(|there| &there.config);
+        let configs = page
+            .interfaces
+            .iter()
+            .flat_map(|interface| &interface.config);
         for stage in configs.flat_map(|config| &config.stages) {
             stages.retain(|name| *name != stage.name);
         }
-        for stage in page.interfaces.iter().flat_map(|it| &it.removed_stages) {
+        for stage in page
+            .interfaces
+            .iter()
+            .flat_map(|interface| &interface.removed_stages)
+        {
             stages.retain(|name| *name != stage.name);
         }
         let among = match prefix {

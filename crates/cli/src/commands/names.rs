@@ -42,8 +42,8 @@ impl NamesFrom {
         if let Some(names) = &mut self.names_from {
             let found = names.interfaces(admin).await?.into_iter();
             names.0 = found
-                .filter(|it| it.dead_letters > 0)
-                .map(|it| it.name)
+                .filter(|interface| interface.dead_letters > 0)
+                .map(|interface| interface.name)
                 .collect();
         }
         Ok(())

@@ -157,7 +157,7 @@ async fn execute(admin: &Admin, plan: &mut Plan) -> Result<()> {
     let left = plan.interfaces_left() as u64;
     let is_stale = result
         .as_ref()
-        .is_err_and(|it| it.refusal().reason == Reason::Stale);
+        .is_err_and(|error| error.refusal().reason == Reason::Stale);
     if left > 0 && !is_stale && plan.can_be_continued() {
         output::note(&format!(
             "not finished: {}. Keep their deliveries held; to continue, {to_continue}",
@@ -178,14 +178,18 @@ fn step_lines(kind: RepairKind, dry_run: bool, report: &Report) -> Vec<String> {
         _ => ("would resend", "resending"),
     };
     let verb = if dry_run { planned } else { running };
-    let (done, failed): (Vec<_>, Vec<_>) = report.steps.iter().partition(|it| it.error.is_empty());
+    let (done, failed): (Vec<_>, Vec<_>) =
+        report.steps.iter().partition(|step| step.error.is_empty());
     let lines = failed
         .iter()
-        .map(|it| format!("failed: {}: {}", it.sentence(), it.error));
-    let lines = lines.chain(done.iter().map(|it| format!("{verb} {}", it.sentence())));
+        .map(|step| format!("failed: {}: {}", step.sentence(), step.error));
+    let lines = lines.chain(
+        done.iter()
+            .map(|step| format!("{verb} {}", step.sentence())),
+    );
     let mut lines: Vec<_> = lines.take(STEPS_SHOWN_MAX).collect();
     if report.steps.len() > STEPS_SHOWN_MAX {
-        let messages = counted(done.iter().map(|it| it.messages).sum(), "message");
+        let messages = counted(done.iter().map(|step| step.messages).sum(), "message");
         lines.push(format!(
             "{} more lines are only in -o json; {verb} {messages} in all",
             report.steps.len() - STEPS_SHOWN_MAX

@@ -393,8 +393,7 @@ impl Run {
         self.refused(label, message_id, &error.to_string())?;
         let accepted = self.summary.accepted;
         let may_be_there = accepted > 0 || matches!(error, SendError::OutcomeUnknown(_));
-        let is_used =
-            matches!(&error, SendError::Refused(it) if it.reason == Reason::ProducerSequenceUsed);
+        let is_used = matches!(&error, SendError::Refused(refusal) if refusal.reason == Reason::ProducerSequenceUsed);
         let mut error = anyhow::Error::from(error);
         if is_used {
             error = error.context(
@@ -486,7 +485,10 @@ fn wait_of(interface: &proto::Interface) -> String {
     let config = interface.config.clone().unwrap_or_default();
     let last = interface.last_sequence;
     let watermark = interface.watermark;
-    let checkpoints = interface.destinations.iter().map(|there| there.checkpoint);
+    let checkpoints = interface
+        .destinations
+        .iter()
+        .map(|destination| destination.checkpoint);
     let backlog = watermark.saturating_sub(checkpoints.min().unwrap_or(watermark));
     let unreleased = last.saturating_sub(watermark);
     if interface.forwarding {

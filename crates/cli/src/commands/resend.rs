@@ -219,7 +219,7 @@ async fn edited(
     interface: String,
     sequence: u64,
 ) -> Result<MessageEdit> {
-    let there = admin
+    let current = admin
         .read_message(ReadMessageRequest {
             interface,
             sequence,
@@ -231,15 +231,15 @@ async fn edited(
             ..Default::default()
         })
         .await?;
-    if there.withheld {
+    if current.withheld {
         return Err(needs_reader("editing a message"));
     }
     Ok(MessageEdit {
         payload: args
             .payload
             .as_deref()
-            .map_or(Ok(there.payload), resolve::read)?,
-        headers: resolve::merged(there.headers, args.set_header.clone()),
+            .map_or(Ok(current.payload), resolve::read)?,
+        headers: resolve::merged(current.headers, args.set_header.clone()),
         from_original: false,
     })
 }
@@ -303,7 +303,11 @@ async fn range(
     }
     warnings.sort_unstable();
     warnings.dedup();
-    sentence.extend(warnings.iter().map(|it| format!("\nwarning: {it}")));
+    sentence.extend(
+        warnings
+            .iter()
+            .map(|warning| format!("\nwarning: {warning}")),
+    );
     let object = json!({
         "interface": interface,
         "destination": destination,

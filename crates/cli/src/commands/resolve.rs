@@ -474,15 +474,15 @@ pub async fn edited_dead_letter(
     if edit.from_original {
         return Ok(from_original());
     }
-    let there = admin
+    let found = admin
         .get_dead_letter(interface, sequence, destination)
         .await?;
-    if there.withheld {
+    if found.withheld {
         return Err(needs_reader("editing a message"));
     }
     Ok(MessageEdit {
-        payload: edit.payload.as_deref().map_or(Ok(there.payload), read)?,
-        headers: merged(there.headers, edit.headers),
+        payload: edit.payload.as_deref().map_or(Ok(found.payload), read)?,
+        headers: merged(found.headers, edit.headers),
         from_original: false,
     })
 }

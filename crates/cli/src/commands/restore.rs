@@ -179,7 +179,7 @@ impl Target {
 
     /// The options of a restore or a recovery that the command line determines.
     pub fn options(&self, global: &Global, watch: &Watch) -> Options {
-        let path = |path: &Option<PathBuf>| path.as_ref().map(|it| it.display().to_string());
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let flags = [
             ("config", path(&self.config)),
             ("node-id", self.node_id.map(|id| id.to_string())),
@@ -205,7 +205,7 @@ impl Target {
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let report = self.report.as_deref();
         if let Some(report) =
-            report.filter(|it| absolute(it).starts_with(absolute(&config.data_dir)))
+            report.filter(|path| absolute(path).starts_with(absolute(&config.data_dir)))
         {
             bail!(UsageError(format!(
                 "--report {report:?} is in the data directory, where the report is always saved as {REPORT_FILE}; name \

@@ -33,7 +33,11 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
     let prefix = args.prefix.unwrap_or_default();
     let attention = attention::fetch(&global.admin()?, &prefix).await?;
     // A mistyped prefix would otherwise look healthy.
-    if !prefix.is_empty() && attention.totals.is_some_and(|it| it.interfaces == 0) {
+    if !prefix.is_empty()
+        && attention
+            .totals
+            .is_some_and(|totals| totals.interfaces == 0)
+    {
         bail!(NotFound(no_such_prefix(&prefix)));
     }
     if args.check {
@@ -97,7 +101,9 @@ fn is_check(command: &clap::Command, words: &[OsString]) -> bool {
             .find_map(|word| command.find_subcommand(word))
             .map(clap::Command::get_name)
     };
-    let name = parsed.as_ref().and_then(|it| it.subcommand_name());
+    let name = parsed
+        .as_ref()
+        .and_then(|matches| matches.subcommand_name());
     let is_flag = |word: &OsString| word.to_string_lossy().split('=').next() == Some("--check");
     name.or_else(first_named) == Some("status") && words.iter().any(is_flag)
 }

@@ -192,8 +192,12 @@ impl CreatedBackup {
 
 impl BackupList {
     pub fn new(cluster_id: Uuid, inventory: &Inventory, restores: &[Claim]) -> Self {
-        let origin = restores.iter().find(|it| it.new_cluster_id == cluster_id);
-        let successors = restores.iter().filter(|it| it.old_cluster_id == cluster_id);
+        let origin = restores
+            .iter()
+            .find(|restore| restore.new_cluster_id == cluster_id);
+        let successors = restores
+            .iter()
+            .filter(|restore| restore.old_cluster_id == cluster_id);
         let archived = inventory.archived();
         Self {
             cluster_id: cluster_id.to_string(),
@@ -201,13 +205,17 @@ impl BackupList {
             unreadable: Vec::new(),
             archive: archived.iter().map(Into::into).collect(),
             archive_segments: inventory.segments.len(),
-            archive_bytes: inventory.segments.iter().map(|it| it.stored_bytes).sum(),
+            archive_bytes: inventory
+                .segments
+                .iter()
+                .map(|segment| segment.stored_bytes)
+                .sum(),
             gaps: gaps(&inventory.gaps, &archived),
             restorable: Vec::new(),
             superseded: None,
-            restored_from: origin.map(|it| Restore::new(it.old_cluster_id, it)),
+            restored_from: origin.map(|claim| Restore::new(claim.old_cluster_id, claim)),
             restored_as: successors
-                .map(|it| Restore::new(it.new_cluster_id, it))
+                .map(|claim| Restore::new(claim.new_cluster_id, claim))
                 .collect(),
         }
     }
@@ -224,9 +232,9 @@ impl BackupList {
     /// Adds what can be restored, from an inventory without the objects that cannot be read.
     pub fn set_readable(&mut self, inventory: &Inventory) {
         let unreadable = inventory.backups.unreadable.iter();
-        let unreadable = unreadable.map(|it| UnreadableBackup {
-            id: it.id.clone(),
-            error: it.error.to_string(),
+        let unreadable = unreadable.map(|backup| UnreadableBackup {
+            id: backup.id.clone(),
+            error: backup.error.to_string(),
         });
         self.unreadable = unreadable.collect();
         self.restorable = inventory.restorable().iter().map(Into::into).collect();
@@ -264,7 +272,7 @@ impl BackupList {
             ("gaps", lines(self.gaps.iter().map(GapRange::text))),
             (
                 "unreadable",
-                lines(self.unreadable.iter().map(|it| it.id.clone())),
+                lines(self.unreadable.iter().map(|backup| backup.id.clone())),
             ),
             ("restorable", ranges(&self.restorable, "nothing")),
         ]);
@@ -278,8 +286,9 @@ impl BackupList {
 
 /// The recorded gaps that no segment has filled, and the holes in the archive that they do not explain.
 fn gaps(recorded: &[Gap], archived: &[Span]) -> Vec<GapRange> {
-    let is_filled =
-        |gap: &Gap| (archived.iter()).any(|it| it.first <= gap.first && gap.last <= it.last);
+    let is_filled = |gap: &Gap| {
+        (archived.iter()).any(|range| range.first <= gap.first && gap.last <= range.last)
+    };
     let open = recorded.iter().filter(|gap| !is_filled(gap));
     let mut gaps: Vec<GapRange> = open
         .map(|gap| GapRange {
@@ -403,7 +412,7 @@ pub fn verification(found: &Verification) -> String {
     let problems = found
         .problems
         .iter()
-        .map(|it| escape::one_line(it).into_owned());
+        .map(|problem| escape::one_line(problem).into_owned());
     let problems = if found.problems.is_empty() {
         "none".to_owned()
     } else {

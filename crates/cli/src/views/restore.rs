@@ -46,8 +46,14 @@ pub fn loss_report(report: &LossReport, saved: &Path) -> String {
         ("interfaces", report.interfaces.len().to_string()),
         ("whole report", saved.display().to_string()),
     ]);
-    let consequences = report.consequences.iter().map(|it| format!("- {it}\n"));
-    let warnings = report.warnings.iter().map(|it| format!("warning: {it}\n"));
+    let consequences = report
+        .consequences
+        .iter()
+        .map(|consequence| format!("- {consequence}\n"));
+    let warnings = report
+        .warnings
+        .iter()
+        .map(|warning| format!("warning: {warning}\n"));
     let steps = report.next_steps.iter().zip(1..);
     let steps = steps
         .map(|(step, number)| format!("\n{number:>3}. {}:\n       {}", step.purpose, step.command));
@@ -92,7 +98,8 @@ impl Row for InterfaceRow<'_> {
     fn cells(&self) -> Vec<String> {
         let interface = self.0;
         let producers = interface.producers.iter().take(PRODUCERS_SHOWN_MAX);
-        let producers = producers.map(|it| format!("{}={}", it.name, it.last_number));
+        let producers =
+            producers.map(|producer| format!("{}={}", producer.name, producer.last_number));
         let more = interface
             .producers
             .len()
@@ -116,7 +123,7 @@ impl Row for InterfaceRow<'_> {
 pub fn survey(survey: &Survey) -> String {
     let rows = survey.directories.iter();
     let rows: Vec<_> = rows
-        .map(|it| NodeRow(&it.directory, it.node.as_ref()))
+        .map(|row| NodeRow(&row.directory, row.node.as_ref()))
         .collect();
     let mut table = ordo_format::table(&rows);
     let mut has_trusted = false;

@@ -70,7 +70,8 @@ impl Admin {
 
     async fn read_backup_at(&self, address: String) -> Result<BackupReader, Refusal> {
         let channel = self.cluster.channel(&address);
-        let (channel, dialed) = channel.map_err(|it| it.into_refusal(Code::InvalidArgument))?;
+        let (channel, dialed) =
+            channel.map_err(|error| error.into_refusal(Code::InvalidArgument))?;
         let mut client =
             BackupServiceClient::new(InterceptedService::new(channel, self.operator()))
                 .max_decoding_message_size(RESPONSE_BYTES_MAX);
@@ -166,7 +167,10 @@ fn candidates(mut members: Vec<Node>, node_id: Option<u64>) -> Vec<Node> {
 }
 
 fn no_such_member(members: &[Node], node_id: Option<u64>) -> Refusal {
-    let ids: Vec<_> = members.iter().map(|it| it.node_id.to_string()).collect();
+    let ids: Vec<_> = members
+        .iter()
+        .map(|member| member.node_id.to_string())
+        .collect();
     let (reason, text) = match node_id {
         Some(node_id) if !ids.is_empty() => (
             Reason::InvalidField,

@@ -40,7 +40,7 @@ impl Admin {
 
     /// Refuses an edit from the original below [`LEVEL_5`]. Nodes before version 0.4 would store an empty payload.
     pub(super) async fn check_edit(&self, edit: Option<&MessageEdit>) -> Result<(), CallError> {
-        if edit.is_some_and(|it| it.from_original) {
+        if edit.is_some_and(|edit| edit.from_original) {
             self.require_level(LEVEL_5, "starting from the original")
                 .await
         } else {
@@ -110,7 +110,7 @@ pub(super) fn before_version_0_4(
         let is_of_field = refusal
             .fields
             .iter()
-            .any(|it| Some(it.field.as_str()) == field);
+            .any(|violation| Some(violation.field.as_str()) == field);
         if is_of_field || refusal.code == Code::Unimplemented {
             needs_version_0_4(what)
         } else {

@@ -80,15 +80,19 @@ impl Admin {
             interface: Some(read.clone()),
             ..EndDeliveryHoldResponse::default()
         };
-        for there in read.destinations {
-            let is_meant = destination.is_empty() || there.name == destination;
-            if is_meant && there.operator_hold.is_some_and(|it| it.reason == reason) {
-                let turn = turn.filter(|turn| *turn > 0).or(Some(there.turn));
-                let one = self.end_delivery_hold(interface, &there.name, turn).await?;
+        for state in read.destinations {
+            let is_meant = destination.is_empty() || state.name == destination;
+            if is_meant
+                && state
+                    .operator_hold
+                    .is_some_and(|hold| hold.reason == reason)
+            {
+                let turn = turn.filter(|turn| *turn > 0).or(Some(state.turn));
+                let one = self.end_delivery_hold(interface, &state.name, turn).await?;
                 answer.interface = one.interface;
                 answer.destinations.extend(one.destinations);
                 answer.ended.push(EndedHold {
-                    destination: there.name,
+                    destination: state.name,
                     reason: reason.to_owned(),
                 });
             }

@@ -78,7 +78,12 @@ impl Admin {
         request: BrowseMessagesRequest,
     ) -> Result<BrowseMessagesResponse, CallError> {
         // Nodes before version 0.4 would search the final payloads.
-        if request.cursor.is_empty() && request.payload.as_ref().is_some_and(|it| it.in_original) {
+        if request.cursor.is_empty()
+            && request
+                .payload
+                .as_ref()
+                .is_some_and(|filter| filter.in_original)
+        {
             self.require_level(LEVEL_5, "searching originals").await?;
         }
         let is_of_reply = matches!(

@@ -220,8 +220,10 @@ impl Outbox {
             if has_more {
                 self.answering.push_back(subscription);
             }
-            let replies = frame.answers[before..].iter().flat_map(|it| &it.reply);
-            reply_bytes += replies.map(|it| it.body.len()).sum::<usize>();
+            let replies = frame.answers[before..]
+                .iter()
+                .flat_map(|answer| &answer.reply);
+            reply_bytes += replies.map(|reply| reply.body.len()).sum::<usize>();
         }
         if self.answering.is_empty() {
             self.answer_at = None;

@@ -295,7 +295,7 @@ impl ConsumerTask {
         }
         self.lingering.extend(wanted.lingering);
         self.lingering
-            .retain(|there| there.lingers() && self.subscriptions.contains_key(&there.number));
+            .retain(|other| other.lingers() && self.subscriptions.contains_key(&other.number));
         let mut asked = mem::take(&mut self.behind);
         asked.extend(wanted.subscribe);
         // It may have been dropped before it was ever asked for.
@@ -305,7 +305,7 @@ impl ConsumerTask {
             if self
                 .lingering
                 .iter()
-                .any(|there| there.is_to(&subscription))
+                .any(|other| other.is_to(&subscription))
             {
                 self.behind.push(subscription);
             } else {
@@ -408,7 +408,7 @@ impl ConsumerTask {
     /// Returns true if this consumer has subscribed to the same destination again since.
     fn has_later(&self, earlier: &SubscriptionState) -> bool {
         let mut all = self.subscriptions.values();
-        all.any(|there| there.number > earlier.number && there.is_to(earlier))
+        all.any(|other| other.number > earlier.number && other.is_to(earlier))
     }
 
     /// Handles the result of an answer. If it was not recorded, the subscription's state is in doubt: a new stream

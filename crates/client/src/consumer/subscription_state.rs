@@ -146,7 +146,7 @@ impl SubscriptionState {
     /// which a position cannot carry: that one comes again, and is acknowledged without being handled.
     pub(super) fn subscribe(&self, consumer_id: &Bytes, name: &str) -> Subscribe {
         let state = self.state();
-        let before_reply = state.replies.front().map_or(u64::MAX, |it| it.0 - 1);
+        let before_reply = state.replies.front().map_or(u64::MAX, |reply| reply.0 - 1);
         let position = state.handled.map(|handled| Position {
             sequence: handled.sequence.min(before_reply),
             ..handled
@@ -167,7 +167,10 @@ impl SubscriptionState {
     /// Forgets the replies that the node has stored.
     pub(super) fn confirmed(&self, checkpoint: u64) {
         let replies = &mut self.state().replies;
-        while replies.pop_front_if(|it| it.0 <= checkpoint).is_some() {}
+        while replies
+            .pop_front_if(|reply| reply.0 <= checkpoint)
+            .is_some()
+        {}
     }
 
     /// Records that another consumer holds the grant.
@@ -392,9 +395,9 @@ impl SubscriptionState {
             relay.revoked();
         }
         let epoch = state.epoch;
-        self.revoked.send_if_modified(|there| {
-            let later = epoch > *there;
-            *there = epoch.max(*there);
+        self.revoked.send_if_modified(|revoked_epoch| {
+            let later = epoch > *revoked_epoch;
+            *revoked_epoch = epoch.max(*revoked_epoch);
             later
         });
     }
@@ -410,7 +413,7 @@ impl SubscriptionState {
         let _ = self
             .revoked
             .subscribe()
-            .wait_for(|there| *there >= epoch)
+            .wait_for(|revoked_epoch| *revoked_epoch >= epoch)
             .await;
     }
 
@@ -433,16 +436,18 @@ impl SubscriptionState {
         };
         let through = state.ackable();
         let mut replies = 0;
-        let mut unsent = state.replies.partition_point(|it| it.0 <= state.acked);
+        let mut unsent = state
+            .replies
+            .partition_point(|reply| reply.0 <= state.acked);
         while let Some((sequence, note, reply)) = state
             .replies
             .get(unsent)
-            .filter(|it| it.0 <= through)
+            .filter(|reply| reply.0 <= through)
             .cloned()
         {
             unsent += 1;
             state.acked = sequence;
-            replies += 1 + reply.as_ref().map_or(0, |it| it.body.len() >> 10);
+            replies += 1 + reply.as_ref().map_or(0, |reply| reply.body.len() >> 10);
             push(sequence, Kind::Ack(note), reply);
             if replies >= FRAME_REPLIES_MAX {
                 state.listed = true;

@@ -29,9 +29,12 @@ impl Changes {
         for header in &complete.headers {
             let headers = self.headers.get_or_insert_with(|| assigned.to_vec());
             if header.value.is_empty() {
-                headers.retain(|there| there.name != header.name);
-            } else if let Some(there) = headers.iter_mut().find(|it| it.name == header.name) {
-                there.value.clone_from(&header.value);
+                headers.retain(|existing| existing.name != header.name);
+            } else if let Some(existing) = headers
+                .iter_mut()
+                .find(|existing| existing.name == header.name)
+            {
+                existing.value.clone_from(&header.value);
             } else {
                 headers.push(header.clone());
             }

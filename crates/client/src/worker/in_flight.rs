@@ -45,8 +45,9 @@ impl Held {
             sequence: self.sequence,
             stage: stages[self.stage].name.clone(),
             turn: self.turn,
-            running_stage: current.map_or_else(String::new, |it| stages[it.stage].name.clone()),
-            running_ms: current.map_or(0, |it| it.elapsed_ms(Instant::now())),
+            running_stage: current
+                .map_or_else(String::new, |running| stages[running.stage].name.clone()),
+            running_ms: current.map_or(0, |running| running.elapsed_ms(Instant::now())),
         }
     }
 }

@@ -134,7 +134,7 @@ impl InterfaceContext<'_> {
         kind: AnswerKind,
         reply: Option<Box<ReceiverReply>>,
     ) -> Result<(), Refusal> {
-        let is_absent = reply.as_ref().is_some_and(|it| it.is_absent);
+        let is_absent = reply.as_ref().is_some_and(|reply| reply.is_absent);
         // If the answer describes an attempt, this says whether the message was sent and what the receiver replied.
         let attempt = match kind {
             AnswerKind::Behind { .. } => None,
@@ -153,8 +153,8 @@ impl InterfaceContext<'_> {
         if let Some((sent, kind)) = attempt {
             // A late reply belongs to the previous send, so it does not count as another one. If no send has been
             // counted yet, the consumer never reported that send, and it is counted now.
-            let is_late =
-                reply.as_ref().is_some_and(|it| it.is_late) && before.is_some_and(|it| it.sent > 0);
+            let is_late = reply.as_ref().is_some_and(|reply| reply.is_late)
+                && before.is_some_and(|attempts| attempts.sent > 0);
             self.count_attempt(number, sent && !is_late, kind);
         }
         let applied = self.apply_interruption(number, sequence, kind);
@@ -273,17 +273,17 @@ impl InterfaceContext<'_> {
         }
         let tries = destination.tries.iter();
         let mut events: Vec<EventRow> = tries
-            .filter(|it| {
+            .filter(|attempt| {
                 matches!(
-                    it.kind,
+                    attempt.kind,
                     TryKind::Unavailable | TryKind::Sent | TryKind::Lost
                 )
             })
-            .map(|it| EventRow {
+            .map(|attempt| EventRow {
                 kind: EventKind::DeliveryUnavailable,
-                at: it.at,
+                at: attempt.at,
                 place: interface.destination_name(number).to_owned(),
-                reason: it.reason.clone(),
+                reason: attempt.reason.clone(),
                 copy: Sequence::ZERO,
                 code_bytes: 0,
             })

@@ -26,8 +26,8 @@ impl CommandContext<'_> {
     pub(super) fn operate(&mut self, operated: &mut Operate) -> Reply {
         let id = operated.command.interface();
         let is_quarantined = |state: &State| {
-            let there = state.interfaces.get(&id);
-            there.is_some_and(|there| there.quarantine.is_some())
+            let interface = state.interfaces.get(&id);
+            interface.is_some_and(|interface| interface.quarantine.is_some())
         };
         let was_quarantined = is_quarantined(self.state);
         let mut row = AuditRow {
@@ -56,8 +56,8 @@ impl CommandContext<'_> {
         if !changed {
             return reply;
         }
-        if let Some(there) = self.state.interfaces.get(&id) {
-            row.interface = there.name.to_string();
+        if let Some(interface) = self.state.interfaces.get(&id) {
+            row.interface = interface.name.to_string();
         }
         row.detail += &came_of(&reply);
         if self.rules.keeps_action(self.index) {
@@ -143,7 +143,7 @@ impl CommandContext<'_> {
     fn action_of(&self, command: &Command) -> AuditRow {
         let interface = self.state.interfaces.get(&command.interface());
         let name = |number: DestinationNumber| {
-            interface.map_or("", |there| there.destination_name(number))
+            interface.map_or("", |interface| interface.destination_name(number))
         };
         let at = |sequence: Sequence, number: Option<DestinationNumber>| match number {
             Some(number) => format!("sequence {sequence} for {}", name(number)),
@@ -161,7 +161,7 @@ impl CommandContext<'_> {
         let (action, detail) = match command {
             Command::CreateInterface(c) => ("create", listed(start(c.start))),
             Command::UpdateInterface(c) => {
-                let changes = interface.map(|there| there.config.changes(&c.config));
+                let changes = interface.map(|interface| interface.config.changes(&c.config));
                 let mut changes = changes.unwrap_or_default();
                 if c.discard {
                     changes.insert(
@@ -178,15 +178,20 @@ impl CommandContext<'_> {
             Command::RepairInterface(_) => ("repair", String::new()),
             Command::DiscardDeadLetter(c) => ("discard", dead_letters(&[c.key])),
             Command::DiscardDeadLetters(c) => ("discard", dead_letters(&c.keys)),
-            Command::RedriveDeadLetter(c) if c.edit.as_ref().is_some_and(|it| it.is_original) => (
-                "redrive",
-                format!("the original of {}", dead_letters(&[c.key])),
-            ),
+            Command::RedriveDeadLetter(c)
+                if c.edit.as_ref().is_some_and(|edit| edit.is_original) =>
+            {
+                (
+                    "redrive",
+                    format!("the original of {}", dead_letters(&[c.key])),
+                )
+            }
             Command::RedriveDeadLetter(c) => ("redrive", dead_letters(&[c.key])),
             Command::RedriveDeadLetters(c) => ("redrive", dead_letters(&c.keys)),
             Command::Resolve(c) => (decision(&c.decision), at(c.sequence, c.destination)),
             Command::ResolveKey(c) => {
-                let held = interface.and_then(|there| there.holds(c.destination).get(&c.key));
+                let held =
+                    interface.and_then(|interface| interface.holds(c.destination).get(&c.key));
                 let failed = held.map_or(Sequence::ZERO, |held| held.failed);
                 let detail = format!(
                     "the key that is held since {} failed",
@@ -256,14 +261,14 @@ impl CommandContext<'_> {
                 listed(c.reason.clone().into_iter().collect::<Vec<_>>()),
             ),
             Command::SetFirstSequence(c) => {
-                let old = interface.map_or(Sequence::ZERO, |there| there.first_sequence);
+                let old = interface.map_or(Sequence::ZERO, |interface| interface.first_sequence);
                 (
                     "set-first-sequence",
                     format!("from {old} to {}", c.first_sequence),
                 )
             }
             Command::SetForwarding(c) => {
-                let last = interface.map_or(Sequence::ZERO, |there| there.last_sequence);
+                let last = interface.map_or(Sequence::ZERO, |interface| interface.last_sequence);
                 let action = if c.forwarding {
                     "switch-back"
                 } else {
@@ -284,7 +289,7 @@ impl CommandContext<'_> {
         };
         AuditRow {
             action: action.to_owned(),
-            interface: interface.map_or_else(String::new, |there| there.name.to_string()),
+            interface: interface.map_or_else(String::new, |interface| interface.name.to_string()),
             detail,
             ..AuditRow::default()
         }
@@ -374,15 +379,15 @@ fn repair_action<N: ToString>(
     };
     let moved = command.changes.len() - command.copies().count() - command.redrives().count();
     let mut detail = format!("repair {id}{part}, {moved} moved");
-    let sequences = || command.copies().map(|it| it.source.sequence);
+    let sequences = || command.copies().map(|copy| copy.source.sequence);
     if let Some((first, last)) = sequences().min().zip(sequences().max()) {
         let destinations: DestinationSet = command
             .copies()
-            .flat_map(|it| it.destinations.numbers())
+            .flat_map(|copy| copy.destinations.numbers())
             .collect();
         let to = destinations
             .numbers()
-            .map(|it| name(it).to_string())
+            .map(|number| name(number).to_string())
             .collect::<Vec<_>>()
             .join(", ");
         detail = format!(

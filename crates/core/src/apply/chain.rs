@@ -70,8 +70,8 @@ impl InterfaceContext<'_> {
     pub(super) fn put_payload(&mut self, key: Key, row: Row, in_chain: Option<InChain>) {
         if let Some(in_chain) = in_chain {
             for mutation in &mut self.mutations[in_chain.first_mutation..] {
-                if let Mutation::Put(there, earlier) = mutation
-                    && *there == key
+                if let Mutation::Put(written_key, earlier) = mutation
+                    && *written_key == key
                 {
                     *earlier = row;
                     return;

@@ -56,7 +56,9 @@ impl InterfaceContext<'_> {
                 return false;
             };
             let outcome = self.outcome_of(sequence, slot, number);
-            if outcome.is_some_and(|it| it.kind == WatchKind::Delivered && it.origin == sequence) {
+            if outcome.is_some_and(|outcome| {
+                outcome.kind == WatchKind::Delivered && outcome.origin == sequence
+            }) {
                 let took_ms = self.clock.wall_time.0.saturating_sub(slot.accepted_at.0);
                 self.timings.delivery.record(took_ms);
             }
@@ -96,10 +98,9 @@ impl InterfaceContext<'_> {
             return;
         }
         let mut replaced = BTreeSet::new();
-        for copy in outcomes
-            .iter()
-            .filter(|it| it.kind == WatchKind::Delivered && it.origin != it.sequence)
-        {
+        for copy in outcomes.iter().filter(|outcome| {
+            outcome.kind == WatchKind::Delivered && outcome.origin != outcome.sequence
+        }) {
             replaced.insert(copy.origin);
             let of_origin = (copy.origin, Sequence::ZERO)..(copy.origin, copy.sequence);
             replaced.extend(

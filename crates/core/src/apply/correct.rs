@@ -109,9 +109,9 @@ impl InterfaceContext<'_> {
             return;
         }
         let producers = self.interface.producers.iter();
-        let its = producers.filter(|(_, there)| there.message_id == correction.message_id);
+        let its = producers.filter(|(_, producer)| producer.message_id == correction.message_id);
         let its: Vec<_> = its
-            .map(|(name, there)| (name.clone(), there.clone()))
+            .map(|(name, producer)| (name.clone(), producer.clone()))
             .collect();
         for (name, mut producer) in its {
             producer.message_id = correction.sent_as;

@@ -198,7 +198,10 @@ impl InterfaceContext<'_> {
         let goes_back = is_level_5
             && (dead_letter.stage != slot.stage
                 || dead_letter.stage_times.len() < slot.stage_times().len());
-        let stage_list = dead_letter.details.as_ref().map_or(0, |it| it.stage_list);
+        let stage_list = dead_letter
+            .details
+            .as_ref()
+            .map_or(0, |details| details.stage_list);
         // It may start from its original on an interface that no longer has stages.
         let is_ready = stage_list > 0 && dead_letter.stage == self.interface.end_of_stages();
         let outages = self.interface.outages_over(dead_letter.stage);
@@ -285,7 +288,8 @@ impl InterfaceContext<'_> {
         let destination = key
             .destination
             .and_then(|at| self.interface.destination(at));
-        let destination = destination.filter(|there| there.checkpoint.next() == key.sequence);
+        let destination =
+            destination.filter(|destination| destination.checkpoint.next() == key.sequence);
         let contents = destination.and_then(|destination| destination.edited);
         let contents = contents.unwrap_or_else(|| slot.contents());
         let dead_letter = DeadLetter {

@@ -39,8 +39,8 @@ impl CommandContext<'_> {
         }
         let id = command.interface;
         // Replacing the interface would lose its messages.
-        if let Some(there) = self.state.interfaces.get(&id) {
-            return Err(Refusal::InterfaceExists(there.name.to_string()));
+        if let Some(existing) = self.state.interfaces.get(&id) {
+            return Err(Refusal::InterfaceExists(existing.name.to_string()));
         }
         let mut interface = Interface::new(id, command.name, command.config);
         interface.incarnation = self.state.incarnation();
@@ -210,7 +210,7 @@ impl InterfaceContext<'_> {
     fn keeps_destinations(&self, config: &InterfaceConfig) -> bool {
         let before = self.interface.config.destinations.iter();
         let mut numbered = before.zip((0..).map(|number| config.destinations.get(number)));
-        numbered.all(|(there, now)| now.is_some_and(|now| now.name == there.name))
+        numbered.all(|(before, now)| now.is_some_and(|now| now.name == before.name))
     }
 
     /// Forgets the outages of stages that lose their numbers: nothing is in those.

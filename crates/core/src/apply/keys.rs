@@ -294,14 +294,14 @@ impl InterfaceContext<'_> {
         // Only a copy, such as a redrive, can have an earlier origin than a message ahead of it in the queue. It is
         // therefore enough to search the index of copies.
         let earlier = |class| interface.made_before(class, key, slot.origin());
-        let overtaken = |(at, there): (Sequence, &Slot)| at >= assigned.sequence && goes_on(there);
+        let overtaken = |(at, other): (Sequence, &Slot)| at >= assigned.sequence && goes_on(other);
         if !earlier(false).chain(earlier(true)).any(overtaken) {
             return Ok(Vec::new());
         }
         let mut members = self.unreleased_of(key);
-        let follows = |there: &Sequence| {
-            let there = interface.slot(*there);
-            there.is_some_and(|there| there.origin() > slot.origin())
+        let follows = |later: &Sequence| {
+            let other = interface.slot(*later);
+            other.is_some_and(|other| other.origin() > slot.origin())
         };
         members.retain(follows);
         members.push(assigned.sequence);
@@ -352,8 +352,8 @@ impl InterfaceContext<'_> {
         let dead_letter = self.interface.dead_letters.get(key);
         let slot = self.interface.slot(key.sequence);
         dead_letter
-            .map(|it| (it.body.origin(), it.message_id))
-            .or(slot.map(|it| (it.origin(), it.message_id)))
+            .map(|dead_letter| (dead_letter.body.origin(), dead_letter.message_id))
+            .or(slot.map(|slot| (slot.origin(), slot.message_id)))
     }
 
     /// Refuses to append this many messages if they would exceed the backlog limit. The window limit does not apply.

@@ -96,7 +96,7 @@ impl InterfaceContext<'_> {
         only: Option<DestinationNumber>,
         reason: Option<&str>,
     ) -> Reply {
-        let is_meant = |hold: &OperatorHold| reason.is_none_or(|it| it == hold.reason);
+        let is_meant = |hold: &OperatorHold| reason.is_none_or(|reason| reason == hold.reason);
         let mut destinations = Vec::new();
         let mut ended = Vec::new();
         for number in self.one_or_all(only) {

@@ -62,10 +62,10 @@ impl CommandContext<'_> {
         let mut new: BTreeMap<String, (OrderItem, Bytes)> = BTreeMap::new();
         let mut bytes = order.bytes;
         for item in command.items.drain(..) {
-            let there = new.get(&item.key).map(|(there, _)| there);
-            let there = there.or_else(|| order.items.get(&item.key));
-            match context.rules.known_item(there) {
-                Some(there) if there.digest == item.digest => continue,
+            let known = new.get(&item.key).map(|(known, _)| known);
+            let known = known.or_else(|| order.items.get(&item.key));
+            match context.rules.known_item(known) {
+                Some(known) if known.digest == item.digest => continue,
                 Some(_) => return Err(Refusal::ConflictingItem(item.key)),
                 None => {}
             }
@@ -114,9 +114,9 @@ impl CommandContext<'_> {
         }
         let order = context.open_order(id, command.by_hand)?;
         let given = command.items;
-        let there = order.items.len() as u64;
-        if !context.rules.is_whole(given, there) {
-            return Err(Refusal::OrderItems { given, there });
+        let item_count = order.items.len() as u64;
+        if !context.rules.is_whole(given, item_count) {
+            return Err(Refusal::OrderItems { given, item_count });
         }
         let key = order.row.key.clone();
         if let Lookup::Found(sequence) = command.lookup {

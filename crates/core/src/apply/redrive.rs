@@ -99,8 +99,9 @@ impl CommandContext<'_> {
         for number in destinations.numbers() {
             context.check_done_with(number, messages())?;
         }
-        let edits = |it: &ResendMessage| context.interface.edits.get(&it.body.origin()).copied();
-        if messages().any(|it| edits(it) >= Some(EDITS_MAX)) {
+        let edits =
+            |message: &ResendMessage| context.interface.edits.get(&message.body.origin()).copied();
+        if messages().any(|message| edits(message) >= Some(EDITS_MAX)) {
             return Err(Refusal::EditsFull(EDITS_MAX));
         }
         let ids = context.ids_of_copies(messages())?;
@@ -208,7 +209,7 @@ impl InterfaceContext<'_> {
         messages: impl Iterator<Item = &'a ResendMessage>,
     ) {
         if self.level < FeatureLevel::V6 {
-            let sequences: BTreeSet<_> = messages.map(|it| it.sequence).collect();
+            let sequences: BTreeSet<_> = messages.map(|message| message.sequence).collect();
             for number in destinations.numbers() {
                 self.close_rejections(number, false, &sequences);
             }
@@ -243,7 +244,9 @@ impl InterfaceContext<'_> {
         messages: impl ExactSizeIterator<Item = &'a ResendMessage>,
     ) -> Result<Vec<MessageId>, Refusal> {
         self.check_capacity(messages.len())?;
-        messages.map(|it| self.derived_id(it.message_id)).collect()
+        messages
+            .map(|message| self.derived_id(message.message_id))
+            .collect()
     }
 
     /// A copy of a finished message, in the first stage.

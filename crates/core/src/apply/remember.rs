@@ -38,7 +38,7 @@ impl InterfaceContext<'_> {
             received
         };
         let sessions = &mut self.interface.sessions;
-        let mut session = match sessions.iter().position(|there| there.id == id) {
+        let mut session = match sessions.iter().position(|session| session.id == id) {
             Some(at) => sessions.remove(at),
             None => {
                 if sessions.len() == SESSIONS_MAX {
@@ -46,7 +46,7 @@ impl InterfaceContext<'_> {
                     self.forget_unreceived(gone.unreceived);
                 }
                 let sessions = &self.interface.sessions;
-                let free = |number: &u8| sessions.iter().all(|there| there.number != *number);
+                let free = |number: &u8| sessions.iter().all(|session| session.number != *number);
                 Session {
                     id,
                     number: (1..=u8::MAX)
@@ -115,7 +115,8 @@ impl InterfaceContext<'_> {
     }
 
     fn keep_unreceived(&mut self, sequence: Sequence, finished: Finished) {
-        let of = |there: &&mut Session| there.number == finished.tag && there.since <= sequence;
+        let of =
+            |session: &&mut Session| session.number == finished.tag && session.since <= sequence;
         let Some(session) = self.interface.sessions.iter_mut().find(of) else {
             return;
         };

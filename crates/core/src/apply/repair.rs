@@ -22,11 +22,14 @@ impl CommandContext<'_> {
     /// Runs when the cluster reaches feature level 6. Lower levels do not record whether stages set keys, so each
     /// interface with stages notes that its unfinished messages may have such keys.
     pub(super) fn note_unknown_keys(&mut self) {
-        let waiting = self
-            .state
-            .interfaces()
-            .filter(|it| !it.config.stages.is_empty() && it.finished_through() < it.last_sequence);
-        for id in waiting.map(|it| it.id).collect::<BTreeSet<_>>() {
+        let waiting = self.state.interfaces().filter(|interface| {
+            !interface.config.stages.is_empty()
+                && interface.finished_through() < interface.last_sequence
+        });
+        for id in waiting
+            .map(|interface| interface.id)
+            .collect::<BTreeSet<_>>()
+        {
             if let Ok(mut context) = self.any_interface(id) {
                 let last = context.interface.last_sequence;
                 context.change_repairs(|repairs| repairs.keys_unknown_through = last);
@@ -307,7 +310,7 @@ impl InterfaceContext<'_> {
             .interface
             .destinations
             .iter()
-            .flat_map(|it| &it.extension.replies.late);
+            .flat_map(|destination| &destination.extension.replies.late);
         let open: BTreeSet<_> = late.map(|(sequence, _)| *sequence).collect();
         self.interface
             .rare
@@ -365,7 +368,7 @@ impl InterfaceContext<'_> {
             self.change_repairs(|repairs| {
                 repairs
                     .all_dismissed_at
-                    .retain(|it, _| config.destination_number(it).is_some());
+                    .retain(|name, _| config.destination_number(name).is_some());
                 repairs.all_dismissed_at.insert(name, now);
             });
         }

@@ -20,7 +20,7 @@ impl InterfaceContext<'_> {
         let is_released = self
             .interface
             .waiting_copy(at)
-            .is_some_and(|it| it.place == WaitingPlace::Released);
+            .is_some_and(|waiting| waiting.place == WaitingPlace::Released);
         let Some(number) = at.destination else {
             return;
         };
@@ -107,7 +107,7 @@ impl InterfaceContext<'_> {
             destinations = destinations.union(self.destinations_awaiting(*at));
         }
         let next = self.interface.last_sequence.next();
-        let kind = if copy.edit.as_ref().is_some_and(|it| it.is_original) {
+        let kind = if copy.edit.as_ref().is_some_and(|edit| edit.is_original) {
             EventKind::Reprocessed
         } else {
             EventKind::Resent
@@ -160,9 +160,14 @@ impl InterfaceContext<'_> {
                 slot.stage == end,
             )
         } else {
-            self.dead_letter(at).map_or(DestinationSet::NONE, |it| {
-                Details::reachable(it.details.as_deref(), it.destinations, it.stage == end)
-            })
+            self.dead_letter(at)
+                .map_or(DestinationSet::NONE, |dead_letter| {
+                    Details::reachable(
+                        dead_letter.details.as_deref(),
+                        dead_letter.destinations,
+                        dead_letter.stage == end,
+                    )
+                })
         };
         awaiting.intersection(self.interface.all_destinations())
     }
@@ -177,7 +182,7 @@ impl InterfaceContext<'_> {
     /// that is parked behind one: if they are ever sent, they join the tail at that time.
     pub(super) fn move_to_tail(&mut self, at: DeadLetterKey, message_id: MessageId) {
         match (
-            self.interface.waiting_copy(at).map(|it| it.place),
+            self.interface.waiting_copy(at).map(|waiting| waiting.place),
             at.destination,
         ) {
             (Some(WaitingPlace::Released), Some(number)) => {

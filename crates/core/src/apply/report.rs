@@ -217,7 +217,8 @@ impl InterfaceContext<'_> {
         }
         if let Some(took_ms) = took_ms {
             let stage = self.interface.stage_name(assigned.stage);
-            self.timings.change_stage(stage, |it| it.record(took_ms));
+            self.timings
+                .change_stage(stage, |histogram| histogram.record(took_ms));
         }
         if let Some(key) = key {
             self.note_key_of_stage(sequence, &key);

@@ -36,7 +36,11 @@ impl CommandContext<'_> {
         if self.state.restores.len() >= RESTORES_MAX {
             return Err(Refusal::RestoresFull);
         }
-        let ids: Vec<InterfaceId> = self.state.interfaces().map(|it| it.id).collect();
+        let ids: Vec<InterfaceId> = self
+            .state
+            .interfaces()
+            .map(|interface| interface.id)
+            .collect();
         let shared = command.shared.as_deref();
         for id in &ids {
             let mut context = self.any_interface(*id)?;
@@ -44,7 +48,7 @@ impl CommandContext<'_> {
                 let before_fork = SharedInterface::before_fork(context.interface);
                 context.branch(given, Some(&before_fork));
             } else {
-                context.branch(given, shared.and_then(|it| it.interfaces.get(id)));
+                context.branch(given, shared.and_then(|shared| shared.interfaces.get(id)));
             }
             for incarnation in &command.forked {
                 context.mark_forked(*incarnation);
@@ -55,8 +59,8 @@ impl CommandContext<'_> {
             incarnation: given,
             previous: current,
             previous_cluster: command.previous_cluster,
-            log_index: shared.map_or(command.log_index, |it| it.log_index),
-            audit_number: shared.map_or(state.audit.last, |it| it.audit_number),
+            log_index: shared.map_or(command.log_index, |shared| shared.log_index),
+            audit_number: shared.map_or(state.audit.last, |shared| shared.audit_number),
             restored_to: command.restored_to,
             at: state.clock.wall_time,
         });
@@ -96,7 +100,7 @@ impl CommandContext<'_> {
             if self
                 .state
                 .interface(*id)
-                .is_some_and(|it| command.changes(it))
+                .is_some_and(|interface| command.changes(interface))
             {
                 self.any_interface(*id)?.end_holds(command);
                 interfaces += 1;
@@ -182,7 +186,7 @@ impl InterfaceContext<'_> {
     /// Stops trusting the positions of an earlier incarnation, including those that hold a destination now.
     fn mark_forked(&mut self, incarnation: Incarnation) {
         let mut branches = self.interface.branches().iter();
-        let place = branches.position(|it| it.incarnation == incarnation);
+        let place = branches.position(|branch| branch.incarnation == incarnation);
         let Some(place) = place else {
             return;
         };
@@ -195,7 +199,7 @@ impl InterfaceContext<'_> {
         });
         for number in (0..self.interface.destinations.len()).map(destination_number) {
             let ahead = self.destination(number).ahead().copied();
-            if let Some(mut ahead) = ahead.filter(|it| it.incarnation == incarnation) {
+            if let Some(mut ahead) = ahead.filter(|ahead| ahead.incarnation == incarnation) {
                 ahead.branch = None;
                 self.change_receiver(number, |receiver| receiver.ahead = Some(ahead));
             }

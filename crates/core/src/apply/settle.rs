@@ -77,7 +77,9 @@ impl InterfaceContext<'_> {
     ) {
         let before = self.destination(number).head_attempts().sent;
         let sent = before.saturating_add(sent.into());
-        self.change_replies(number, |it| it.head = Some(Attempts { sent, reply }));
+        self.change_replies(number, |replies| {
+            replies.head = Some(Attempts { sent, reply })
+        });
     }
 
     /// Stores a message's settlement for one destination. Does nothing if the message already has one for that
@@ -86,7 +88,8 @@ impl InterfaceContext<'_> {
         let level = self.level;
         let number = settlement.destination;
         let slot = self.interface.slot_mut(sequence);
-        let Some(slot) = slot.filter(|it| level >= FeatureLevel::V5 && it.is_message_for(number))
+        let Some(slot) =
+            slot.filter(|slot| level >= FeatureLevel::V5 && slot.is_message_for(number))
         else {
             return;
         };
@@ -129,9 +132,9 @@ impl InterfaceContext<'_> {
         let before = destination.head_attempts();
         let plain = Settlement::at_once(number, by, self.clock.wall_time);
         let is_sent_again =
-            !reply.is_some_and(|it| it.is_late && through == head && before.sent > 0);
+            !reply.is_some_and(|reply| reply.is_late && through == head && before.sent > 0);
         let sent = before.sent.saturating_add(is_sent_again.into());
-        if reply.is_some_and(|it| it.is_absent) {
+        if reply.is_some_and(|reply| reply.is_absent) {
             let attempts = Attempts {
                 sent: if through == head { sent } else { 1 },
                 reply: ReplyKind::None,
@@ -194,7 +197,7 @@ impl InterfaceContext<'_> {
             left.extend((last > through).then_some((last, by, at)));
         }
         if left != earlier {
-            self.change_replies(number, |it| it.unsettled = left);
+            self.change_replies(number, |replies| replies.unsettled = left);
         }
     }
 
@@ -238,8 +241,10 @@ impl InterfaceContext<'_> {
     ) {
         let details = self.interface.slot_mut(sequence);
         let details = details.and_then(|slot| slot.details.as_deref_mut());
-        let mut settlements = details.into_iter().flat_map(|it| &mut it.settlements);
-        if let Some(settlement) = settlements.find(|it| it.destination == number) {
+        let mut settlements = details
+            .into_iter()
+            .flat_map(|details| &mut details.settlements);
+        if let Some(settlement) = settlements.find(|settlement| settlement.destination == number) {
             let reply = &mut settlement.attempts.reply;
             match rejection {
                 Some(_) => *reply = ReplyKind::Rejected,
@@ -256,7 +261,11 @@ impl InterfaceContext<'_> {
         self.change_replies(number, |replies| {
             let cut = reason.floor_char_boundary(TRY_REASON_BYTES_MAX);
             reason[..cut].clone_into(&mut replies.late_reason);
-            if replies.late.iter().all(|(there, _)| *there != sequence) {
+            if replies
+                .late
+                .iter()
+                .all(|(rejected, _)| *rejected != sequence)
+            {
                 if replies.late.len() < LATE_REJECTIONS_MAX {
                     replies.late.push((sequence, at));
                 } else {

@@ -411,7 +411,7 @@ impl InterfaceContext<'_> {
         let last_ms = self
             .interface
             .outage(stage)
-            .map_or(0, |there| there.pause_ms);
+            .map_or(0, |outage| outage.pause_ms);
         let pause_ms = self.pause_ms(stage, after_ms.max(last_ms.saturating_mul(2)));
         if let Some(state) = self.interface.rare.stages.get_mut(&stage) {
             state.generation += 1;

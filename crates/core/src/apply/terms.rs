@@ -60,8 +60,11 @@ impl InterfaceContext<'_> {
             return;
         }
         let mut terms = Vec::new();
-        let settlements = record.details.iter().flat_map(|it| &it.settlements);
-        let replies = settlements.filter_map(|it| match it.attempts {
+        let settlements = record
+            .details
+            .iter()
+            .flat_map(|details| &details.settlements);
+        let replies = settlements.filter_map(|settlement| match settlement.attempts {
             attempts if attempts.is_unacknowledged() => Some(IndexKey::UNACKNOWLEDGED),
             attempts => attempts.is_refused().then_some(IndexKey::REJECTED),
         });
@@ -77,7 +80,7 @@ impl InterfaceContext<'_> {
         let numbers = (0..)
             .map(destination_number)
             .zip(&self.interface.destinations);
-        let mut numbers = numbers.filter(|(_, there)| there.since < sequence);
+        let mut numbers = numbers.filter(|(_, destination)| destination.since < sequence);
         if record.unlisted == Unlisted::Unknown
             && numbers.any(|(number, _)| record.lacks_settlement(number))
         {
@@ -95,7 +98,11 @@ impl InterfaceContext<'_> {
         let destinations = &self.interface.destinations;
         let numbers = || (0..destinations.len()).map(destination_number);
         // A message that was released before a destination got its number names the destinations by their old numbers.
-        if sequence.0 % INDEX_BLOCK == 1 && destinations.iter().all(|it| it.since < sequence) {
+        if sequence.0 % INDEX_BLOCK == 1
+            && destinations
+                .iter()
+                .all(|destination| destination.since < sequence)
+        {
             block.none_delivered = numbers().collect();
             block.none_meant_for = block.none_delivered;
         }

@@ -28,7 +28,7 @@ impl State {
             let kept_hours = self
                 .interfaces
                 .values()
-                .map(|there| there.config.keep_record_hours);
+                .map(|interface| interface.config.keep_record_hours);
             let kept_hours = kept_hours.max().unwrap_or(RECORD_HOURS_DEFAULT);
             let over = self.watch_hours.over_through(kept_hours.into(), now, at);
             let began = self.watch_hours.began(over);

@@ -51,7 +51,7 @@ impl RepairMessages {
     /// Its name in the audit trail and in metrics.
     #[must_use]
     pub fn action(&self) -> &'static str {
-        match self.copies().find_map(|it| it.edit.as_ref()) {
+        match self.copies().find_map(|copy| copy.edit.as_ref()) {
             Some(edit) if edit.is_original => "reprocess",
             Some(_) => "edit",
             None if self.redrives().next().is_some() => "redrive",

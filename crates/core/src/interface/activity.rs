@@ -48,7 +48,7 @@ impl Interface {
         let order = &self.time_order;
         let has_dead_letter = || {
             let first = self.dead_letters.iter().next();
-            first.is_some_and(|it| it.sequence < order.fell_at)
+            first.is_some_and(|dead_letter| dead_letter.sequence < order.fell_at)
         };
         if order.fell_at > self.unkept_through() || has_dead_letter() {
             order.fallen_ms

@@ -101,7 +101,8 @@ impl Interface {
         let mut destinations = self.config.destinations.iter();
         command.discard
             && level >= FeatureLevel::V3
-            && destinations.any(|there| config.destination_number(&there.name).is_none())
+            && destinations
+                .any(|destination| config.destination_number(&destination.name).is_none())
             && self.has_stages(&config.stages)
     }
 
@@ -119,10 +120,10 @@ impl Interface {
     fn check_drained_for(&self, config: &InterfaceConfig, is_live: bool) -> Result<(), Refusal> {
         let before = &self.config.destinations;
         let first = config.destinations.iter().take(before.len());
-        let first = first.map(|there| &there.name);
+        let first = first.map(|destination| &destination.name);
         if !is_live && !self.has_stages(&config.stages) {
             self.check_drained("changing stages")
-        } else if !first.eq(before.iter().map(|there| &there.name)) {
+        } else if !first.eq(before.iter().map(|destination| &destination.name)) {
             self.check_drained("removing or reordering destinations")
         } else {
             Ok(())
@@ -147,10 +148,10 @@ impl Interface {
     fn check_drained_but_for_removed(&self, config: &InterfaceConfig) -> Result<(), Refusal> {
         let mut slowest = self.watermark;
         let mut dead_letters = self.dead_letters.len() as u64;
-        for (number, there) in self.destinations.iter().enumerate() {
+        for (number, destination) in self.destinations.iter().enumerate() {
             let number = destination_number(number);
             match config.destination_number(self.destination_name(number)) {
-                Some(_) => slowest = slowest.min(there.reported_through()),
+                Some(_) => slowest = slowest.min(destination.reported_through()),
                 None => dead_letters -= self.dead_letters.of_destination(number),
             }
         }

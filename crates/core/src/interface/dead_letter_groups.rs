@@ -116,10 +116,10 @@ impl DeadLetterPlace {
     #[must_use]
     pub fn name(self, config: &InterfaceConfig) -> &str {
         let name = match self {
-            Self::Stage(number) => config.stage(number).map(|it| &it.name),
+            Self::Stage(number) => config.stage(number).map(|stage| &stage.name),
             Self::Destination(number) => {
                 let destination = config.destinations.get(usize::from(number.0));
-                destination.map(|it| &it.name)
+                destination.map(|destination| &destination.name)
             }
         };
         name.map_or("", String::as_str)

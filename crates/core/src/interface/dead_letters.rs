@@ -252,7 +252,9 @@ impl DeadLetters {
         let replaced = self.remove(at, lists);
         let summary = DeadLetterSummary::of(at, dead_letter);
         let details = dead_letter.details.as_deref();
-        if details.is_some_and(|it| it.stage_list > 0 || it.only_for != DestinationSet::NONE) {
+        if details.is_some_and(|details| {
+            details.stage_list > 0 || details.only_for != DestinationSet::NONE
+        }) {
             let version = lists.version_of(dead_letter.body, details);
             self.restarted
                 .insert(at, (version, Some(dead_letter.stage)));

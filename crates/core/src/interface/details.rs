@@ -71,7 +71,7 @@ impl Details {
         chosen: DestinationSet,
         has_passed_stages: bool,
     ) -> DestinationSet {
-        match details.map(|it| it.only_for) {
+        match details.map(|details| details.only_for) {
             _ if has_passed_stages => chosen,
             None | Some(DestinationSet::NONE) => DestinationSet::ALL,
             Some(named) => named,

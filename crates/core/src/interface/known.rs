@@ -132,7 +132,7 @@ impl Interface {
         let remembered = self
             .remembered
             .iter()
-            .map(|(at, there)| (at, there.message_id));
+            .map(|(at, finished)| (at, finished.message_id));
         let slots = self.slots().map(|(at, slot)| (at, slot.message_id));
         for (sequence, message_id) in remembered.chain(slots) {
             ids.insert(message_id, place_of(sequence), |place| messages.id(place));
@@ -270,8 +270,8 @@ impl Interface {
         digest: Digest,
         (session, derived): (Option<ProducerSession>, bool),
     ) -> Finished {
-        let of = |there: &&Session| Some(there.id) == session && there.since <= sequence;
-        let number = self.sessions.iter().find(of).map(|there| there.number);
+        let of = |known: &&Session| Some(known.id) == session && known.since <= sequence;
+        let number = self.sessions.iter().find(of).map(|session| session.number);
         Finished {
             message_id,
             digest,
@@ -285,7 +285,9 @@ impl Interface {
 
     /// Most finished messages that it may remember, if no interface may remember more than `share`.
     pub(crate) fn kept_max(&self, share: u64, now: ClusterTime) -> usize {
-        let restored = self.awaits_resends(now).map_or(0, |it| it.known_messages);
+        let restored = self
+            .awaits_resends(now)
+            .map_or(0, |restored| restored.known_messages);
         let kept_max = u64::from(self.config.dedup_messages)
             .min(share)
             .max(restored);
@@ -370,7 +372,10 @@ impl Messages<'_> {
         let back = usize::try_from(self.last.0 - sequence.0).ok()?;
         match self.slots.len().checked_sub(back + 1) {
             Some(at) => self.slots.get(at).map(|slot| slot.message_id),
-            None => self.remembered.get(sequence).map(|there| there.message_id),
+            None => self
+                .remembered
+                .get(sequence)
+                .map(|finished| finished.message_id),
         }
     }
 }

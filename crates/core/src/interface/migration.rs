@@ -57,7 +57,10 @@ impl Interface {
         if self.has_had_messages() {
             return Err(Refusal::FirstSequenceUsed { given, first });
         }
-        let mut epochs = self.destinations.iter().map(|there| there.epoch);
+        let mut epochs = self
+            .destinations
+            .iter()
+            .map(|destination| destination.epoch);
         let had_consumer = epochs.any(|epoch| epoch > self.incarnation.first_epoch());
         if given < first && (had_consumer || !self.branches().is_empty()) {
             Err(Refusal::FirstSequenceLowered { given, first })

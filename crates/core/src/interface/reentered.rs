@@ -196,10 +196,13 @@ impl Interface {
     /// The last sequence that may be sent to a destination: the watermark, unless its messages are screened for keys.
     #[must_use]
     pub fn sendable_through(&self, number: DestinationNumber) -> Sequence {
-        if let Some(there) = self.destination(number)
+        if let Some(destination) = self.destination(number)
             && self.screens(number)
         {
-            there.extension.screened_through.max(there.checkpoint)
+            destination
+                .extension
+                .screened_through
+                .max(destination.checkpoint)
         } else {
             self.watermark
         }

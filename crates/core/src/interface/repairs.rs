@@ -148,7 +148,7 @@ impl Repairs {
     /// The repair with an id, if it has ended.
     #[must_use]
     pub fn finished(&self, id: &str) -> Option<&RepairProgress> {
-        self.finished.iter().find(|it| it.id == id)
+        self.finished.iter().find(|repair| repair.id == id)
     }
 }
 
@@ -268,7 +268,7 @@ impl Interface {
         let head = destination.checkpoint.next();
         let slot = self
             .slot(at.sequence)
-            .filter(|it| it.is_message_for(number))?;
+            .filter(|slot| slot.is_message_for(number))?;
         let edited = if at.sequence == head {
             destination.edited
         } else {
@@ -276,7 +276,7 @@ impl Interface {
         };
         (head..=self.watermark).contains(&at.sequence).then(|| {
             copy(
-                edited.map_or(slot.body, |it| it.body),
+                edited.map_or(slot.body, |edited| edited.body),
                 WaitingPlace::Released,
             )
         })

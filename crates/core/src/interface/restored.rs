@@ -120,13 +120,15 @@ impl Interface {
     /// Where each of its earlier incarnations ended, oldest first.
     #[must_use]
     pub fn branches(&self) -> &[Branch] {
-        self.restored.as_ref().map_or(&[], |it| &it.branches)
+        self.restored
+            .as_ref()
+            .map_or(&[], |restored| &restored.branches)
     }
 
     /// True if an earlier incarnation is known to have had several histories.
     pub(crate) fn has_forked(&self, incarnation: Incarnation) -> bool {
         let restored = self.restored.as_deref();
-        restored.is_some_and(|it| it.forked.contains(&incarnation))
+        restored.is_some_and(|restored| restored.forked.contains(&incarnation))
     }
 
     /// True while a destination is held by the restore of a forked incarnation, or by a position of one.
@@ -137,23 +139,25 @@ impl Interface {
         } else {
             None
         };
-        ended.is_some_and(|it| self.has_forked(it.incarnation))
+        ended.is_some_and(|branch| self.has_forked(branch.incarnation))
             || destination
                 .ahead()
-                .is_some_and(|it| self.has_forked(it.incarnation))
+                .is_some_and(|ahead| self.has_forked(ahead.incarnation))
     }
 
     /// True from a restore until an operator lets it accept new messages and orders.
     #[must_use]
     pub fn is_ingest_held(&self) -> bool {
         let restored = self.restored.as_deref();
-        restored.is_some_and(|it| it.ingest_clock.is_stopped())
+        restored.is_some_and(|restored| restored.ingest_clock.is_stopped())
     }
 
     /// True from a restore until an operator lets its stages and deliveries go on.
     #[must_use]
     pub fn is_delivery_held(&self) -> bool {
-        self.restored.as_deref().is_some_and(|it| it.delivery_held)
+        self.restored
+            .as_deref()
+            .is_some_and(|restored| restored.delivery_held)
     }
 
     /// True while its ingest or its delivery is held.
@@ -180,7 +184,7 @@ impl Interface {
     #[must_use]
     pub fn order_time(&self, now: ClusterTime) -> ClusterTime {
         let restored = self.restored.as_deref();
-        restored.map_or(now, |it| ClusterTime(it.ingest_clock.at(now.0)))
+        restored.map_or(now, |restored| ClusterTime(restored.ingest_clock.at(now.0)))
     }
 
     /// The incarnation in which a body was accepted, or made by an edit. Idempotency keys are derived from it, so a
@@ -209,7 +213,10 @@ impl Interface {
                 }
             }?;
             let variant = self.variants.get(sequence);
-            Some((sequence, variant.map_or(message_id, |it| it.sent_as)))
+            Some((
+                sequence,
+                variant.map_or(message_id, |variant| variant.sent_as),
+            ))
         };
         let known = (self.known_from().0..=self.last_sequence.0).rev();
         let known = known.take(STEPS_PER_ENTRY as usize);
@@ -221,13 +228,16 @@ impl Interface {
         let mut branches = self.branches().iter();
         let branch = branches.rfind(|branch| branch.incarnation.first_epoch() <= epoch);
         epoch < self.incarnation.first_epoch()
-            && branch
-                .is_some_and(|it| sequence > it.last_sequence || self.has_forked(it.incarnation))
+            && branch.is_some_and(|branch| {
+                sequence > branch.last_sequence || self.has_forked(branch.incarnation)
+            })
     }
 
     /// The restore after which senders may still resend.
     pub(crate) fn awaits_resends(&self, now: ClusterTime) -> Option<&Restored> {
-        self.restored.as_deref().filter(|it| now < it.resends_until)
+        self.restored
+            .as_deref()
+            .filter(|restored| now < restored.resends_until)
     }
 
     /// The time by which deduplication measures ages. While senders may resend, nothing is old.

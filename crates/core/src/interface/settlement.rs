@@ -156,7 +156,9 @@ impl DestinationReplies {
     /// Number of unmatched rejections that no operator has dealt with.
     #[must_use]
     pub fn unmatched_rejections(&self) -> u64 {
-        self.unmatched.as_ref().map_or(0, |it| it.count)
+        self.unmatched
+            .as_ref()
+            .map_or(0, |unmatched| unmatched.count)
     }
 
     /// Number of late rejections that no operator has dealt with.
@@ -171,12 +173,16 @@ impl Destination {
     #[must_use]
     pub fn head_attempts(&self) -> Attempts {
         self.extension.replies.head.unwrap_or_else(|| {
-            let reply = self.tries.iter().rev().find_map(|it| match it.kind {
-                TryKind::Retry => Some(ReplyKind::Error),
-                TryKind::Rejected => Some(ReplyKind::Rejected),
-                TryKind::Sent | TryKind::Lost => Some(ReplyKind::None),
-                TryKind::Unavailable => None,
-            });
+            let reply = self
+                .tries
+                .iter()
+                .rev()
+                .find_map(|attempt| match attempt.kind {
+                    TryKind::Retry => Some(ReplyKind::Error),
+                    TryKind::Rejected => Some(ReplyKind::Rejected),
+                    TryKind::Sent | TryKind::Lost => Some(ReplyKind::None),
+                    TryKind::Unavailable => None,
+                });
             Attempts {
                 sent: self.attempts.saturating_add(self.repeats),
                 reply: reply.unwrap_or_default(),
@@ -190,7 +196,7 @@ impl Details {
     #[must_use]
     pub fn settlement(&self, destination: DestinationNumber) -> Option<Settlement> {
         let mut all = self.settlements.iter().copied();
-        all.find(|it| it.destination == destination)
+        all.find(|settlement| settlement.destination == destination)
     }
 }
 

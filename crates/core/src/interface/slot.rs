@@ -243,7 +243,7 @@ impl Slot {
 
     /// The only destinations that its stages may choose, if an operator has named them.
     pub(crate) fn only_for(&self) -> Option<DestinationSet> {
-        Some(self.details.as_deref()?.only_for).filter(|it| *it != DestinationSet::NONE)
+        Some(self.details.as_deref()?.only_for).filter(|named| *named != DestinationSet::NONE)
     }
 
     /// The time by which it is listed, if it has `sequence`. A copy from below feature level 5 has none.

@@ -116,7 +116,7 @@ impl StageLists {
 
 /// The part of a list that begins with `stage`.
 fn starting_at(list: &[StageNumber], stage: StageNumber) -> &[StageNumber] {
-    &list[list.iter().take_while(|it| **it != stage).count()..]
+    &list[list.iter().take_while(|number| **number != stage).count()..]
 }
 
 impl Interface {
@@ -237,7 +237,7 @@ impl Interface {
         for stage in stages {
             let known = numbered
                 .iter()
-                .position(|it| it.is_some_and(|it| it.name == stage.name));
+                .position(|known| known.is_some_and(|known| known.name == stage.name));
             let number = known.or_else(|| {
                 (0..STAGE_NUMBERS_MAX).find(|at| *at != end && numbered[*at].is_none())
             })?;
@@ -247,7 +247,7 @@ impl Interface {
         let last = numbered.iter().rposition(Option::is_some).unwrap_or(0);
         let numbered = numbered[..=last.max(end)]
             .iter()
-            .map(|it| it.cloned().unwrap_or_else(|| StageConfig::named("")));
+            .map(|stage| stage.cloned().unwrap_or_else(|| StageConfig::named("")));
         Some((numbered.collect(), numbers))
     }
 
@@ -292,13 +292,19 @@ impl Interface {
                 .filter(|(from, _)| leads_there(list, *from));
             found.dead_letters += counts.map(|(_, count)| count).sum::<u64>();
         }
-        let first = self.dead_letters.iter().take(EXAMINED_MAX).filter(|it| {
-            let (version, from) = self.dead_letters.progress_of(it, &self.stage_lists);
-            lists().any(|list| Some(list.version) == version && leads_there(list, from))
-        });
+        let first = self
+            .dead_letters
+            .iter()
+            .take(EXAMINED_MAX)
+            .filter(|dead_letter| {
+                let (version, from) = self
+                    .dead_letters
+                    .progress_of(dead_letter, &self.stage_lists);
+                lists().any(|list| Some(list.version) == version && leads_there(list, from))
+            });
         found.first_dead_letters = first
             .take(NAMED_MAX.min(found.dead_letters as usize))
-            .map(|it| it.sequence)
+            .map(|dead_letter| dead_letter.sequence)
             .collect();
 
         let mut add = |first: Sequence, last: Sequence| {

@@ -100,14 +100,14 @@ impl Interface {
             .destinations
             .iter()
             .enumerate()
-            .filter_map(|(number, there)| {
+            .filter_map(|(number, destination)| {
                 let number = destination_number(number);
-                let refused = there.refused?;
+                let refused = destination.refused?;
                 let holds = |config| {
                     let until_ms = self.held_until_ms_under(config, number, refused);
                     until_ms.is_none_or(|until_ms| time_ms < until_ms)
                 };
-                (holds(&self.config) && !holds(config)).then(|| there.checkpoint.next())
+                (holds(&self.config) && !holds(config)).then(|| destination.checkpoint.next())
             });
         let head = if holds(config).is_none() {
             holds(&self.config)
@@ -175,7 +175,7 @@ impl Interface {
         let limit = config.map_or(0, |config| config.halt_after_failures);
         let failures = self
             .destination(number)
-            .map_or(0, |there| there.extension.failures_in_a_row);
+            .map_or(0, |destination| destination.extension.failures_in_a_row);
         limit > 0 && failures >= limit - 1
     }
 

@@ -114,8 +114,10 @@ pub async fn play(
         );
         let (fed, faults, revocation, ()) = tokio::try_join!(feed, faults, revocation, decisions)?;
         let interfaces = settle(&viewer).await?;
-        let destinations = interfaces.iter().flat_map(|there| &there.destinations);
-        let outcomes = destinations.map(|there| there.delivered + there.skipped);
+        let destinations = interfaces
+            .iter()
+            .flat_map(|interface| &interface.destinations);
+        let outcomes = destinations.map(|destination| destination.delivered + destination.skipped);
         let outcomes = outcomes.sum();
         // The follower lives as long as this future.
         let _ = events.send(Event::End { outcomes });

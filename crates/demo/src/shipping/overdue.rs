@@ -54,7 +54,7 @@ impl<'a> Staff<'a> {
                 continue;
             };
             let idle = page.dead_letters.into_iter();
-            for dead_letter in idle.filter(|it| it.redriven_as == 0) {
+            for dead_letter in idle.filter(|dead_letter| dead_letter.redriven_as == 0) {
                 if let Err(error) = self.look_after(dead_letter).await {
                     tracing::info!(%error, "a dead letter could not be redriven; retrying at the next poll");
                 }

@@ -121,7 +121,7 @@ impl Findings {
                 .shipments(order.id)
                 .map(|shipment| shipment.number)
                 .collect(),
-            overdue: dead_letters.any(|it| it.origin == order.sequence),
+            overdue: dead_letters.any(|dead_letter| dead_letter.origin == order.sequence),
             mails: mails.map(|(place, _)| place).collect(),
             notice: order.notice,
         }
@@ -179,8 +179,12 @@ impl Report {
         }
         let others = dead_letters
             .iter()
-            .filter(|it| it.cause() != DeadLetterCause::Deadline);
-        problems.extend(others.map(|it| format!("order #{}: {}", it.origin, it.reason)));
+            .filter(|dead_letter| dead_letter.cause() != DeadLetterCause::Deadline);
+        problems.extend(
+            others.map(|dead_letter| {
+                format!("order #{}: {}", dead_letter.origin, dead_letter.reason)
+            }),
+        );
         rows.sort_unstable_by_key(|row| row.order);
         Self {
             clean: problems.is_empty(),

@@ -104,13 +104,13 @@ async fn show(
         with_payloads: true,
         after: 0,
     };
-    let there = shop.orders.items(request).await?;
+    let stored = shop.orders.items(request).await?;
     let mut basket = Basket {
-        sequence: there.state.unwrap_or_default().sequence,
+        sequence: stored.state.unwrap_or_default().sequence,
         customer: None,
         items: Vec::new(),
     };
-    for item in there.items {
+    for item in stored.items {
         if item.key == CUSTOMER {
             let customer: Customer = serde_json::from_slice(&item.payload)?;
             // The browser that began the order may have gone before this program had the cluster's answer.

@@ -59,7 +59,7 @@ impl GatewayConfig {
                     send.webhook.is_none() && reaches(&send.address, listen.address)
                 });
                 let all = (0..).zip(&self.send);
-                all.filter(|(_, to)| listen.is_some_and(|it| takes_all_of(to, it)))
+                all.filter(|(_, to)| listen.is_some_and(|listener| takes_all_of(to, listener)))
                     .map(|(at, _)| at)
                     .collect::<Vec<_>>()
             })
@@ -97,8 +97,11 @@ impl GatewayConfig {
             to.prefix()
                 .map_or(to.interface == *name, |prefix| name.starts_with(prefix))
         };
-        let is_used =
-            self.listen.iter().any(|it| it.interface == *name) || self.send.iter().any(is_sent);
+        let is_used = self
+            .listen
+            .iter()
+            .any(|listener| listener.interface == *name)
+            || self.send.iter().any(is_sent);
         if is_used {
             let allowed = "the name of an interface that no [[listen]] and no [[send]] uses";
             problems.push(Problem::new(key, format!("{name:?}"), allowed));

@@ -134,7 +134,11 @@ fn read_send(i: usize, mut table: Table<'_>) -> SendConfig {
         None => tls.map(security::read_send),
     };
     table.finish();
-    let address = send.webhook.as_ref().map(|it| it.url.address()).or(address);
+    let address = send
+        .webhook
+        .as_ref()
+        .map(|webhook| webhook.url.address())
+        .or(address);
     SendConfig {
         interface: interface.unwrap_or_else(|| format!("-{i}")),
         address: address.unwrap_or_else(|| "127.0.0.1:1".to_owned()),

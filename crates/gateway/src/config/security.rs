@@ -112,8 +112,10 @@ impl GatewayConfig {
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         // The HTTP pages contain no messages.
-        let is_exposed = |it: &Endpoint| {
-            it.key != "http" && it.tls != Mode::Required && !is_loopback(&it.address)
+        let is_exposed = |endpoint: &Endpoint| {
+            endpoint.key != "http"
+                && endpoint.tls != Mode::Required
+                && !is_loopback(&endpoint.address)
         };
         let warning = |Endpoint { key, address, .. }| {
             format!(
@@ -128,7 +130,10 @@ impl GatewayConfig {
 
     /// The TLS files of the connections to the cluster, if those use TLS.
     pub(crate) fn cluster_tls(&self) -> Option<Settings> {
-        let credentials = self.credentials.as_ref().filter(|it| it.ca.is_some())?;
+        let credentials = self
+            .credentials
+            .as_ref()
+            .filter(|credentials| credentials.ca.is_some())?;
         Some(Settings {
             ca: credentials.ca.clone(),
             certificate: credentials.certificate.clone(),

@@ -15,7 +15,7 @@ pub(crate) fn connections_per_prefix(
     reserved += config
         .stage
         .iter()
-        .map(|it| it.webhook.concurrency as usize)
+        .map(|stage| stage.webhook.concurrency as usize)
         .sum::<usize>();
     let mut prefixes = 0;
     let mut pooled = 0;

@@ -259,7 +259,10 @@ impl Slot<'_> {
             reason = give_up => Err(reason.to_owned()),
             result = self.exchange(post, may_begin) => result,
         };
-        let status = result.as_ref().ok().map(|it| it.status.as_str());
+        let status = result
+            .as_ref()
+            .ok()
+            .map(|response| response.status.as_str());
         (endpoint.metrics).webhook_request(&endpoint.files.table, status, begin.elapsed());
         result.map_err(|reason| Failure {
             reason: with_address(endpoint.address(), &reason),

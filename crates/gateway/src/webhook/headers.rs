@@ -55,8 +55,9 @@ pub(super) fn of_message(key: &[u8], headers: &[Header]) -> HeaderMap {
         let pairs: Vec<_> = headers.iter().map(encode).collect();
         set(&mut map, HEADERS, pairs.join("&"));
     }
-    let is_type =
-        |it: &&Header| it.name.eq_ignore_ascii_case("content-type") && !it.value.is_empty();
+    let is_type = |header: &&Header| {
+        header.name.eq_ignore_ascii_case("content-type") && !header.value.is_empty()
+    };
     let content_type = headers.iter().find(is_type);
     if let Some(Ok(value)) = content_type.map(|header| header.value.parse()) {
         map.insert(CONTENT_TYPE, value);
@@ -72,7 +73,7 @@ pub(super) fn retry_after(map: &HeaderMap, now: SystemTime) -> Option<Duration> 
         return Some(Duration::from_secs(text.parse().unwrap_or(u64::MAX)));
     }
     let date = httpdate::parse_http_date(text).ok()?;
-    let sent = map.get("date").and_then(|it| it.to_str().ok());
+    let sent = map.get("date").and_then(|value| value.to_str().ok());
     let sent = sent.and_then(|text| httpdate::parse_http_date(text).ok());
     Some(date.duration_since(sent.unwrap_or(now)).unwrap_or_default())
 }

@@ -276,7 +276,7 @@ fn check_whole(response: &Response, is_strict: bool) -> Result<(), String> {
 fn outcome_of(response: Response, reason: String, defer_min: Duration) -> Result<Outcome, String> {
     let map = &response.headers;
     check_headers(map)?;
-    match map.get("ordo-outcome").map(|it| it.as_bytes()) {
+    match map.get("ordo-outcome").map(|value| value.as_bytes()) {
         None | Some(b"complete") => completion_of(response),
         Some(b"filter") => Ok(Outcome::filter(reason)),
         Some(b"reject") => Ok(Outcome::reject(reason)),
@@ -293,19 +293,25 @@ fn outcome_of(response: Response, reason: String, defer_min: Duration) -> Result
 /// Fails where the outcome could be another than the endpoint meant.
 fn check_headers(map: &HeaderMap) -> Result<(), String> {
     for name in SINGLE {
-        if map.get_all(name).iter().any(|it| Some(it) != map.get(name)) {
+        if map
+            .get_all(name)
+            .iter()
+            .any(|value| Some(value) != map.get(name))
+        {
             return Err(format!("{name} is given twice, with different values"));
         }
     }
     let mut names = map.keys().map(|name| name.as_str());
-    if names.any(|it| it.starts_with("ordo-") && !SINGLE.contains(&it) && !OTHERS.contains(&it)) {
+    if names
+        .any(|name| name.starts_with("ordo-") && !SINGLE.contains(&name) && !OTHERS.contains(&name))
+    {
         return Err("it has an unknown header that begins with ordo-; allowed: ordo-outcome, ordo-headers, ordo-key, \
                     ordo-destinations, ordo-state, ordo-reason".to_owned());
     }
     let mut trailers = map
         .get_all(TRAILER)
         .iter()
-        .filter_map(|it| it.to_str().ok());
+        .filter_map(|value| value.to_str().ok());
     if trailers.any(|list| list.to_ascii_lowercase().contains("ordo-")) {
         Err("trailers are not read; send them as headers".to_owned())
     } else {

@@ -102,9 +102,9 @@ impl ReceivedAck {
         let err = message.named("ERR").min_by_key(severity_rank);
         let refusal = order_refusal(&message);
         let refuses_order = refusal.is_some();
-        let is_plain = |it: Segment<'_>| {
+        let is_plain = |segment: Segment<'_>| {
             matches!(
-                it.name().trim_ascii(),
+                segment.name().trim_ascii(),
                 b"MSH" | b"SFT" | b"UAC" | b"MSA" | b""
             )
         };
@@ -113,7 +113,11 @@ impl ReceivedAck {
             (!message.segments().all(is_plain)).then(|| "with further segments".to_owned())
         });
         let mut hasher = DefaultHasher::new();
-        for field in message.segments().skip(1).flat_map(|it| it.fields()) {
+        for field in message
+            .segments()
+            .skip(1)
+            .flat_map(|segment| segment.fields())
+        {
             field.raw().hash(&mut hasher);
         }
         // ERR-8 user message, ERR-7 diagnostics, ERR-3.2 (from 2.5 on) and ERR-1.5 (before): the first one that is not

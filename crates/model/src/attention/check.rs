@@ -80,7 +80,7 @@ impl From<&Attention> for Check {
             ]);
         }
         let tolerance = attention.cluster.tolerance;
-        data.extend(tolerance.map(|it| ("tolerated_failures", it.failures as u64)));
+        data.extend(tolerance.map(|tolerance| ("tolerated_failures", tolerance.failures as u64)));
         let mut check = Self::new(state, &text);
         check.line += " |";
         for (label, value) in data {

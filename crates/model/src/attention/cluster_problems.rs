@@ -150,12 +150,12 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
             continue;
         }
         // A leader that cannot commit leaves clients waiting too, and their network is not the cause.
-        let has_no_quorum = problems.iter().any(|it| it.kind == "no_quorum");
+        let has_no_quorum = problems.iter().any(|problem| problem.kind == "no_quorum");
         let cannot_commit = || {
             status
                 .typed_problems
                 .iter()
-                .any(|it| it.kind() == Kind::CommitsStalled)
+                .any(|problem| problem.kind() == Kind::CommitsStalled)
         };
         if kind == Kind::ClientsCutOff && (has_no_quorum || cannot_commit()) {
             continue;
@@ -218,7 +218,7 @@ const fn advice(kind: Kind) -> &'static str {
 /// since a monitoring plugin shows only one sentence.
 fn name_the_stall(status: &Status, problems: &mut [Problem]) {
     for kind in ["storage_stalled", "commits_stalled"] {
-        let Some(place) = problems.iter().position(|it| it.kind == kind) else {
+        let Some(place) = problems.iter().position(|problem| problem.kind == kind) else {
             continue;
         };
         let stall = &mut problems[place];
@@ -232,8 +232,13 @@ fn name_the_stall(status: &Status, problems: &mut [Problem]) {
 
 /// The members that other nodes reach, and this machine does not.
 fn unreachable_from_here(status: &Status) -> Option<Problem> {
-    let hidden = status.nodes.iter().filter(|it| it.reached_by_other_nodes);
-    let hidden: Vec<_> = hidden.filter(|it| it.node_id != status.leader_id).collect();
+    let hidden = status
+        .nodes
+        .iter()
+        .filter(|node| node.reached_by_other_nodes);
+    let hidden: Vec<_> = hidden
+        .filter(|node| node.node_id != status.leader_id)
+        .collect();
     let (kind, severity, what) = match (status.unreachable_leader_id, &hidden[..]) {
         (Some(id), _) => (
             "leader_unreachable",
@@ -276,9 +281,9 @@ fn is_split(status: &Status) -> bool {
 fn transfers(status: &Status) -> impl Iterator<Item = Remedy> {
     let is_reached = |node: &&Member| {
         let reported = status.typed_problems.iter();
-        let mut cut_off = reported.filter(|it| it.kind() == Kind::ClientsCutOff);
+        let mut cut_off = reported.filter(|problem| problem.kind() == Kind::ClientsCutOff);
         let own = node.own.as_ref();
-        own.is_some_and(|own| cut_off.all(|it| own.cut_off_clients.contains(&it.text)))
+        own.is_some_and(|own| cut_off.all(|problem| own.cut_off_clients.contains(&problem.text)))
     };
     let healthy = status.nodes.iter().filter(|node| {
         if is_split(status) {
@@ -298,14 +303,14 @@ fn transfers(status: &Status) -> impl Iterator<Item = Remedy> {
 
 /// The cluster would tolerate less than it is set up for even if all its voters were healthy.
 fn too_few_voters(status: &Status) -> Option<Problem> {
-    let it = status
+    let tolerance = status
         .tolerance
-        .filter(|it| it.voters < 2 * it.expected + 1)?;
+        .filter(|tolerance| tolerance.voters < 2 * tolerance.expected + 1)?;
     let sentence = format!(
         "the cluster has {} and {}, but is set up to tolerate {}",
-        counted(it.voters as u64, "voter"),
-        it.sentence(),
-        it.expected
+        counted(tolerance.voters as u64, "voter"),
+        tolerance.sentence(),
+        tolerance.expected
     );
     let mut problem = problem(
         "too_few_voters",
@@ -316,7 +321,7 @@ fn too_few_voters(status: &Status) -> Option<Problem> {
     problem.advice = "Add a node and promote it. If the cluster is meant to be smaller, remove the other nodes from \
                       [[peers]] in each configuration file."
         .to_owned();
-    for learner in status.nodes.iter().filter(|it| !it.is_voter()) {
+    for learner in status.nodes.iter().filter(|node| !node.is_voter()) {
         let id = learner.node_id;
         let purpose = format!("Make node {id} a voter");
         let command = format!("ordo cluster promote {id}");
@@ -352,9 +357,9 @@ fn commands(kind: Kind, status: &Status) -> Vec<Remedy> {
     }
     for node in &status.nodes {
         let id = node.node_id;
-        let lacks_disk = node.room.is_some_and(|it| {
-            it.disk_free_bytes
-                .is_some_and(|free| free < it.disk_free_bytes_min)
+        let lacks_disk = node.room.is_some_and(|room| {
+            room.disk_free_bytes
+                .is_some_and(|free| free < room.disk_free_bytes_min)
         });
         let is_damaged = node.cause == Some(Cause::Fault(Kind::StorageDamaged));
         let needs_copy = match kind {
@@ -402,7 +407,9 @@ fn nodes_down(status: &Status, down: &[&Member]) -> Option<Problem> {
         [only] => format!("node {} is unreachable", only.node_id),
         _ => format!("{} nodes are unreachable", down.len()),
     };
-    let is_at_risk = |it: Tolerance| it.failures == 0 && it.healthy_voters < it.voters;
+    let is_at_risk = |tolerance: Tolerance| {
+        tolerance.failures == 0 && tolerance.healthy_voters < tolerance.voters
+    };
     let risk = if status.tolerance.is_some_and(is_at_risk) {
         "; one more failure would stop the cluster"
     } else {
@@ -435,8 +442,8 @@ fn lagging(status: &Status) -> Option<Problem> {
     let behind = status
         .nodes
         .iter()
-        .filter(|it| it.cause == Some(Cause::Behind));
-    let details: Vec<_> = behind.filter_map(|it| it.unhealthy.clone()).collect();
+        .filter(|node| node.cause == Some(Cause::Behind));
+    let details: Vec<_> = behind.filter_map(|node| node.unhealthy.clone()).collect();
     (!details.is_empty()).then(|| Problem {
         details,
         advice: "If it does not catch up, check its log, disk, memory and network.".to_owned(),
@@ -488,7 +495,9 @@ fn notices(status: &Status) -> Vec<Problem> {
     let is_reported = |warning: &String| {
         let mut reported = status.typed_problems.iter();
         let key = warning.split(' ').next();
-        reported.any(|it| it.kind() == Kind::SettingsDiffer && it.text.split(' ').next() == key)
+        reported.any(|problem| {
+            problem.kind() == Kind::SettingsDiffer && problem.text.split(' ').next() == key
+        })
     };
     let mut warnings = status.security.warnings.clone();
     warnings.retain(|warning| !is_reported(warning));

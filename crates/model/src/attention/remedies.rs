@@ -121,7 +121,9 @@ pub(super) fn of(problem: &proto::Problem, prefix: &str) -> Vec<Remedy> {
 /// Adds the command that ends the hold of a restore, if one problem has all held interfaces. With several, a prefix
 /// would also select those of the others.
 pub(super) fn add_release(problems: &mut [Problem], prefix: &str) {
-    let mut held = problems.iter_mut().filter(|it| it.kind == "restore_hold");
+    let mut held = problems
+        .iter_mut()
+        .filter(|problem| problem.kind == "restore_hold");
     if let (Some(only), None) = (held.next(), held.next())
         && only.interfaces > 1
     {

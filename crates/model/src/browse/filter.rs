@@ -114,10 +114,10 @@ fn condition(text: &str) -> Option<(String, bool, &str)> {
     let (field, value) = text.split_once(['=', '~'])?;
     let exact = text[field.len()..].starts_with('=');
     let (segment, numbers) = field.trim().split_once(['-', '.'])?;
-    let is_number = |it: &str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_digit());
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let is_field = segment.len() == 3
-        && segment.starts_with(|it: char| it.is_ascii_alphabetic())
-        && segment.bytes().all(|it| it.is_ascii_alphanumeric())
+        && segment.starts_with(|character: char| character.is_ascii_alphabetic())
+        && segment.bytes().all(|byte| byte.is_ascii_alphanumeric())
         && numbers.split('.').all(is_number);
     is_field.then(|| {
         (

@@ -67,7 +67,7 @@ impl Gap {
                 SearchGapKind::OriginalsNotKept => GapKind::OriginalsNotKept,
                 SearchGapKind::Unspecified => GapKind::Unknown,
             };
-            let Some(gap) = gaps.iter_mut().find(|it| it.kind == kind) else {
+            let Some(gap) = gaps.iter_mut().find(|gap| gap.kind == kind) else {
                 gaps.push(Self {
                     kind,
                     interfaces: wire.interfaces,

@@ -93,7 +93,7 @@ impl ListedMessage {
         let status = word(wire.status().as_str_name(), "MESSAGE_STATUS_");
         let copy_of = wire.redrive_of.max(wire.resend_of);
         // A resend has not arrived just because its original has.
-        let is_earlier = |it: &proto::MessageOutcome| it.sequence < wire.sequence;
+        let is_earlier = |outcome: &proto::MessageOutcome| outcome.sequence < wire.sequence;
         let (word, text) = if outcome.continued_as == 0 && wire.outcomes.iter().any(is_earlier) {
             (status.as_str(), "")
         } else {
@@ -102,15 +102,18 @@ impl ListedMessage {
         let results: Vec<_> = wire.results.iter().map(DeliveryResult::from).collect();
         let mut wanted = results
             .iter()
-            .filter(|it| destination.is_empty() || it.destination == destination);
-        let ((state, cause), text) = match wanted.find(|it| it.is_rejected_late()) {
+            .filter(|result| destination.is_empty() || result.destination == destination);
+        let ((state, cause), text) = match wanted.find(|result| result.is_rejected_late()) {
             Some(late) => {
                 let cause = format!("by {} after its delivery", late.destination);
                 (("rejected".to_owned(), cause), "")
             }
             None => (state(&wire, word), text),
         };
-        let names = wire.outcomes.iter().map(|it| it.destination.clone());
+        let names = wire
+            .outcomes
+            .iter()
+            .map(|outcome| outcome.destination.clone());
         let edited_for: Vec<_> = names.filter(|name| is_edited_for(&wire, name)).collect();
         let remarks = remarks(&wire, copy_of, &edited_for);
         let detail = if text.is_empty() { &cause } else { text };
@@ -177,7 +180,7 @@ fn state(message: &proto::Message, status: &str) -> (String, String) {
                 let result = message
                     .results
                     .iter()
-                    .find(|it| it.destination == event.place);
+                    .find(|result| result.destination == event.place);
                 let by = result
                     .and_then(decider)
                     .map(|by| format!(", decided by {by}"));
@@ -213,7 +216,7 @@ fn remarks(message: &proto::Message, copy_of: u64, edited_for: &[String]) -> Str
         text += &format!(" (edited for {name})");
     }
     // An edit of the payload leaves the headers, and so the columns, as they were.
-    let has_edit = (message.events.iter()).any(|it| it.kind() == MessageEventKind::Edited);
+    let has_edit = (message.events.iter()).any(|event| event.kind() == MessageEventKind::Edited);
     if edited_for.is_empty() && (message.edits > 0 && !message.is_reprocessed || has_edit) {
         text += " (edited)";
     }

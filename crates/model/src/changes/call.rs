@@ -22,12 +22,12 @@ pub(super) async fn change(
     let is_unknown = match &first {
         Ok(results) => results
             .iter()
-            .any(|it| it.as_ref().is_err_and(Refusal::is_transient)),
+            .any(|result| result.as_ref().is_err_and(Refusal::is_transient)),
         Err(error) => matches!(error, CallError::OutcomeUnknown(_)),
     };
     let updates: Option<Vec<_>> = changes
         .iter()
-        .map(|it| match &it.change {
+        .map(|change| match &change.change {
             Some(Change::Update(request)) => Some(request),
             _ => None,
         })
@@ -62,13 +62,13 @@ async fn accept_if_made(
 ) {
     if result
         .as_ref()
-        .is_err_and(|it| it.reason == Reason::ConfigVersion)
+        .is_err_and(|refusal| refusal.reason == Reason::ConfigVersion)
         && let Ok(now) = admin.get_interface(&update.name).await
         && now.config
             == update
                 .config
                 .clone()
-                .and_then(|it| settings::completed(it).ok())
+                .and_then(|config| settings::completed(config).ok())
     {
         *result = Ok(now.config_version);
     }

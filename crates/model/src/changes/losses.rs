@@ -30,7 +30,7 @@ pub fn losses(interface: &Interface, new: &InterfaceConfig, options: &Options) -
         });
     };
     if new.keep_payload_hours < old.keep_payload_hours {
-        let [from, to] = [old, new].map(|it| hours_text(it.keep_payload_hours));
+        let [from, to] = [old, new].map(|config| hours_text(config.keep_payload_hours));
         let which = match new.keep_payload_hours {
             0 => "all kept payloads".to_owned(),
             _ => format!("the payloads of messages delivered more than {to} ago"),
@@ -38,7 +38,12 @@ pub fn losses(interface: &Interface, new: &InterfaceConfig, options: &Options) -
         let text = format!("keep_payload {from} → {to} deletes {which}");
         add("keep_payload_hours", true, text);
     }
-    let [before, after] = [old, new].map(|it| it.destinations.iter().map(|there| &there.name));
+    let [before, after] = [old, new].map(|config| {
+        config
+            .destinations
+            .iter()
+            .map(|destination| &destination.name)
+    });
     let renumbers = !after.take(old.destinations.len()).eq(before);
     if options.is_below_level_3 && renumbers && old.keep_payload_hours > 0 {
         let text =
@@ -46,7 +51,7 @@ pub fn losses(interface: &Interface, new: &InterfaceConfig, options: &Options) -
         add("destinations", true, text.to_owned());
     }
     if new.keep_record_hours < old.keep_record_hours {
-        let [from, to] = [old, new].map(|it| hours_text(it.keep_record_hours));
+        let [from, to] = [old, new].map(|config| hours_text(config.keep_record_hours));
         let text = format!(
             "keep_records {from} → {to} deletes the history and outcome of messages finished more than {to} ago"
         );
@@ -97,8 +102,12 @@ pub fn losses(interface: &Interface, new: &InterfaceConfig, options: &Options) -
 pub(super) fn of_destinations(interface: &Interface, new: &InterfaceConfig) -> Option<Loss> {
     let old = interface.config.as_ref()?.destinations.iter();
     let removed: Vec<&str> = old
-        .map(|it| it.name.as_str())
-        .filter(|name| new.destinations.iter().all(|it| it.name != *name))
+        .map(|destination| destination.name.as_str())
+        .filter(|name| {
+            new.destinations
+                .iter()
+                .all(|destination| destination.name != *name)
+        })
         .collect();
     let is_lossy = !removed.is_empty() && undelivered(interface) + interface.dead_letters > 0;
     is_lossy.then(|| Loss {

@@ -125,18 +125,25 @@ impl Report {
     pub fn has_failure(&self, reason: Reason) -> bool {
         self.failures
             .iter()
-            .any(|it| it.reason == reason.as_str_name())
+            .any(|failure| failure.reason == reason.as_str_name())
     }
 
     /// True if a change was refused because the file omits a setting.
     pub fn has_omitted_setting(&self) -> bool {
-        self.failures.iter().any(|it| it.reason == OMITTED_SETTING)
+        self.failures
+            .iter()
+            .any(|failure| failure.reason == OMITTED_SETTING)
     }
 
     /// The warnings, for people. Their number does not grow with that of the interfaces.
     pub fn warning_lines(&self) -> Vec<String> {
-        let line =
-            |it: &ChangeWarning| format!("warning: {}: {}", some_names(&it.interfaces), it.text);
+        let line = |warning: &ChangeWarning| {
+            format!(
+                "warning: {}: {}",
+                some_names(&warning.interfaces),
+                warning.text
+            )
+        };
         let mut lines: Vec<String> = self.warnings.iter().take(GROUPS_SHOWN).map(line).collect();
         if self.warnings.len() > GROUPS_SHOWN {
             let more = self.warnings.len() - GROUPS_SHOWN;
@@ -160,7 +167,7 @@ impl Report {
                 lines.extend(group.changes.iter().map(|change| format!("    {change}")));
             }
             if let Some(first) = others.first() {
-                let count: usize = others.iter().map(|it| it.interfaces.len()).sum();
+                let count: usize = others.iter().map(|group| group.interfaces.len()).sum();
                 let (sign, verb) = first.action.words();
                 lines.push(format!(
                     "{sign} {verb} {count} more with other settings; `-o json` lists all"

@@ -26,9 +26,9 @@ pub(super) async fn await_news_of_absent(admin: &Admin, answers: &mut Answers, h
     let began = Instant::now();
     let mut waited_ms = 0;
     while waited_ms <= HEARD_MS_MAX {
-        let nodes = answers.values().flatten().flat_map(|it| &it.nodes);
-        let absent = nodes.filter(|it| !matches!(answers.get(&it.public_address), Some(Ok(_))));
-        let mut silences = absent.filter_map(|it| silent_ms(answers, it.node_id));
+        let nodes = answers.values().flatten().flat_map(|answer| &answer.nodes);
+        let absent = nodes.filter(|node| !matches!(answers.get(&node.public_address), Some(Ok(_))));
+        let mut silences = absent.filter_map(|node| silent_ms(answers, node.node_id));
         if !silences.any(|ms| (waited_ms..=HEARD_MS_MAX).contains(&ms)) {
             return;
         }

@@ -113,7 +113,7 @@ fn judge(status: &Status, answers: &Answers, node_id: u64, proof: Proof) -> CanS
     let own = voters::own_answers(&status.nodes, &typed, true);
     let answered = own
         .iter()
-        .filter_map(|(id, it)| Some((*id, *it.as_ref().ok()?)));
+        .filter_map(|(id, answer)| Some((*id, *answer.as_ref().ok()?)));
     let answered: BTreeMap<u64, &GetClusterStatusResponse> = answered.collect();
     let Some(leader) = answered.get(&status.leader_id).copied() else {
         let why =
@@ -121,26 +121,33 @@ fn judge(status: &Status, answers: &Answers, node_id: u64, proof: Proof) -> CanS
         return refuse(StopVerdict::NotNow, why);
     };
     if entry(leader, node_id).is_none() {
-        let why = format!("the cluster has {}", nodes(members().map(|it| it.node_id)));
+        let why = format!(
+            "the cluster has {}",
+            nodes(members().map(|member| member.node_id))
+        );
         return refuse(StopVerdict::NotMember, &why);
     }
     // Nodes of version 0.1 report no level, and have no roles.
-    let hides = |it: &&GetClusterStatusResponse| it.feature_level_max > 0 && it.security.is_none();
+    let hides = |answer: &&GetClusterStatusResponse| {
+        answer.feature_level_max > 0 && answer.security.is_none()
+    };
     if answered.values().any(hides) {
         let why = "this needs the role viewer on all interfaces";
         return refuse(StopVerdict::Hidden, why);
     }
     let assessed = assess(leader, &own, Some(Change::Stop(node_id)), Some(proof));
-    let votes = |id| entry(leader, id).is_some_and(|it| it.role() != NodeRole::Learner);
+    let votes = |id| entry(leader, id).is_some_and(|node| node.role() != NodeRole::Learner);
     let voters = assessed.voters;
     let quorum = assessed.quorum();
     let healthy = assessed.healthy;
-    let flaws = assessed.flaws.iter().filter(|it| votes(it.node_id));
-    let problems = flaws.map(|it| one_line(&it.text).into_owned()).collect();
+    let flaws = assessed.flaws.iter().filter(|flaw| votes(flaw.node_id));
+    let problems = flaws
+        .map(|flaw| one_line(&flaw.text).into_owned())
+        .collect();
     // A leader of an older version does not say so, but its followers may.
     let mut answers_of_healthy = healthy.iter().filter_map(|id| answered.get(id));
     let is_changing =
-        leader.membership_changing || answers_of_healthy.any(|it| it.membership_changing);
+        leader.membership_changing || answers_of_healthy.any(|answer| answer.membership_changing);
     let (verdict, why) = if is_changing {
         let why = "a change of the membership is in progress";
         (StopVerdict::NotNow, why.to_owned())
@@ -165,10 +172,10 @@ fn judge(status: &Status, answers: &Answers, node_id: u64, proof: Proof) -> CanS
         );
         (StopVerdict::Safe, why)
     };
-    let own = answered.get(&node_id).map(|it| &it.typed_problems);
-    let warnings = own.into_iter().flatten().filter(|it| {
+    let own = answered.get(&node_id).map(|answer| &answer.typed_problems);
+    let warnings = own.into_iter().flatten().filter(|problem| {
         matches!(
-            it.kind(),
+            problem.kind(),
             Kind::ConfigurationFile
                 | Kind::StorageDamaged
                 | Kind::Certificate
@@ -180,7 +187,9 @@ fn judge(status: &Status, answers: &Answers, node_id: u64, proof: Proof) -> CanS
         quorum,
         healthy_voters: healthy,
         problems,
-        warnings: warnings.map(|it| one_line(&it.text).into_owned()).collect(),
+        warnings: warnings
+            .map(|problem| one_line(&problem.text).into_owned())
+            .collect(),
         ..CanStop::new(node_id, verdict, &why)
     }
 }

@@ -88,8 +88,8 @@ async fn ask<F: Future<Output = Answer>>(
 }
 
 fn leader(answers: &Answers) -> Option<(&str, &GetClusterStatusResponse)> {
-    let answered =
-        (answers.iter()).filter_map(|(address, it)| Some((address.as_str(), it.as_ref().ok()?)));
+    let answered = (answers.iter())
+        .filter_map(|(address, answer)| Some((address.as_str(), answer.as_ref().ok()?)));
     answered
         .filter(|(_, answer)| answer.leader_confirmed)
         .max_by_key(|(_, answer)| (answer.incarnation, answer.term))
@@ -108,8 +108,8 @@ fn are_down(addresses: &BTreeSet<String>, answers: &Answers) -> bool {
 impl Status {
     /// Returns true if a node's disk or the leader's commits have stalled.
     pub fn has_stalled(&self) -> bool {
-        let mut kinds = self.typed_problems.iter().map(|it| it.kind());
-        kinds.any(|it| matches!(it, Kind::StorageStalled | Kind::CommitsStalled))
+        let mut kinds = self.typed_problems.iter().map(|problem| problem.kind());
+        kinds.any(|kind| matches!(kind, Kind::StorageStalled | Kind::CommitsStalled))
     }
 
     /// Returns true if a member knows that another cluster has superseded this one.

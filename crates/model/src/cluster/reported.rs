@@ -60,6 +60,8 @@ fn recognize(text: &str) -> ClusterProblem {
     let unreachable = unreachable.and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
     ClusterProblem {
         unreachable_node_id: unreachable.unwrap_or(0),
-        ..found.map_or(Kind::Unspecified, |it| it.0).problem(text)
+        ..found
+            .map_or(Kind::Unspecified, |found| found.0)
+            .problem(text)
     }
 }

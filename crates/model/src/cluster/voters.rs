@@ -36,8 +36,8 @@ pub(super) fn silent_ms(answers: &Answers, node_id: u64) -> Option<u64> {
     let entries = answers
         .values()
         .flatten()
-        .filter_map(|it| entry(it, node_id));
-    entries.filter_map(|it| it.silent_ms).min()
+        .filter_map(|answer| entry(answer, node_id));
+    entries.filter_map(|node| node.silent_ms).min()
 }
 
 /// The members' own answers. Unless all are `needed`, there is no entry for a node that only this machine cannot reach.
@@ -49,7 +49,7 @@ pub(super) fn own_answers<'a>(
     let own = members.iter().filter_map(|member| {
         let answer = answers
             .get(&member.public_address)
-            .and_then(|it| it.as_ref().ok());
+            .and_then(|answer| answer.as_ref().ok());
         let own = match (answer, &member.unreachable) {
             (Some(answer), _) if member.own.is_some() => Ok(answer),
             _ if member.reached_by_other_nodes && !are_needed => return None,
@@ -78,12 +78,15 @@ pub(super) fn examine(
         let unreported = match flaw.cause {
             Cause::Link => Some(Kind::PeerConnection),
             Cause::Fault(kind) => {
-                Some(kind).filter(|kind| problems.iter().all(|it| it.kind() != *kind))
+                Some(kind).filter(|kind| problems.iter().all(|problem| problem.kind() != *kind))
             }
             Cause::Absent | Cause::Behind => None,
         };
         problems.extend(unreported.map(|kind| kind.problem(&flaw.text)));
-        for member in members.iter_mut().filter(|it| it.node_id == flaw.node_id) {
+        for member in members
+            .iter_mut()
+            .filter(|member| member.node_id == flaw.node_id)
+        {
             member.unhealthy = Some(flaw.text.clone());
             member.cause = Some(flaw.cause);
         }
@@ -101,10 +104,10 @@ pub(super) fn unreachable_leader(answers: &Answers, members: &[Member]) -> Optio
     let leader_id = answers
         .values()
         .flatten()
-        .max_by_key(|it| it.term)?
+        .max_by_key(|answer| answer.term)?
         .leader_id;
     let mut members = members.iter();
     members
-        .any(|it| it.node_id == leader_id && it.reached_by_other_nodes)
+        .any(|member| member.node_id == leader_id && member.reached_by_other_nodes)
         .then_some(leader_id)
 }

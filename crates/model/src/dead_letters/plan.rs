@@ -115,7 +115,7 @@ impl Plan {
         let mut summary = selection.summarize(admin, usize::MAX).await?;
         let targets = summary.interfaces.iter_mut();
         let targets = targets
-            .map(|it| (it.interface.as_str(), &mut it.instance))
+            .map(|target| (target.interface.as_str(), &mut target.instance))
             .collect();
         instance::complete(admin, targets).await?;
         if summary.dead_letters == 0 {
@@ -132,10 +132,10 @@ impl Plan {
     pub fn id(&self) -> String {
         let action = self.action;
         let group = &self.selection.filter.group;
-        instance::plan_id(self.summary.interfaces.iter().map(|it| {
-            let bounds = (it.dead_letters, it.last_failed_at_ms);
+        instance::plan_id(self.summary.interfaces.iter().map(|target| {
+            let bounds = (target.dead_letters, target.last_failed_at_ms);
             (
-                it.instance.as_str(),
+                target.instance.as_str(),
                 instance::step((action, group, bounds)),
             )
         }))
@@ -199,7 +199,7 @@ impl Plan {
         let needed = outcome
             .interfaces
             .iter()
-            .map(|it| (it.interface.as_str(), &it.stages[..]))
+            .map(|result| (result.interface.as_str(), &result.stages[..]))
             .collect();
         outcome.warnings = stages::unserved_of_many(admin, needed)
             .await
@@ -295,7 +295,7 @@ impl Plan {
             dry_run,
         };
         let answer = admin.redrive_dead_letters(request).await?;
-        stages.retain(|it| !answer.stages.contains(it));
+        stages.retain(|stage| !answer.stages.contains(stage));
         stages.extend(answer.stages);
         for redrive in &answer.redrives {
             effect.count_redrive(redrive.in_place, redrive.overtaken_by_key);

@@ -108,7 +108,7 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) -> Vec<String> {
             sheet.comments.push(line);
         } else if let Some(mut named) = header.read_row(&row, line, reader) {
             named.row.is_apart = is_apart;
-            let first_look = sheet.named.first().map(|it| it.row.look);
+            let first_look = sheet.named.first().map(|named| named.row.look);
             is_apart &= first_look != Some(named.row.look);
             named.row.may_be_title = follows_gap || !titles.is_empty();
             sheet.named.push(named);
@@ -134,8 +134,8 @@ impl Sheet {
         titles: &[(usize, StringRecord)],
         reader: &mut Reader<'_>,
     ) -> Vec<usize> {
-        let usual = Usual::of(self.named.iter().map(|it| it.row));
-        let is_sorted = self.named.iter().map(|it| &it.name).is_sorted();
+        let usual = Usual::of(self.named.iter().map(|named| named.row));
+        let is_sorted = self.named.iter().map(|named| &named.name).is_sorted();
         let mut doubted = Vec::new();
         for Named {
             name,
@@ -224,7 +224,9 @@ pub(super) fn needs_apostrophe(heading: &str, text: &str) -> bool {
 }
 
 fn is_placeholder(text: &str) -> bool {
-    PLACEHOLDERS.iter().any(|it| it.eq_ignore_ascii_case(text))
+    PLACEHOLDERS
+        .iter()
+        .any(|placeholder| placeholder.eq_ignore_ascii_case(text))
 }
 
 /// The separator that a first line such as `sep=;` names.
@@ -324,7 +326,7 @@ impl Header {
         let mut columns = Vec::new();
         for heading in &headings {
             let column = Column::of(heading).and_then(|column| {
-                if columns.iter().any(|it| column.repeats(it)) {
+                if columns.iter().any(|earlier| column.repeats(earlier)) {
                     Err("an earlier column has the same meaning".to_owned())
                 } else {
                     Ok(column)
@@ -480,7 +482,7 @@ fn match_case(own: &mut [Entry], reader: &mut Reader<'_>) {
     let mut config = settings::defaults();
     for entry in own
         .iter()
-        .filter(|it| matches!(it.key.field(), Some("stages" | "destinations")))
+        .filter(|entry| matches!(entry.key.field(), Some("stages" | "destinations")))
     {
         // An error is reported when the interface is declared.
         let _ = entry.key.set(&mut config, &entry.text);
@@ -489,7 +491,7 @@ fn match_case(own: &mut [Entry], reader: &mut Reader<'_>) {
         let written = own[at].key.clone();
         own[at].key.match_case(&config);
         let entry = &own[at];
-        if entry.key != written && own.iter().filter(|it| it.key == entry.key).count() > 1 {
+        if entry.key != written && own.iter().filter(|other| other.key == entry.key).count() > 1 {
             reader.errors.add(
                 entry.line,
                 &entry.place,

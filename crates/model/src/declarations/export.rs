@@ -12,11 +12,11 @@ use crate::settings::{self, Part, literal, literals};
 /// Writes the settings that differ from their defaults. In TOML, interfaces with equal settings share a template.
 pub fn export(interfaces: &[Interface], format: Format) -> String {
     let default = settings::defaults();
-    let configs = interfaces.iter().map(|it| {
+    let configs = interfaces.iter().map(|interface| {
         (
-            it.name.as_str(),
-            it.config.as_ref().unwrap_or(&default),
-            Start::of(it),
+            interface.name.as_str(),
+            interface.config.as_ref().unwrap_or(&default),
+            Start::of(interface),
         )
     });
     let configs: Vec<_> = configs.collect();
@@ -66,7 +66,7 @@ fn to_csv(interfaces: &[(&str, &InterfaceConfig, Start)]) -> String {
             cell("name", name)
         }];
         cells.extend(keys.iter().map(|key| {
-            let found = row.iter().find(|(it, _)| it == key);
+            let found = row.iter().find(|(name, _)| name == key);
             found.map_or_else(String::new, |(_, text)| cell(key, text))
         }));
         write(cells);

@@ -46,7 +46,9 @@ impl ListedRow {
 
 /// True for the heading of a column of sequences.
 pub(crate) fn is_about_sequences(heading: &str) -> bool {
-    ["seq", "checkpoint"].iter().any(|it| heading.contains(it))
+    ["seq", "checkpoint"]
+        .iter()
+        .any(|word| heading.contains(word))
 }
 
 fn is_about_names(heading: &str) -> bool {
@@ -58,7 +60,7 @@ fn column_of_names(headings: &[String]) -> Option<usize> {
     if headings.len() < 2 {
         return Some(0);
     }
-    let is_named = headings.iter().any(|it| is_about_names(it));
+    let is_named = headings.iter().any(|heading| is_about_names(heading));
     let mut columns = (0..headings.len()).filter(|at| {
         if is_named {
             is_about_names(&headings[*at])
@@ -78,12 +80,12 @@ pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> Listed {
     });
     let table = sql_output::read(&text.replace("\n\u{feff}", "\n"), errors);
     let text = table.csv;
-    let first = text.lines().find(|it| !it.trim().is_empty());
+    let first = text.lines().find(|line| !line.trim().is_empty());
     let first = first.unwrap_or_default();
     // No name has a separator in it.
     let found = first
         .bytes()
-        .find(|it| !table.has_header && SEPARATORS.contains(it));
+        .find(|byte| !table.has_header && SEPARATORS.contains(byte));
     let named = separator_in(first);
     let lines = Lines::of(&text);
     let all = rows(&text, named.or(found).unwrap_or(b','));
@@ -103,10 +105,13 @@ pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> Listed {
     let mut headings = rows.first().map(headings).unwrap_or_default();
     let has_number = headings
         .iter()
-        .any(|it| it.starts_with(|c: char| c.is_ascii_digit()));
+        .any(|heading| heading.starts_with(|c: char| c.is_ascii_digit()));
     let is_header = !has_number
-        && (headings.iter().any(|it| is_about_names(it))
-            || headings.iter().skip(1).any(|it| is_about_sequences(it)));
+        && (headings.iter().any(|heading| is_about_names(heading))
+            || headings
+                .iter()
+                .skip(1)
+                .any(|heading| is_about_sequences(heading)));
     if (table.has_header || is_header) && !rows.is_empty() {
         let header = rows.remove(0);
         if table.has_header {
@@ -132,7 +137,7 @@ pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> Listed {
         );
     } else if let Some(count) = table
         .count
-        .filter(|it| *it != rows.len() && errors.is_empty())
+        .filter(|count| *count != rows.len() && errors.is_empty())
     {
         let text = format!(
             "the file's row count says {count}, but it has {}; export it again, with the heading `interface`",

@@ -43,20 +43,20 @@ pub(super) fn read(text: &str, errors: &mut FileErrors) -> Table {
             count = Some(rows.saturating_add(count.unwrap_or(0)));
         }
         // sqlplus echoes the further lines of a statement with their numbers.
-        let is_numbered = line.get(..5).is_some_and(|it| {
-            it.starts_with(' ') && it.ends_with(' ') && it.trim().parse::<u8>().is_ok()
+        let is_numbered = line.get(..5).is_some_and(|margin| {
+            margin.starts_with(' ') && margin.ends_with(' ') && margin.trim().parse::<u8>().is_ok()
         });
         is_statement = line.starts_with("SQL>") || is_statement && is_numbered;
-        if rows.is_some() || is_statement || CHATTER.iter().any(|it| line.starts_with(it)) {
+        if rows.is_some() || is_statement || CHATTER.iter().any(|prefix| line.starts_with(prefix)) {
             *line = "";
         }
     }
     let first = lines
         .iter()
-        .position(|it| !it.trim().is_empty() && !is_rule(it));
+        .position(|line| !line.trim().is_empty() && !is_rule(line));
     // A list may have a rule between two groups of names, but no column is called `lab/a`.
     let header = first.filter(|at| {
-        lines.get(at + 1).is_some_and(|it| is_rule(it)) && !lines[*at].contains(['/', '-'])
+        lines.get(at + 1).is_some_and(|line| is_rule(line)) && !lines[*at].contains(['/', '-'])
     });
     let rows = match header {
         Some(at) => under_header(&lines, at, errors),
@@ -84,16 +84,18 @@ fn is_rule(line: &str) -> bool {
     line.contains("--")
         && line
             .bytes()
-            .all(|it| b"-+ ".contains(&it) || SEPARATORS.contains(&it))
+            .all(|byte| b"-+ ".contains(&byte) || SEPARATORS.contains(&byte))
 }
 
 /// Spaces separate columns only if each row is a word and a number.
 fn without_header(lines: &[&str]) -> Vec<String> {
-    let lines = lines.iter().map(|it| if is_rule(it) { "" } else { it });
+    let lines = lines
+        .iter()
+        .map(|line| if is_rule(line) { "" } else { line });
     let pair = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
         [] => Some(String::new()),
         [name, number]
-            if !name.bytes().any(|it| SEPARATORS.contains(&it))
+            if !name.bytes().any(|byte| SEPARATORS.contains(&byte))
                 && number.parse::<u64>().is_ok() =>
         {
             Some(format!("{name},{number}"))
@@ -110,15 +112,15 @@ fn under_header(lines: &[&str], at: usize, errors: &mut FileErrors) -> Vec<Strin
     let separator = rule
         .replace('+', "|")
         .chars()
-        .find(|it| !"- ".contains(*it));
+        .find(|character| !"- ".contains(*character));
     let columns = rule
-        .split(|it| it != '-')
-        .filter(|it| !it.is_empty())
+        .split(|character| character != '-')
+        .filter(|dashes| !dashes.is_empty())
         .count();
     // `sqlcmd -W` pads nothing.
     let is_padded = lines
         .iter()
-        .any(|it| it.contains("  ") || it.contains('\t'));
+        .any(|line| line.contains("  ") || line.contains('\t'));
     let mut rows = vec![String::new(); lines.len()];
     for (number, line) in lines.iter().enumerate() {
         // sqlplus repeats the header on each page.
@@ -126,7 +128,7 @@ fn under_header(lines: &[&str], at: usize, errors: &mut FileErrors) -> Vec<Strin
             continue;
         }
         let has_frame = rule.starts_with('+');
-        if number > at && !has_frame && lines.get(number + 1).is_some_and(|it| is_rule(it)) {
+        if number > at && !has_frame && lines.get(number + 1).is_some_and(|line| is_rule(line)) {
             errors.add(number + 1, "", "this is a second header; export one table with each row on one line (in sqlplus: SET LINESIZE 32767)");
             break;
         }
@@ -135,7 +137,7 @@ fn under_header(lines: &[&str], at: usize, errors: &mut FileErrors) -> Vec<Strin
                 let framed = line
                     .trim()
                     .strip_prefix('|')
-                    .and_then(|it| it.strip_suffix('|'));
+                    .and_then(|rest| rest.strip_suffix('|'));
                 let cells = if has_frame {
                     framed.unwrap_or(line)
                 } else {
@@ -149,7 +151,7 @@ fn under_header(lines: &[&str], at: usize, errors: &mut FileErrors) -> Vec<Strin
         if cells.len() == columns {
             let quoted = cells
                 .iter()
-                .map(|it| format!("\"{}\"", it.trim().replace('"', "\"\"")));
+                .map(|cell| format!("\"{}\"", cell.trim().replace('"', "\"\"")));
             rows[number] = quoted.collect::<Vec<_>>().join(",");
         } else {
             errors.add(number + 1, "", "the row does not fit the columns of the header; select only the columns that are needed");

@@ -24,7 +24,10 @@ impl Start {
     pub(super) fn of(interface: &Interface) -> Self {
         let all = &interface.destinations;
         Self {
-            held: !all.is_empty() && all.iter().all(|it| it.operator_hold.is_some()),
+            held: !all.is_empty()
+                && all
+                    .iter()
+                    .all(|destination| destination.operator_hold.is_some()),
             first_sequence: interface.first_sequence,
             is_pending: interface.first_sequence_pending,
         }
@@ -41,7 +44,7 @@ impl Start {
                 } else {
                     first_sequence(text)
                 };
-                Some(first.map(|it| self.first_sequence = it))
+                Some(first.map(|sequence| self.first_sequence = sequence))
             }
             _ => None,
         }

@@ -120,5 +120,8 @@ pub(super) fn is_sum(name: &str) -> bool {
 /// True for a name such as `Average` or `lab/total`.
 pub(super) fn may_be_sum(name: &str) -> bool {
     let last = name.rsplit('/').next().unwrap_or(name);
-    is_sum(last) || AGGREGATES.iter().any(|it| it.eq_ignore_ascii_case(last))
+    is_sum(last)
+        || AGGREGATES
+            .iter()
+            .any(|aggregate| aggregate.eq_ignore_ascii_case(last))
 }

@@ -127,7 +127,7 @@ impl HoldSelection {
         if !holds.held.is_empty() {
             let all = holds.held.iter_mut();
             let all = all
-                .map(|it| (it.interface.as_str(), &mut it.instance))
+                .map(|held| (held.interface.as_str(), &mut held.instance))
                 .collect();
             instance::complete(&admin, all).await?;
             return Ok(holds);
@@ -170,9 +170,9 @@ impl HoldPlan {
         let interfaces = by_interface.count() as u64;
         let reasons = holds.reasons();
         let behind = holds.held.iter().map(|held| held.behind).sum();
-        let plan_id = instance::plan_id(holds.held.iter().map(|it| {
-            let hold = (it.sequence, &it.destination, it.turn, it.generation);
-            (it.instance.as_str(), instance::step((decision, hold)))
+        let plan_id = instance::plan_id(holds.held.iter().map(|held| {
+            let hold = (held.sequence, &held.destination, held.turn, held.generation);
+            (held.instance.as_str(), instance::step((decision, hold)))
         }));
         let planned = holds.held.into_iter().map(|held| PlannedHold {
             reason_id: reason_id(&held.reason),

@@ -30,12 +30,14 @@ pub(super) async fn plan(
     }
     let admin = &admin.clone().without_contents();
     let mut named = admin.get_interface(&request.interface).await?.destinations;
-    named.retain(|it| request.destinations.is_empty() || request.destinations.contains(&it.name));
+    named.retain(|destination| {
+        request.destinations.is_empty() || request.destinations.contains(&destination.name)
+    });
     let mut response = RepairMessagesResponse::default();
     response
         .destinations
-        .extend(named.iter().map(|it| DestinationRepair {
-            name: it.name.clone(),
+        .extend(named.iter().map(|destination| DestinationRepair {
+            name: destination.name.clone(),
             ..Default::default()
         }));
     let selected = request.sequences.len() as u64;
@@ -43,8 +45,10 @@ pub(super) async fn plan(
     if request.kind() == RepairKind::Resend {
         add_resends(admin, &request, &mut response).await?;
     } else {
-        let done_through = named.iter().map(|it| it.checkpoint).min();
-        request.sequences.retain(|it| Some(*it) <= done_through);
+        let done_through = named.iter().map(|destination| destination.checkpoint).min();
+        request
+            .sequences
+            .retain(|sequence| Some(*sequence) <= done_through);
         if !request.sequences.is_empty() {
             response.destinations[0]
                 .origins
@@ -72,7 +76,7 @@ async fn add_resends(
     response: &mut RepairMessagesResponse,
 ) -> Result<(), CallError> {
     let reads = stream::iter(request.sequences.clone())
-        .map(|it| admin.get_message(&request.interface, MessageSelector::Sequence(it)));
+        .map(|sequence| admin.get_message(&request.interface, MessageSelector::Sequence(sequence)));
     let mut reads = reads.buffered(READ_AT_ONCE);
     let mut sent = BTreeSet::new();
     while let Some(message) = reads.next().await {
@@ -87,11 +91,9 @@ async fn add_resends(
                 message.sequence,
                 MessageStatus::Delivered,
             );
-            if message
-                .outcomes
-                .iter()
-                .any(|it| (&it.destination, it.sequence, it.status()) == accepted)
-                && !is_edited_for(&message, &destination.name)
+            if message.outcomes.iter().any(|outcome| {
+                (&outcome.destination, outcome.sequence, outcome.status()) == accepted
+            }) && !is_edited_for(&message, &destination.name)
                 && sent.insert((message.origin, index))
             {
                 destination.origins.push(message.sequence);
@@ -115,7 +117,11 @@ pub(super) async fn execute(
     if request.kind() == RepairKind::Reprocess {
         let call = ReprocessMessagesRequest {
             interface: request.interface.clone(),
-            destinations: plan.destinations.iter().map(|it| it.name.clone()).collect(),
+            destinations: plan
+                .destinations
+                .iter()
+                .map(|destination| destination.name.clone())
+                .collect(),
             sequences: plan.destinations[0].origins.clone(),
             dry_run: request.dry_run,
         };
@@ -130,7 +136,11 @@ pub(super) async fn execute(
             destination.first_sequence = answer.first_sequence;
         }
     } else {
-        for destination in plan.destinations.iter_mut().filter(|it| it.messages > 0) {
+        for destination in plan
+            .destinations
+            .iter_mut()
+            .filter(|destination| destination.messages > 0)
+        {
             let mut call = ResendMessagesRequest {
                 interface: request.interface.clone(),
                 destination: destination.name.clone(),

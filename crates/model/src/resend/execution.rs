@@ -32,7 +32,7 @@ impl Plan {
         let mut parts: Vec<_> = self
             .parts
             .iter_mut()
-            .filter(|it| !it.response.is_finished)
+            .filter(|part| !part.response.is_finished)
             .collect();
         for part in &mut parts {
             part.request.id.clone_from(&self.id);
@@ -127,8 +127,11 @@ impl Part {
                 response.is_finished = next.is_finished;
                 response.appended = response.appended.max(next.appended);
                 for planned in &mut response.destinations {
-                    let done = next.destinations.iter().find(|it| it.name == planned.name);
-                    planned.first_sequence = done.map_or(0, |it| it.first_sequence);
+                    let done = next
+                        .destinations
+                        .iter()
+                        .find(|counts| counts.name == planned.name);
+                    planned.first_sequence = done.map_or(0, |counts| counts.first_sequence);
                 }
             } else {
                 *response = next;

@@ -98,13 +98,15 @@ pub(super) type Findings = fn(&RepairMessagesResponse) -> &[RepairFinding];
 
 /// The lists of a response: their names for programs, and how their sentences begin.
 pub(super) const EFFECTS: [(&str, &str, Findings); 3] = [
-    ("left_out", "Left out, because", |it| &it.left_out),
+    ("left_out", "Left out, because", |response| {
+        &response.left_out
+    }),
     (
         "partly_left_out",
         "Left out for some destinations, because",
-        |it| &it.partly_left_out,
+        |response| &response.partly_left_out,
     ),
-    ("outdated", "Sent although", |it| &it.outdated),
+    ("outdated", "Sent although", |response| &response.outdated),
 ];
 
 /// Says why messages are left out or outdated.
@@ -155,12 +157,12 @@ impl Plan {
                     .or_default() += finding.messages;
             }
             for (effect, _, list) in EFFECTS {
-                findings.extend(list(&part.response).iter().map(|it| Finding {
+                findings.extend(list(&part.response).iter().map(|finding| Finding {
                     interface: part.request.interface.clone(),
                     effect: effect.to_owned(),
-                    reason: word(it.reason().as_str_name(), "REPAIR_REASON_"),
-                    messages: it.messages,
-                    sequences: it.sequences.clone(),
+                    reason: word(finding.reason().as_str_name(), "REPAIR_REASON_"),
+                    messages: finding.messages,
+                    sequences: finding.sequences.clone(),
                 }));
             }
         }
@@ -170,7 +172,7 @@ impl Plan {
             selected: self
                 .parts
                 .iter()
-                .map(|it| it.request.sequences.len() as u64)
+                .map(|part| part.request.sequences.len() as u64)
                 .sum(),
             sent_before: self.appended_before(),
             steps: self.parts.iter().flat_map(Part::steps).collect(),
@@ -184,10 +186,10 @@ impl Plan {
 
     /// Number of selected messages that are left out for such a reason.
     pub fn left_out(&self, is_meant: impl Fn(RepairReason) -> bool) -> u64 {
-        let findings = self.parts.iter().flat_map(|it| &it.response.left_out);
+        let findings = self.parts.iter().flat_map(|part| &part.response.left_out);
         findings
-            .filter(|it| is_meant(it.reason()))
-            .map(|it| it.messages)
+            .filter(|finding| is_meant(finding.reason()))
+            .map(|finding| finding.messages)
             .sum()
     }
 }
@@ -198,7 +200,7 @@ impl Part {
         let mut destinations: Vec<_> = response
             .destinations
             .iter()
-            .filter(|it| it.messages > 0)
+            .filter(|counts| counts.messages > 0)
             .collect();
         if destinations.is_empty() && !response.is_finished {
             destinations.extend(&response.destinations);
@@ -207,33 +209,40 @@ impl Part {
         let groups = destinations.chunks(if is_resend { 1 } else { usize::MAX });
         groups
             .map(|group| {
-                let sum =
-                    |count: fn(&DestinationRepair) -> u64| group.iter().map(|it| count(it)).sum();
+                let sum = |count: fn(&DestinationRepair) -> u64| {
+                    group.iter().map(|counts| count(counts)).sum()
+                };
                 Step {
                     interface: self.request.interface.clone(),
                     instance: self.instance.clone(),
-                    destinations: group.iter().map(|it| it.name.clone()).collect(),
+                    destinations: group.iter().map(|counts| counts.name.clone()).collect(),
                     messages: if is_resend {
                         group[0].messages
                     } else {
                         response.messages
                     },
-                    already_delivered: group.iter().map(|it| it.already_delivered).collect(),
-                    origins: group.iter().map(|it| it.origins.clone()).collect(),
-                    repeated_origins: group.iter().map(|it| it.repeated_origins.clone()).collect(),
+                    already_delivered: group
+                        .iter()
+                        .map(|counts| counts.already_delivered)
+                        .collect(),
+                    origins: group.iter().map(|counts| counts.origins.clone()).collect(),
+                    repeated_origins: group
+                        .iter()
+                        .map(|counts| counts.repeated_origins.clone())
+                        .collect(),
                     first_sequence: group
                         .iter()
-                        .map(|it| it.first_sequence)
-                        .filter(|it| *it > 0)
+                        .map(|counts| counts.first_sequence)
+                        .filter(|sequence| *sequence > 0)
                         .min()
                         .unwrap_or(0),
-                    overtaken_by_key: sum(|it| it.overtaken_by_key),
-                    repeated: sum(|it| it.repeated),
-                    out_of_order: sum(|it| it.out_of_order),
+                    overtaken_by_key: sum(|counts| counts.overtaken_by_key),
+                    repeated: sum(|counts| counts.repeated),
+                    out_of_order: sum(|counts| counts.out_of_order),
                     unknown_order: sum(|destination| destination.unknown_order),
-                    withdrawn: sum(|it| it.withdrawn),
-                    moved: sum(|it| it.moved),
-                    possibly_delivered: sum(|it| it.possibly_delivered),
+                    withdrawn: sum(|counts| counts.withdrawn),
+                    moved: sum(|counts| counts.moved),
+                    possibly_delivered: sum(|counts| counts.possibly_delivered),
                     error: self.error.clone(),
                     unknown: self.is_unknown,
                 }

@@ -103,7 +103,7 @@ pub(super) async fn in_scope(
         .await?
         .into_iter()
         .filter(is_wanted)
-        .map(|it| Selected::of(&it, Vec::new()))
+        .map(|interface| Selected::of(&interface, Vec::new()))
         .collect())
 }
 

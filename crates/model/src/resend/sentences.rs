@@ -55,7 +55,9 @@ impl Plan {
                 let (count, named) = by_reason.entry(finding.reason()).or_default();
                 *count += finding.messages;
                 let sequences = finding.sequences.iter().take(NAMED_MAX - named.len());
-                named.extend(sequences.map(|it| format!("{} #{it}", part.request.interface)));
+                named.extend(
+                    sequences.map(|sequence| format!("{} #{sequence}", part.request.interface)),
+                );
             }
         }
         by_reason
@@ -87,8 +89,8 @@ impl Plan {
         for destination in self
             .parts
             .iter()
-            .filter(|it| it.error.is_empty())
-            .flat_map(|it| &it.response.destinations)
+            .filter(|part| part.error.is_empty())
+            .flat_map(|part| &part.response.destinations)
         {
             *sums.entry(&destination.name).or_default() += count(destination);
         }

@@ -163,7 +163,10 @@ impl Gate {
             return credential;
         };
         // The first admin's secret may have any form.
-        let is_configured = self.first_admins.iter().any(|(_, it)| *it == Some(hash));
+        let is_configured = self
+            .first_admins
+            .iter()
+            .any(|(_, configured)| *configured == Some(hash));
         if is_configured || self.access().token_with(&hash).is_some() {
             return Credential::Token(hash);
         }
@@ -218,7 +221,10 @@ impl Gate {
                     return Err(expired(identity, at.0));
                 }
                 Some((identity, _)) => Arc::clone(identity),
-                None => match first_admins.iter().find(|(_, it)| *it == Some(*hash)) {
+                None => match first_admins
+                    .iter()
+                    .find(|(_, configured)| *configured == Some(*hash))
+                {
                     Some((identity, _)) => identity.as_str().into(),
                     None => return unknown("this cluster does not know the token"),
                 },
@@ -241,7 +247,7 @@ impl Gate {
                 identity.into()
             }
         };
-        let grants = if first_admins.iter().any(|(it, _)| **it == *identity) {
+        let grants = if first_admins.iter().any(|(admin, _)| **admin == *identity) {
             Arc::from([RoleGrant::everywhere(Role::Admin)])
         } else {
             access.grants_of(&identity).cloned().unwrap_or_default()
@@ -266,8 +272,13 @@ impl Gate {
         let access = self.access();
         if let Credential::Oidc(Ok(claims)) = credential {
             let grants = grants_with_groups(&access, claims).take(DESCRIBED_GRANTS_MAX);
-            caller.grants = grants.map(|(of, it)| grant_to_proto(of, it)).collect();
-            let groups = claims.groups.iter().map(|it| &it[GROUP_PREFIX.len()..]);
+            caller.grants = grants
+                .map(|(of, grant)| grant_to_proto(of, grant))
+                .collect();
+            let groups = claims
+                .groups
+                .iter()
+                .map(|group| &group[GROUP_PREFIX.len()..]);
             caller.groups = groups.map(str::to_owned).collect();
             caller.groups_warning = claims.groups_warning.unwrap_or_default().to_owned();
             caller.display_name.clone_from(&claims.display_name);
@@ -276,7 +287,7 @@ impl Gate {
         }
         let name = identity.split_once(':').map_or("", |(_, name)| name);
         caller.display_name = name.to_owned();
-        let grants = grants.iter().map(|it| grant_to_proto(&identity, it));
+        let grants = grants.iter().map(|grant| grant_to_proto(&identity, grant));
         caller.grants = grants.collect();
         let token = access.token(&identity);
         caller.expires_at_ms = match credential {
@@ -379,7 +390,7 @@ fn grants_with_groups<'a>(
         let grants = access
             .grants_of(identity)
             .into_iter()
-            .flat_map(|it| it.iter());
+            .flat_map(|grants| grants.iter());
         grants.map(move |grant| (identity, grant))
     })
 }

@@ -149,7 +149,7 @@ const INIT: &str = "/ordo.v1.AdminService/InitCluster";
 impl Rpc {
     /// The row for a path.
     pub(crate) fn of(path: &str) -> Option<Self> {
-        let &(path, permission) = TABLE.iter().find(|(there, _)| *there == path)?;
+        let &(path, permission) = TABLE.iter().find(|(listed, _)| *listed == path)?;
         Some(Self { path, permission })
     }
 

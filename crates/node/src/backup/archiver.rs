@@ -195,7 +195,8 @@ impl<'a> Archiver<'a> {
     /// Finds where the archive ends, in a history that this node's log continues. `None` if that cannot be decided yet.
     async fn current_cursor(&mut self) -> Result<Option<Cursor>, BackupError> {
         let term = self.context.raft.metrics().borrow_watched().current_term;
-        let is_current = |it: &Cursor| (it.term, it.history) == (term, self.status.history());
+        let is_current =
+            |cursor: &Cursor| (cursor.term, cursor.history) == (term, self.status.history());
         if let Some(cursor) = self.cursor.filter(is_current) {
             return Ok(Some(cursor));
         }

@@ -136,7 +136,7 @@ impl<'a> Checker<'a> {
                 None
             };
             // A restore finds this history only by its record.
-            if checked.newest.is_some() && fork.as_ref().map_or(1, |it| it.history) < history {
+            if checked.newest.is_some() && fork.as_ref().map_or(1, |fork| fork.history) < history {
                 let reason = "the record of a revert or clone was missing".to_owned();
                 (directory.with_history(history - 1).fork(now_ms, reason)).await?;
             }
@@ -164,7 +164,7 @@ impl<'a> Checker<'a> {
         let has_failed_before = std::mem::replace(&mut self.has_write_failed, error.is_some());
         let error = if has_failed_before { error } else { None };
         self.status
-            .set_write_error(error.map(|it| it.text()).as_deref());
+            .set_write_error(error.map(|error| error.text()).as_deref());
         !self.has_write_failed
     }
 
@@ -203,12 +203,12 @@ impl<'a> Checker<'a> {
             _ => {}
         }
         // No backup can help while this node does not see them. Once the share is back, the next one must not wait.
-        let found_index = checked.newest.as_ref().map(|it| it.snapshot.index);
+        let found_index = checked.newest.as_ref().map(|backup| backup.snapshot.index);
         if self.lacked_newest && found_index != self.found_index {
             self.repair = None;
         }
         self.found_index = found_index;
-        self.lacked_newest = found_index < before.map(|it| it.index);
+        self.lacked_newest = found_index < before.map(|backup| backup.index);
         let request = |pause| Repair {
             replaces: before,
             at: began,
@@ -227,15 +227,15 @@ impl<'a> Checker<'a> {
         }
         let check = RepositoryCheck {
             age_ms: 0,
-            restorable_from_ms: checked.oldest.as_ref().map(|it| it.time_ms),
+            restorable_from_ms: checked.oldest.as_ref().map(|oldest| oldest.time_ms),
             retention_unmet: self.unmet_retention(&checked).unwrap_or_default(),
             other_key: other_key(&checked, keys).unwrap_or_default(),
             restorable_index: checked.restorable_index,
             restorable_ms: checked.restorable_ms,
-            backup_id: checked.newest.map(|it| it.id).unwrap_or_default(),
+            backup_id: checked.newest.map(|backup| backup.id).unwrap_or_default(),
             damage: checked.damage.unwrap_or_default(),
             wants_backup: self.repair.is_some(),
-            replaces_backup: self.repair.and_then(|it| it.replaces),
+            replaces_backup: self.repair.and_then(|repair| repair.replaces),
         };
         self.status.checked(check, began);
     }
@@ -278,8 +278,11 @@ impl<'a> Checker<'a> {
 
 /// Says that none of the configured `keys` opens the newest backup.
 fn other_key(checked: &Checked, keys: &[String]) -> Option<String> {
-    let newest = checked.newest.as_ref().filter(|it| it.is_encrypted())?;
-    (!keys.is_empty() && !keys.iter().any(|it| newest.recipients.contains(it))).then(|| {
+    let newest = checked
+        .newest
+        .as_ref()
+        .filter(|backup| backup.is_encrypted())?;
+    (!keys.is_empty() && !keys.iter().any(|key| newest.recipients.contains(key))).then(|| {
         format!(
             "the newest backup, {}, is encrypted for {}, so the configured key, {}, cannot open it; keep the earlier \
              private key, and take a backup with `ordo backup create`",

@@ -39,7 +39,7 @@ pub(super) async fn find(
     let first = context.cluster.log.bounds().first;
     let find = move |writer| find_end(writer, first);
     let end = uploader.run(OPERATION_WITHIN, find).await?;
-    let continuity = match end.reached.filter(|it| Some(*it) > log.committed()) {
+    let continuity = match end.reached.filter(|index| Some(*index) > log.committed()) {
         // A later leader may have written it. This index includes all that was committed before it was found.
         Some(reached) => match context.forwarder().forward(Vec::new()).await {
             Ok(committed) if committed < reached => Continuity::Differs(format!(
@@ -97,8 +97,10 @@ async fn find_end(writer: Writer, first: u64) -> Result<End, BackupError> {
         .await?
         .readable
         .pop()
-        .map(|it| it.snapshot);
-    let recorded = segment.map(|it| it.last).max(gap.map(|it| it.last_index));
+        .map(|backup| backup.snapshot);
+    let recorded = segment
+        .map(|segment| segment.last)
+        .max(gap.map(|gap| gap.last_index));
     // A new archive begins with the node's log, which is a gap only if the newest backup ends before that.
     let (next, gap) = match (recorded, backup) {
         (Some(last), _) => (last + 1, gap),
@@ -114,9 +116,9 @@ async fn find_end(writer: Writer, first: u64) -> Result<End, BackupError> {
     Ok(End {
         next,
         gap,
-        reached: recorded.max(backup.map(|it| it.index)),
+        reached: recorded.max(backup.map(|snapshot| snapshot.index)),
         // A backup follows a gap.
-        segment: segment.filter(|it| Some(it.last) == recorded),
+        segment: segment.filter(|segment| Some(segment.last) == recorded),
         backup,
     })
 }
@@ -173,8 +175,8 @@ fn term_at(log: &Log, index: u64) -> Result<Option<u64>, BackupError> {
                 .term,
         ),
         None => (log.bounds().purge)
-            .filter(|it| it.index == index)
-            .map(|it| it.term),
+            .filter(|purged| purged.index == index)
+            .map(|purged| purged.term),
     })
 }
 

@@ -95,7 +95,7 @@ impl<'a> Scheduler<'a> {
         };
         let known = self.status.last_backup();
         let newest = self.uploader.run(LOOK_WITHIN, look).await?;
-        let was_deleted = newest.map(|it| it.index) < known.map(|it| it.index);
+        let was_deleted = newest.map(|backup| backup.index) < known.map(|backup| backup.index);
         if let Some(newest) = newest {
             self.status.backed_up(newest, None);
             self.status.gap_checked(newest.index);

@@ -83,7 +83,7 @@ impl Uploader {
         let opened = self
             .writer
             .take()
-            .filter(|it| it.directory().history() == history);
+            .filter(|writer| writer.directory().history() == history);
         let given = self.given.clone();
         let config = self.status.config.clone();
         let lasting = self.lasting.clone();

@@ -42,7 +42,9 @@ impl BackupStatus {
     /// Returns true if this node checks the repository: the leader, or without one that can, the lowest id.
     pub(crate) fn checks(&self) -> bool {
         let state = self.lock();
-        let able = state.reports(self.own).filter(|(_, it)| it.can_check);
+        let able = state
+            .reports(self.own)
+            .filter(|(_, report)| report.can_check);
         let able = able.map(|(node_id, _)| node_id);
         able.min_by_key(|id| (Some(*id) != state.leader, *id)) == Some(self.own)
     }
@@ -61,9 +63,11 @@ impl BackupStatus {
         let state = &mut *self.lock();
         let report = &state.report;
         let expected = Expected {
-            backup_index: report.last_backup.map(|it| it.index),
-            archived_index: report.archive_next_index.and_then(|it| it.checked_sub(1)),
-            gap_last_index: report.gap.map(|it| it.last_index),
+            backup_index: report.last_backup.map(|backup| backup.index),
+            archived_index: report
+                .archive_next_index
+                .and_then(|index| index.checked_sub(1)),
+            gap_last_index: report.gap.map(|gap| gap.last_index),
             written: std::mem::take(&mut state.checks.written),
         };
         (expected, report.last_backup)
@@ -100,7 +104,8 @@ impl BackupStatus {
 
     /// Notes the result of this node's last attempts to write to the repository.
     pub(crate) fn set_write_error(&self, error: Option<&str>) {
-        let sentence = error.map(|it| self.sentence("cannot write to the backup repository", it));
+        let sentence =
+            error.map(|error| self.sentence("cannot write to the backup repository", error));
         self.lock().report.write_error = sentence.unwrap_or_default();
     }
 
@@ -126,16 +131,20 @@ impl State {
     pub(super) fn latest_check(&self) -> Option<RepositoryCheck> {
         let others = self.others.values().filter_map(|(report, received_at)| {
             let report = report.as_ref();
-            let report = report.filter(|it| it.location == self.report.location)?;
+            let report = report.filter(|report| report.location == self.report.location)?;
             aged(report.check.as_ref()?, *received_at)
         });
-        others.chain(self.own_check()).min_by_key(|it| it.age_ms)
+        others
+            .chain(self.own_check())
+            .min_by_key(|check| check.age_ms)
     }
 
     /// Returns true if the latest check has found damage, and no backup has been taken since.
     pub(super) fn needs_repair(&self) -> bool {
         let check = self.latest_check();
-        check.is_some_and(|it| it.wants_backup && it.replaces_backup == self.report.last_backup)
+        check.is_some_and(|check| {
+            check.wants_backup && check.replaces_backup == self.report.last_backup
+        })
     }
 
     /// Remembers of the latest check what is still shown after the next one.
@@ -150,11 +159,12 @@ impl State {
         }
         if !check.damage.is_empty() {
             let same = self.checks.damage.take();
-            let same =
-                same.filter(|it| it.text == check.damage && it.seen_at.elapsed() < CHECK_OLD);
+            let same = same.filter(|damage| {
+                damage.text == check.damage && damage.seen_at.elapsed() < CHECK_OLD
+            });
             self.checks.damage = Some(Damage {
                 text: check.damage,
-                found_ms: same.map_or(self.wall_ms, |it| it.found_ms),
+                found_ms: same.map_or(self.wall_ms, |damage| damage.found_ms),
                 seen_at: now,
             });
         }

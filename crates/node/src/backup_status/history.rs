@@ -63,7 +63,11 @@ impl State {
         self.checks = super::Checks::default();
         // The first backup of the new history has as long as that of a new cluster.
         self.checks.restorable_at = Some(tokio::time::Instant::now());
-        for report in self.others.values_mut().filter_map(|it| it.0.as_mut()) {
+        for report in self
+            .others
+            .values_mut()
+            .filter_map(|other| other.0.as_mut())
+        {
             report.check = None;
         }
     }

@@ -40,7 +40,7 @@ impl BackupStatus {
                 ),
             });
         }
-        let is_recent = |it: &&Damage| it.seen_at.elapsed() < REPAIRED_SHOWN;
+        let is_recent = |damage: &&Damage| damage.seen_at.elapsed() < REPAIRED_SHOWN;
         if let Some(damage) = state.checks.damage.as_ref().filter(is_recent)
             && status.damage.is_empty()
             && status.restorable_through_index.is_some()
@@ -98,12 +98,12 @@ impl BackupStatus {
             running_on_node_id: state.running_on(self.own).unwrap_or(0),
             backup_error: backup_errors.into_iter().next().unwrap_or_default(),
             gap: state.open_gap(self.own),
-            restorable_through_index: check.as_ref().and_then(|it| it.restorable_index),
-            restorable_through_ms: check.as_ref().and_then(|it| it.restorable_ms),
-            restorable_from_ms: check.as_ref().and_then(|it| it.restorable_from_ms),
+            restorable_through_index: check.as_ref().and_then(|check| check.restorable_index),
+            restorable_through_ms: check.as_ref().and_then(|check| check.restorable_ms),
+            restorable_from_ms: check.as_ref().and_then(|check| check.restorable_from_ms),
             history: report.history,
-            checked_age_ms: check.as_ref().map(|it| it.age_ms),
-            damage: check.map(|it| it.damage).unwrap_or_default(),
+            checked_age_ms: check.as_ref().map(|check| check.age_ms),
+            damage: check.map(|check| check.damage).unwrap_or_default(),
             check_error: check_errors.into_iter().next().unwrap_or_default(),
             last_damage: (state.checks.damage.as_ref())
                 .map(Damage::dated)
@@ -208,7 +208,10 @@ impl State {
 
     /// The last gap, unless a later backup exists. It includes one that cannot be recorded yet.
     fn open_gap(&self, own: u64) -> Option<ArchiveGap> {
-        let first_kept = self.reports(own).map(|(_, it)| it.log_first_index).min()?;
+        let first_kept = self
+            .reports(own)
+            .map(|(_, report)| report.log_first_index)
+            .min()?;
         let mut gap = match self.report.archive_next_index? {
             next if next < first_kept => ArchiveGap {
                 first_index: next,

@@ -69,7 +69,7 @@ impl CutOffClients {
 
     pub(crate) fn problems(&self, leader: Option<LiveLeader>) -> Vec<ClusterProblem> {
         let clients = self.list(leader);
-        let node_id = leader.map_or(0, |it| it.node_id);
+        let node_id = leader.map_or(0, |leader| leader.node_id);
         let named = clients.iter().take(NAMED_MAX).map(Client::describe);
         let more =
             (clients.len() > NAMED_MAX).then(|| "other clients, which are not listed,".to_owned());

@@ -89,7 +89,10 @@ pub(super) fn differences(nodes: BTreeMap<u64, &[SharedSetting]>) -> Vec<String>
     for (node_id, settings) in nodes {
         for setting in settings {
             let values = keys.entry(&setting.key).or_default();
-            match values.iter_mut().find(|it| it.0.digest == setting.digest) {
+            match values
+                .iter_mut()
+                .find(|known| known.0.digest == setting.digest)
+            {
                 Some((_, nodes)) => nodes.push(node_id.to_string()),
                 None => values.push((setting, vec![node_id.to_string()])),
             }
@@ -98,7 +101,10 @@ pub(super) fn differences(nodes: BTreeMap<u64, &[SharedSetting]>) -> Vec<String>
     keys.retain(|_, values| values.len() > 1);
     let sentences = keys.iter().map(|(key, values)| {
         let parts = values.iter().enumerate().map(|(place, (value, nodes))| {
-            let shown = if values[..place].iter().any(|it| it.0.shown == value.shown) {
+            let shown = if values[..place]
+                .iter()
+                .any(|earlier| earlier.0.shown == value.shown)
+            {
                 "a different one"
             } else {
                 &value.shown
@@ -131,11 +137,11 @@ fn summarized(key: &str, shown: &str, meaning: &[u8]) -> SharedSetting {
 }
 
 fn optional(value: Option<impl Display>) -> String {
-    value.map_or_else(|| NONE.to_owned(), |it| it.to_string())
+    value.map_or_else(|| NONE.to_owned(), |value| value.to_string())
 }
 
 fn set(items: impl IntoIterator<Item = impl Display>) -> String {
-    let items: BTreeSet<_> = items.into_iter().map(|it| it.to_string()).collect();
+    let items: BTreeSet<_> = items.into_iter().map(|item| item.to_string()).collect();
     if items.is_empty() {
         NONE.to_owned()
     } else {
@@ -146,19 +152,28 @@ fn set(items: impl IntoIterator<Item = impl Display>) -> String {
 /// The certificates in a file of CAs.
 fn authorities(key: &str, path: &Path) -> Option<SharedSetting> {
     let all = Certificate::read(path).ok()?;
-    let name = |it: &Certificate| format!("{} {:.8}", it.common_name, it.fingerprint.to_string());
-    let meaning = set(all.iter().map(|it| &it.fingerprint));
+    let name = |certificate: &Certificate| {
+        format!(
+            "{} {:.8}",
+            certificate.common_name,
+            certificate.fingerprint.to_string()
+        )
+    };
+    let meaning = set(all.iter().map(|certificate| &certificate.fingerprint));
     let shown = set(all.iter().map(name));
     Some(summarized(key, &shown, meaning.as_bytes()))
 }
 
 fn add_oidc(oidc: Option<&OidcConfig>, all: &mut Vec<SharedSetting>) {
-    let issuer = optional(oidc.map(|it| &it.issuer));
+    let issuer = optional(oidc.map(|oidc| &oidc.issuer));
     all.push(setting("access.oidc.issuer", issuer));
     let Some(oidc) = oidc else {
         return;
     };
-    let algorithms = oidc.algorithms.iter().map(|it| format!("{it:?}"));
+    let algorithms = oidc
+        .algorithms
+        .iter()
+        .map(|algorithm| format!("{algorithm:?}"));
     all.extend([
         setting("access.oidc.audience", set(&oidc.audience)),
         setting("access.oidc.algorithms", set(algorithms)),
@@ -167,8 +182,10 @@ fn add_oidc(oidc: Option<&OidcConfig>, all: &mut Vec<SharedSetting>) {
     let ca = oidc.ca.as_deref();
     all.extend(ca.and_then(|path| authorities("access.oidc.ca", path)));
     if let Some(Ok(keys)) = oidc.jwks_file.as_deref().map(OidcConfig::read_keys) {
-        let json = keys.jwks().filter_map(|it| serde_json::to_string(it).ok());
-        let ids = keys.jwks().map(|it| optional(it.common.key_id.as_ref()));
+        let json = keys
+            .jwks()
+            .filter_map(|key| serde_json::to_string(key).ok());
+        let ids = keys.jwks().map(|key| optional(key.common.key_id.as_ref()));
         let key = "access.oidc.jwks_file";
         all.push(summarized(key, &set(ids), set(json).as_bytes()));
     }
@@ -177,7 +194,7 @@ fn add_oidc(oidc: Option<&OidcConfig>, all: &mut Vec<SharedSetting>) {
 fn add_tls(config: &Config, members: &[u64], all: &mut Vec<SharedSetting>) {
     for port in Port::ALL {
         let tls = config.tls.of(port);
-        let key = |it| format!("tls.{}.{it}", port.name());
+        let key = |name| format!("tls.{}.{name}", port.name());
         all.push(setting(&key("mode"), tls.mode));
         if tls.mode == Mode::Off {
             continue;

@@ -67,14 +67,20 @@ impl Running<'_> {
 
     /// Says that the node with this configuration would not come back.
     pub(crate) fn sentence(config: &Config, mut reasons: Vec<String>) -> String {
-        let file = config.source.as_ref().and_then(|it| it.file.as_deref());
+        let file = config
+            .source
+            .as_ref()
+            .and_then(|source| source.file.as_deref());
         let more = reasons.len().saturating_sub(REASONS_MAX);
         reasons.truncate(REASONS_MAX);
         for reason in &mut reasons {
             *reason = reason.chars().take(REASON_CHARS_MAX).collect();
         }
         reasons.extend((more > 0).then(|| format!("{more} more")));
-        let with = file.map_or_else(|| "its configuration".to_owned(), |it| format!("{it:?}"));
+        let with = file.map_or_else(
+            || "its configuration".to_owned(),
+            |path| format!("{path:?}"),
+        );
         let node_id = config.node_id;
         let reasons = reasons.join("; ");
         format!("node {node_id} would not come back after a restart with {with}: {reasons}")
@@ -133,9 +139,14 @@ impl Running<'_> {
                 "public",
                 now.public,
                 next.public,
-                member.map(|it| &it.public),
+                member.map(|member| &member.public),
             ),
-            ("peer", now.peer, next.peer, member.map(|it| &it.peer)),
+            (
+                "peer",
+                now.peer,
+                next.peer,
+                member.map(|member| &member.peer),
+            ),
             ("http", now.http, next.http, None),
         ];
         ports.into_iter().filter_map(move |(key, now, next, known)| {
@@ -148,7 +159,7 @@ impl Running<'_> {
             if let Err(error) = TcpListener::bind(tried) {
                 return Some(format!("{key} is {next}, where it cannot listen: {error}"));
             }
-            let known = known.filter(|it| serves(now, it) && !serves(next, it))?;
+            let known = known.filter(|address| serves(now, address) && !serves(next, address))?;
             Some(format!(
                 "{key} is {next}, but the cluster knows the node at {known}; to move it, also run `ordo cluster move`"
             ))

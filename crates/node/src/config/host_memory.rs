@@ -20,7 +20,7 @@ fn group_limit(groups: &[ProcessCGroup], mounts: &[MountInfo]) -> Option<u64> {
     let mut limits = Vec::new();
     for (group, mount) in groups
         .iter()
-        .flat_map(|group| mounts.iter().map(move |it| (group, it)))
+        .flat_map(|group| mounts.iter().map(move |mount| (group, mount)))
     {
         let has_memory = group.controllers.iter().any(|name| name == "memory")
             && mount.super_options.contains_key("memory");

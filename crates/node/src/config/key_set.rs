@@ -65,7 +65,8 @@ impl KeySet {
         for (jwk, key) in &self.0 {
             let is_named = header.kid.is_some() && header.kid == jwk.common.key_id;
             let fits = key.family() == header.alg.family()
-                && (jwk.common.key_algorithm).is_none_or(|it| it == KeyAlgorithm::from(header.alg));
+                && (jwk.common.key_algorithm)
+                    .is_none_or(|algorithm| algorithm == KeyAlgorithm::from(header.alg));
             if !(fits && (is_named || header.kid.is_none())) {
                 continue;
             }

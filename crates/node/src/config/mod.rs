@@ -366,7 +366,10 @@ impl Config {
     pub(crate) fn files(&self) -> Vec<PathBuf> {
         let tls = Port::ALL.map(|port| self.tls.of(port));
         let mut files = vec![&self.access.admin_token_file];
-        files.extend(tls.iter().flat_map(|it| [&it.certificate, &it.key, &it.ca]));
+        files.extend(
+            tls.iter()
+                .flat_map(|settings| [&settings.certificate, &settings.key, &settings.ca]),
+        );
         if let Some(oidc) = &self.access.oidc {
             files.extend([&oidc.ca, &oidc.jwks_file]);
         }
@@ -397,7 +400,7 @@ impl Config {
             }
         }
         warnings.extend(self.tls.warnings(self.node_id, &self.peers));
-        let private_data = Some(&*self.data_dir).filter(|it| is_private_tmp(it));
+        let private_data = Some(&*self.data_dir).filter(|path| is_private_tmp(path));
         for (key, path) in [
             ("data_dir", private_data),
             ("backup.to", self.temporary_backups()),

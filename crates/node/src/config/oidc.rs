@@ -68,17 +68,22 @@ impl OidcConfig {
             is_issuer(text) && text.len() <= ISSUER_BYTES_MAX
         });
         let allowed = "the console's client id at the provider, or a list of such ids";
-        let audience = table.required_if("audience", allowed, |it: &Audience| {
-            !it.ids().is_empty() && it.ids().iter().all(|id| !id.is_empty())
+        let audience = table.required_if("audience", allowed, |audience: &Audience| {
+            !audience.ids().is_empty() && audience.ids().iter().all(|id| !id.is_empty())
         });
         let algorithms = table.get_if("algorithms", ALGORITHMS_ALLOWED, |all: &Vec<Algorithm>| {
-            !all.is_empty() && all.iter().all(|it| it.family() != AlgorithmFamily::Hmac)
+            !all.is_empty()
+                && all
+                    .iter()
+                    .all(|algorithm| algorithm.family() != AlgorithmFamily::Hmac)
         });
         let allowed = "the name of a claim, or a path such as \"realm_access.roles\"";
         let groups_claim = table.get_if("groups_claim", allowed, |name: &String| !name.is_empty());
         let config = Self {
             issuer: issuer.unwrap_or_default(),
-            audience: audience.map(|it| it.ids().to_vec()).unwrap_or_default(),
+            audience: audience
+                .map(|audience| audience.ids().to_vec())
+                .unwrap_or_default(),
             algorithms: algorithms.unwrap_or_else(|| vec![Algorithm::RS256, Algorithm::ES256]),
             groups_claim: groups_claim.unwrap_or_else(|| "groups".to_owned()),
             ca: table.path("ca", CA_ALLOWED),

@@ -34,7 +34,7 @@ pub(crate) fn is_private_tmp(path: &Path) -> bool {
 
 fn existing_part(path: &Path) -> PathBuf {
     path.ancestors()
-        .find_map(|it| it.canonicalize().ok())
+        .find_map(|ancestor| ancestor.canonicalize().ok())
         .unwrap_or_default()
 }
 

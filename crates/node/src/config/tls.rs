@@ -152,7 +152,7 @@ impl TlsConfig {
             };
             let mut others = peers.iter().filter(|other| other.node_id != peer.node_id);
             if let Some(other) =
-                others.find(|it| self.name_of(it.node_id).eq_ignore_ascii_case(name))
+                others.find(|other| self.name_of(other.node_id).eq_ignore_ascii_case(name))
             {
                 problems.push(Problem::new(
                     format!("peers[{i}].certificate_name"),
@@ -200,7 +200,9 @@ impl TlsConfig {
     pub(super) fn warnings(&self, node_id: u64, peers: &[PeerConfig]) -> BTreeSet<String> {
         let files = self.load(node_id, peers, &mut Vec::new());
         let acceptors = files.acceptors.values();
-        acceptors.flat_map(|it| it.status().warnings).collect()
+        acceptors
+            .flat_map(|acceptor| acceptor.status().warnings)
+            .collect()
     }
 
     fn load_port(

@@ -36,7 +36,11 @@ impl Context {
         if metrics.current_leader.is_none() {
             return Err("no leader is known".to_owned());
         }
-        if let Some(misplaced) = self.resources.misplaced().filter(|it| it.cut_off) {
+        if let Some(misplaced) = self
+            .resources
+            .misplaced()
+            .filter(|misplaced| misplaced.cut_off)
+        {
             return Err(misplaced.text);
         }
         if is_apart {

@@ -73,7 +73,7 @@ impl Context {
         let mut last = self.overview.survey.lock().await;
         if let Some(survey) = last
             .as_ref()
-            .filter(|it| it.is_valid(asked, decision_count))
+            .filter(|survey| survey.is_valid(asked, decision_count))
         {
             return Some(Arc::clone(survey));
         }

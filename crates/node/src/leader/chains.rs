@@ -58,7 +58,7 @@ pub(super) fn lease_ms(
     }
     let all = following
         .iter()
-        .filter_map(|it| interface.config.stage(*it))
+        .filter_map(|number| interface.config.stage(*number))
         .chain([stage]);
     let limits = all.flat_map(|stage| [stage.lease_ms, stage.work_ms_max]);
     limits.filter(|ms| *ms > 0).fold(stage.lease_ms, u32::min)
@@ -66,7 +66,10 @@ pub(super) fn lease_ms(
 
 /// The number of times that a stage was suspended, tried or resumed.
 pub(super) fn generation(interface: &Interface, stage: StageNumber) -> u32 {
-    interface.stages.get(&stage).map_or(0, |it| it.generation)
+    interface
+        .stages
+        .get(&stage)
+        .map_or(0, |state| state.generation)
 }
 
 impl ReadyQueues {
@@ -79,11 +82,17 @@ impl ReadyQueues {
         if following.is_empty() {
             return None;
         }
-        let stages = following
-            .iter()
-            .map(|it| (interface.stage_name(*it), generation(interface, *it)));
+        let stages = following.iter().map(|number| {
+            (
+                interface.stage_name(*number),
+                generation(interface, *number),
+            )
+        });
         let last = self.last_chain.iter().flat_map(|chain| chain.iter());
-        if !last.map(|it| (&*it.name, it.generation)).eq(stages.clone()) {
+        if !last
+            .map(|stage| (&*stage.name, stage.generation))
+            .eq(stages.clone())
+        {
             let stages = stages.map(|(name, generation)| ChainedStage {
                 name: name.into(),
                 generation,

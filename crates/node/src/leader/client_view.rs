@@ -59,7 +59,8 @@ impl LeaderView<'_> {
         interface: &'a str,
     ) -> impl Iterator<Item = &'a Worker> {
         let dispatcher = self.loops.map(|(dispatcher, _)| dispatcher);
-        let found = dispatcher.and_then(|it| Some((it, *it.stages.get(stage)?)));
+        let found =
+            dispatcher.and_then(|dispatcher| Some((dispatcher, *dispatcher.stages.get(stage)?)));
         found.into_iter().flat_map(move |(dispatcher, queue)| {
             let pools = dispatcher.queues[queue].pools.serving(interface);
             let sessions = pools.flat_map(|(_, pool)| &pool.workers);
@@ -89,11 +90,14 @@ impl LeaderView<'_> {
         let queue = self.loops.and_then(|(_, releaser)| releaser.queue_of(key));
         queue.into_iter().flat_map(|queue| {
             let granted = queue.active.as_ref().map(|active| active.subscription);
-            queue.subscribers.iter().map(move |it| SubscriptionState {
-                session: it.key.session,
-                name: &it.name,
-                in_flight: (granted == Some(it.key)).then(|| queue.in_flight()),
-            })
+            queue
+                .subscribers
+                .iter()
+                .map(move |subscriber| SubscriptionState {
+                    session: subscriber.key.session,
+                    name: &subscriber.name,
+                    in_flight: (granted == Some(subscriber.key)).then(|| queue.in_flight()),
+                })
         })
     }
 }

@@ -42,7 +42,7 @@ impl<T: Ord + Copy, K: Ord + Copy + Hash> Deadlines<T, K> {
 
     /// Sets a key's deadline unless it has an earlier one.
     pub(crate) fn set_earlier(&mut self, key: K, at: T) {
-        if self.of.get(&key).is_none_or(|there| at < *there) {
+        if self.of.get(&key).is_none_or(|current| at < *current) {
             self.set(key, at);
         }
     }

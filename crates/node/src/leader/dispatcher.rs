@@ -120,7 +120,8 @@ impl Dispatcher {
     /// scanned only when the interface is seen for the first time, or again after it was quarantined.
     pub(crate) fn configured(&mut self, state: &State, id: InterfaceId, now: Now) {
         let interface = state.interface(id);
-        let Some(interface) = interface.filter(|there| there.quarantined().is_none()) else {
+        let Some(interface) = interface.filter(|interface| interface.quarantined().is_none())
+        else {
             self.forget_interface(id);
             return;
         };

@@ -135,12 +135,13 @@ fn time_up(state: &State, (id, period): Place, now: ClusterTime) -> Vec<Command>
         }
         Period::Message => (None, overdue(interface, now)),
         Period::Delivery(number) => {
-            let there = if interface.dead_letters_full() {
+            let destination = if interface.dead_letters_full() {
                 None
             } else {
                 interface.destination(number)
             };
-            let head = there.map(|there| (there.checkpoint.next(), there.turn));
+            let head =
+                destination.map(|destination| (destination.checkpoint.next(), destination.turn));
             (Some(number), head.into_iter().collect())
         }
     };

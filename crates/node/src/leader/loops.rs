@@ -176,7 +176,7 @@ impl Loops {
         let due = due(&leading.dispatcher, &leading.releaser, now, has_quorum);
         // Waking too early is harmless, and a watch that did not change wakes nobody.
         self.wake
-            .send_if_modified(|there| std::mem::replace(there, due) != due);
+            .send_if_modified(|current| std::mem::replace(current, due) != due);
     }
 
     fn lead(&mut self, state: &State, term: u64) {

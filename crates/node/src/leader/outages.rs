@@ -56,7 +56,8 @@ impl Dispatcher {
             };
             self.steps += 1;
             let interface = state.interface(key.0);
-            let Some(interface) = interface.filter(|there| there.quarantined().is_none()) else {
+            let Some(interface) = interface.filter(|interface| interface.quarantined().is_none())
+            else {
                 self.stage_timers.forget(key);
                 continue;
             };

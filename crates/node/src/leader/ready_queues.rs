@@ -185,8 +185,8 @@ impl ReadyQueues {
         lost_by: Option<WorkerId>,
     ) {
         let queue = queue_of(&mut self.queues, interface);
-        let there = queue.isolated.entry(sequence).or_default();
-        *there = lost_by.or(*there);
+        let isolated = queue.isolated.entry(sequence).or_default();
+        *isolated = lost_by.or(*isolated);
         if assignable(interface, &self.name).includes(sequence) {
             self.isolated.insert(Arc::clone(&queue.name), interface.id);
         }

@@ -123,7 +123,9 @@ impl Releaser {
     ) -> &mut DeliveryQueue {
         let name = interface.destination_name(key.destination);
         let destination = interface.destination(key.destination);
-        let counted = destination.map_or((0, 0), |there| (there.delivered, there.skipped));
+        let counted = destination.map_or((0, 0), |destination| {
+            (destination.delivered, destination.skipped)
+        });
         let queue = self.queues.entry(key);
         let sent = &mut self.sent;
         queue.or_insert_with(|| {
@@ -393,7 +395,7 @@ impl Releaser {
         let here = queue.of_consumer(holder.consumer);
         let last = here
             .and_then(|at| queue.subscribers.get(at))
-            .map_or(queue.absent_since, |there| there.last_seen.at());
+            .map_or(queue.absent_since, |subscriber| subscriber.last_seen.at());
         let left = queue.given_back == Some(holder.consumer) && here.is_none();
         let silent_at = last + SILENCE_MAX;
         if !left && silent_at > now.instant {
@@ -571,9 +573,9 @@ impl Releaser {
     fn served_on(&self, state: &State, key: DestinationKey, now: Now) -> Option<SessionId> {
         let holder = find(state, key)?.1.holder.as_ref()?;
         let queue = self.queues.get(&key)?;
-        let there = queue.subscribers.get(queue.of_consumer(holder.consumer)?)?;
-        let is_heard = there.last_seen.at() + SILENCE_MAX > now.instant;
-        (is_heard && there.phase != GrantPhase::Waiting).then_some(there.key.session)
+        let subscriber = queue.subscribers.get(queue.of_consumer(holder.consumer)?)?;
+        let is_heard = subscriber.last_seen.at() + SILENCE_MAX > now.instant;
+        (is_heard && subscriber.phase != GrantPhase::Waiting).then_some(subscriber.key.session)
     }
 
     /// Sends what fits, in the queues that changed. Without a valid quorum lease nothing is sent.
@@ -666,7 +668,7 @@ impl Releaser {
             .get(&key)
             .and_then(|queue| queue.active.as_ref());
         self.sent_before(key)
-            .max(active.map_or(Sequence::ZERO, |it| it.sent))
+            .max(active.map_or(Sequence::ZERO, |active| active.sent))
     }
 
     /// The delivery queue of a destination that has a holder or subscribers.

@@ -43,10 +43,10 @@ impl ServiceOrder {
         let at = if first == Some(place) {
             0
         } else {
-            self.places.partition_point(|(there, _)| *there < place)
+            self.places.partition_point(|(listed, _)| *listed < place)
         };
-        if let Some((there, id)) = self.places.get_mut(at)
-            && *there == place
+        if let Some((listed, id)) = self.places.get_mut(at)
+            && *listed == place
         {
             *id = None;
             self.crossed_out += 1;

@@ -55,7 +55,7 @@ impl Dispatcher {
             listed: false,
             draining: false,
             excused: false,
-            bad_link_until: earlier.map_or(ClusterTime(0), |it| it.bad_link_until),
+            bad_link_until: earlier.map_or(ClusterTime(0), |earlier| earlier.bad_link_until),
             silent: hello.silent,
             push: Some(hello.push),
             frame: Vec::new(),
@@ -122,9 +122,9 @@ impl Dispatcher {
         }
         // With a new leader the count starts again: the stage may have ended long ago, and its report is about to be sent
         // again.
-        let running = hold.running.clone().map(|it| match before {
-            Some(_) => it,
-            None => RunningStage { ms: 0, ..it },
+        let running = hold.running.clone().map(|running| match before {
+            Some(_) => running,
+            None => RunningStage { ms: 0, ..running },
         });
         held.extend(interface, slot, running.as_ref(), now.cluster);
         held.listed_at = held.lease_until;
@@ -162,7 +162,7 @@ impl Dispatcher {
         let Some(at) = worker.holds.next() else {
             return;
         };
-        if worker.lease_check.is_none_or(|there| at < there) {
+        if worker.lease_check.is_none_or(|planned| at < planned) {
             worker.lease_check = Some(at);
             self.deadlines.set_earlier(session, at);
         }

@@ -131,7 +131,7 @@ impl Held {
             interface
                 .stages_left(slot)
                 .iter()
-                .position(|it| *it == number)
+                .position(|stage| *stage == number)
         };
         if let Some(running) = running
             && self.chain

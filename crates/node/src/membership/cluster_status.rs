@@ -125,7 +125,7 @@ impl Membership {
         });
         let mut configured = self.peers.checks.configured_peers();
         let configured = configured
-            .get_or_insert_with(|| self.config.peers.iter().map(|it| it.node_id).collect());
+            .get_or_insert_with(|| self.config.peers.iter().map(|peer| peer.node_id).collect());
         configured
             .retain(|id| voters.contains(id) || metrics.membership_config.get_node(id).is_none());
         let sync_age = self.log.write_latency().last_age;
@@ -148,7 +148,10 @@ impl Membership {
             leader_confirmed,
             storage_id: bytes_of(self.identity.storage_id()),
             configured_addresses: self.configured_addresses(&metrics),
-            problems: problems.iter().map(|it| it.text.clone()).collect(),
+            problems: problems
+                .iter()
+                .map(|problem| problem.text.clone())
+                .collect(),
             typed_problems: problems,
             feature_level: levels.cluster.get().0,
             feature_level_max: SUPPORTED,
@@ -161,7 +164,7 @@ impl Membership {
             held_interfaces: 0,
             wall_clock_ms: (self.wall)(),
             due_index: if leads { liveness.due_index() } else { 0 },
-            log_sync_age_ms: Some(sync_age.map_or(u64::MAX, |it| it.as_millis() as u64)),
+            log_sync_age_ms: Some(sync_age.map_or(u64::MAX, |age| age.as_millis() as u64)),
             configured_voters: configured.len() as u32,
         }
     }

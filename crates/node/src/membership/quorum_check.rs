@@ -93,7 +93,7 @@ impl Membership {
             }
             if change == Change::Promote(node.node_id) {
                 node.faults
-                    .retain(|it| *it != i32::from(Kind::NodeReplaced));
+                    .retain(|fault| *fault != i32::from(Kind::NodeReplaced));
             }
         }
         status
@@ -107,7 +107,7 @@ fn discount_unsynced(leader: &mut GetClusterStatusResponse, proof: Proof) {
         for own in leader
             .nodes
             .iter_mut()
-            .filter(|it| it.node_id == leader.node_id)
+            .filter(|node| node.node_id == leader.node_id)
         {
             own.matched_index = own.matched_index.min(proof.index.saturating_sub(1));
         }
@@ -138,7 +138,11 @@ fn refusal(change: Change, obstacle: Obstacle, after: &Assessment) -> Failure {
         }
         Obstacle::LearnerBehind => "it does not store new log entries in time".to_owned(),
     };
-    let flaws: String = after.flaws.iter().flat_map(|it| ["; ", &it.text]).collect();
+    let flaws: String = after
+        .flaws
+        .iter()
+        .flat_map(|flaw| ["; ", &flaw.text])
+        .collect();
     refused(format!("{what}: {why}{flaws}; see `ordo cluster status`"))
 }
 

@@ -108,9 +108,13 @@ impl Membership {
         let node_id = request.node_id;
         let member = metrics.membership_config.get_node(&node_id);
         let given = Some(&request.peer_address).filter(|address| !address.is_empty());
-        let configured = self.config.peers.iter().find(|it| it.node_id == node_id);
-        let peer = member.map(|it| &it.peer).or(given);
-        let Some(peer) = peer.or(configured.map(|it| &it.peer)) else {
+        let configured = self
+            .config
+            .peers
+            .iter()
+            .find(|peer| peer.node_id == node_id);
+        let peer = member.map(|member| &member.peer).or(given);
+        let Some(peer) = peer.or(configured.map(|configured| &configured.peer)) else {
             self.agreed(metrics).await?;
             return Err(refused(format!(
                 "{}; if its rebuild was interrupted, give its peer address with --peer",
@@ -191,9 +195,10 @@ impl Membership {
 
     fn is_damaged(&self, node_id: u64) -> bool {
         let report = self.peers.liveness.report_of(node_id);
-        report.is_some_and(|it| {
-            it.faults()
-                .any(|it| it == ClusterProblemKind::StorageDamaged)
+        report.is_some_and(|report| {
+            report
+                .faults()
+                .any(|fault| fault == ClusterProblemKind::StorageDamaged)
         })
     }
 

@@ -60,7 +60,7 @@ impl Membership {
             voters.is_subset(alive)
                 || voters
                     .intersection(alive)
-                    .any(|it| !liveness.avoids_leadership(*it))
+                    .any(|voter| !liveness.avoids_leadership(*voter))
         };
         let alive = self.answering(is_enough).await;
         let rank = |voter: &u64| {
@@ -110,7 +110,7 @@ impl Membership {
     /// Returns false if a node has reported something for which it may soon give way.
     pub(super) fn is_fit_to_lead(&self, node_id: u64) -> bool {
         let report = self.peers.liveness.report_of(node_id);
-        report.is_none_or(|it| it.can_lead && is_flawless(&it))
+        report.is_none_or(|report| report.can_lead && is_flawless(&report))
     }
 
     /// Returns true if a quorum confirms now that this node leads.

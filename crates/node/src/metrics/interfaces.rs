@@ -125,7 +125,8 @@ impl Blocked {
                     .clone()
                     .any(|destination| destination.is_held()),
             suspended: interface.suspended_stages().next().is_some()
-                || destinations.any(|there| there.suspended_until > now && !there.is_held()),
+                || destinations
+                    .any(|destination| destination.suspended_until > now && !destination.is_held()),
             full: wait == Some(Wait::DeadLetters)
                 || interface.dead_letters_full()
                 || interface.window() >= config.window.into()
@@ -172,7 +173,8 @@ impl Survey {
             self.forwarding += 1;
         }
         let destinations = interface.destinations.iter();
-        let holds = destinations.filter_map(|it| Some(it.operator_hold()?.since.0));
+        let holds =
+            destinations.filter_map(|destination| Some(destination.operator_hold()?.since.0));
         self.oldest_hold_ms = holds.chain(self.oldest_hold_ms).min();
         let first = interface.slot(interface.finished_through().next());
         let mut blocked = Blocked::of(interface, now);
@@ -212,18 +214,18 @@ impl Survey {
 
 /// Adds an interface, if it is among the `count_max` oldest.
 fn keep(
-    there: &mut ByAge,
+    oldest: &mut ByAge,
     count_max: usize,
     at: (u64, InterfaceId),
     shown: impl FnOnce() -> Shown,
 ) {
-    if there.len() == count_max {
-        if there.last_key_value().is_some_and(|(last, _)| *last < at) {
+    if oldest.len() == count_max {
+        if oldest.last_key_value().is_some_and(|(last, _)| *last < at) {
             return;
         }
-        there.pop_last();
+        oldest.pop_last();
     }
-    there.insert(at, shown());
+    oldest.insert(at, shown());
 }
 
 impl InterfaceMetrics {
@@ -239,11 +241,13 @@ impl InterfaceMetrics {
         }
         self.blocked.clear();
         self.blocked_interfaces.clear();
-        let held_ms = survey.and_then(|it| it.oldest_hold_ms).map_or(0, &age_ms);
+        let held_ms = survey
+            .and_then(|survey| survey.oldest_hold_ms)
+            .map_or(0, &age_ms);
         self.operator_hold_oldest_seconds
             .set(gauge_of(held_ms / 1_000));
         self.forwarding
-            .set(gauge_of(survey.map_or(0, |it| it.forwarding)));
+            .set(gauge_of(survey.map_or(0, |survey| survey.forwarding)));
         let Some(survey) = survey else {
             self.held_keys.set(0);
             self.parked.set(0);

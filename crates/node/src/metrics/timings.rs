@@ -40,7 +40,8 @@ impl TimingMetrics {
                 continue;
             }
             let earlier = earlier.copied().unwrap_or_default();
-            lock(&self.stages.0).change_stage(name, |it| it.add_between(&earlier, later));
+            lock(&self.stages.0)
+                .change_stage(name, |histogram| histogram.add_between(&earlier, later));
             match counted.stages.get_mut(name) {
                 Some(durations) => *durations = *later,
                 None => _ = counted.stages.insert(name.clone(), *later),

@@ -142,7 +142,10 @@ fn addresses(reason: &str) -> impl Iterator<Item = &str> {
         previous = word;
         let word = word.trim_end_matches([':', '.']);
         if let Some((_, rest)) = word.split_once("://") {
-            return rest.split(['/', '?']).next().filter(|it| !it.is_empty());
+            return rest
+                .split(['/', '?'])
+                .next()
+                .filter(|authority| !authority.is_empty());
         }
         let (host, port) = word.rsplit_once(':')?;
         port.parse::<u16>().ok()?;

@@ -98,7 +98,7 @@ impl Examination<'_> {
         let interface = self.interface;
         if let Some(invariant) = interface.quarantined() {
             let quarantine = interface.quarantine.as_deref();
-            let since_ms = quarantine.map_or(0, |it| self.view.time_ms(it.at));
+            let since_ms = quarantine.map_or(0, |quarantine| self.view.time_ms(quarantine.at));
             let finding = Finding::new(ProblemKind::Quarantined, since_ms, self.undelivered());
             return vec![finding.because(invariant)];
         }
@@ -249,7 +249,7 @@ impl Examination<'_> {
         for (Head { place, sequence }, still_ms) in self.standstills.stuck(interface, self.view) {
             if found
                 .iter()
-                .any(|it| it.place == Some(place) && it.waiting > 0)
+                .any(|finding| finding.place == Some(place) && finding.waiting > 0)
             {
                 continue;
             }
@@ -355,7 +355,7 @@ impl Examination<'_> {
         let lock = interface
             .destinations
             .first()
-            .filter(|it| it.holder.is_none() && interface.is_bridge_lock())?;
+            .filter(|destination| destination.holder.is_none() && interface.is_bridge_lock())?;
         let has_had_holder =
             lock.epoch > interface.incarnation.first_epoch() || !interface.branches().is_empty();
         let since = Some(lock.extension.vacant_since).filter(|at| at.0 > 0);
@@ -505,7 +505,7 @@ impl Examination<'_> {
         };
         let newest = interface.slot(interface.last_sequence)?;
         let since_ms = self.view.time_ms(newest.accepted_at);
-        Some(Finding::new(kind, since_ms, waiting)).filter(|it| self.has_lasted(it))
+        Some(Finding::new(kind, since_ms, waiting)).filter(|finding| self.has_lasted(finding))
     }
 
     /// A sender that waits for a reason that has no kind of its own.
@@ -571,8 +571,10 @@ impl Examination<'_> {
         for group in interface.dead_letter_groups().take(self.groups_max) {
             others = others.saturating_sub(group.count);
             let scope =
-                Some(group.place).filter(|it| matches!(it, DeadLetterPlace::Destination(_)));
-            let hold = found[holds.clone()].iter_mut().find(|it| it.place == scope);
+                Some(group.place).filter(|place| matches!(place, DeadLetterPlace::Destination(_)));
+            let hold = found[holds.clone()]
+                .iter_mut()
+                .find(|finding| finding.place == scope);
             if let Some(hold) = hold
                 && group.cause == FailCause::HeldKey
             {

@@ -42,13 +42,13 @@ pub(crate) fn problems_of<'a>(
     let mut groups: FixedMap<ProblemId, Group<'a>> = FixedMap::default();
     for row in rows {
         let findings = row.findings.iter();
-        for finding in findings.filter(|it| only.is_none_or(|id| id == it.id)) {
+        for finding in findings.filter(|finding| only.is_none_or(|id| id == finding.id)) {
             let group = groups.entry(finding.id);
             let group = group.or_insert_with(|| Group::new(row, finding));
             group.add(row, finding);
         }
     }
-    let mut worst: Vec<_> = groups.values().map(|it| (it.rank(), it)).collect();
+    let mut worst: Vec<_> = groups.values().map(|group| (group.rank(), group)).collect();
     if worst.len() > limit {
         worst.select_nth_unstable_by_key(limit, |(rank, _)| *rank);
         worst.truncate(limit);
@@ -83,7 +83,7 @@ impl Row {
     /// The problem with this id, or else its worst one, for this interface alone.
     pub(crate) fn problem(&self, id: Option<ProblemId>) -> Option<Listed> {
         let mut findings = self.findings.iter();
-        let finding = findings.find(|it| id.is_none_or(|id| id == it.id))?;
+        let finding = findings.find(|finding| id.is_none_or(|id| id == finding.id))?;
         let mut group = Group::new(self, finding);
         group.add(self, finding);
         Some(group.listed())

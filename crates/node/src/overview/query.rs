@@ -66,14 +66,17 @@ impl Query {
         let part = request.contains.as_bytes();
         let has_part = || {
             let mut parts = row.name.as_bytes().windows(part.len());
-            parts.any(|it| it.eq_ignore_ascii_case(part))
+            parts.any(|window| window.eq_ignore_ascii_case(part))
         };
         let has_stage = || {
-            config.stages.iter().any(|it| it.name == request.stage)
+            config
+                .stages
+                .iter()
+                .any(|stage| stage.name == request.stage)
                 || row
                     .removed_stages
                     .iter()
-                    .any(|it| config.stage_name(*it) == request.stage)
+                    .any(|number| config.stage_name(*number) == request.stage)
         };
         let has_destination = || config.destination_number(&request.destination).is_some();
         let has_problem = |id| row.findings.iter().any(|finding| finding.id == id);
@@ -87,7 +90,11 @@ impl Query {
 }
 
 fn is_in(row: &Row, state: InterfaceState) -> bool {
-    let has = |kinds: &[ProblemKind]| row.findings.iter().any(|it| kinds.contains(&it.kind));
+    let has = |kinds: &[ProblemKind]| {
+        row.findings
+            .iter()
+            .any(|finding| kinds.contains(&finding.kind))
+    };
     match state {
         InterfaceState::Unspecified => true,
         InterfaceState::Paused => row.config.paused,

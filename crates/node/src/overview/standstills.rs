@@ -52,7 +52,7 @@ impl Standstills {
 
     fn still_ms(&self, interface: InterfaceId, head: Head) -> Option<u64> {
         let mut heads = self.0.as_ref()?.get(&interface)?.iter();
-        heads.find(|(it, _)| *it == head).map(|(_, ms)| *ms)
+        heads.find(|(known, _)| *known == head).map(|(_, ms)| *ms)
     }
 }
 
@@ -104,7 +104,8 @@ fn heads(interface: &Interface) -> impl Iterator<Item = (Head, bool)> {
         (Head { place, sequence }, is_due)
     });
     let destinations = (0..=u8::MAX).zip(&interface.destinations);
-    let behind = destinations.filter(|(_, it)| it.checkpoint < interface.watermark);
+    let behind =
+        destinations.filter(|(_, destination)| destination.checkpoint < interface.watermark);
     unreleased
         .into_iter()
         .chain(behind.map(|(number, destination)| {

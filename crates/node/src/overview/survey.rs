@@ -194,7 +194,7 @@ impl Row {
     /// The severity of its worst problem.
     pub(super) fn severity(&self) -> Severity {
         let worst = self.findings.first();
-        worst.map_or(Severity::Unspecified, |it| severity_of(it.kind))
+        worst.map_or(Severity::Unspecified, |finding| severity_of(finding.kind))
     }
 
     /// Number of its problems.

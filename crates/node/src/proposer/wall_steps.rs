@@ -67,7 +67,7 @@ impl WallSteps {
         let (Some(began), Some(now)) = (self.began, self.stretches.last()) else {
             return WallTimes::default();
         };
-        let shifted = |it: &Stretch| (*it, it.shift_ms(now.last_ms, now.last_at));
+        let shifted = |stretch: &Stretch| (*stretch, stretch.shift_ms(now.last_ms, now.last_at));
         let led_ms = u64::try_from((now.last_at - began).as_millis()).unwrap_or(u64::MAX);
         WallTimes {
             stretches: self.stretches.iter().map(shifted).collect(),
@@ -96,8 +96,10 @@ impl WallTimes {
             return at_ms;
         }
         // Apply keeps a time that is slightly later than the leader's.
-        let has = |it: &Stretch| (it.first_ms..=it.last_ms + CLOCK_TOLERANCE_MS).contains(&at_ms);
-        let translated_ms = match self.stretches.iter().rfind(|(it, _)| has(it)) {
+        let has = |stretch: &Stretch| {
+            (stretch.first_ms..=stretch.last_ms + CLOCK_TOLERANCE_MS).contains(&at_ms)
+        };
+        let translated_ms = match self.stretches.iter().rfind(|(stretch, _)| has(stretch)) {
             Some((_, shift_ms)) => at_ms.saturating_add_signed(*shift_ms),
             // It is from an earlier leader, whose clock was probably like this one's at first, or as it is now.
             None => [at_ms.saturating_add_signed(*first_shift_ms), at_ms]

@@ -64,13 +64,15 @@ impl Batching {
 
     /// Sets the voters, the leader included; none while the membership changes.
     pub(crate) fn set_voters(&self, voters: BTreeSet<u64>) {
-        self.eligible.send_modify(|it| it.voters = voters);
+        self.eligible
+            .send_modify(|eligible| eligible.voters = voters);
     }
 
     /// Serves all followers at once for the time of a transfer of leadership.
     pub(super) fn suspend(&self) {
         let not_before = Some(Instant::now() + TRANSFER);
-        self.eligible.send_modify(|it| it.not_before = not_before);
+        self.eligible
+            .send_modify(|eligible| eligible.not_before = not_before);
     }
 
     /// Begins a stream of appends to a node.

@@ -163,7 +163,7 @@ impl Peers {
             Some(channel) => channel.clone(),
             None => {
                 let configured = self.configured.get(&node_id);
-                let elsewhere = configured.filter(|there| *there != address);
+                let elsewhere = configured.filter(|configured| *configured != address);
                 let channel = channel(&self.dialer, node_id, address, elsewhere)?;
                 channels.insert(key, channel.clone());
                 channel
@@ -193,8 +193,9 @@ impl Peers {
     /// Storage id of the node that serves clients at `address`, in plaintext and without credentials.
     pub(crate) async fn storage_at(&self, address: &str) -> Result<Uuid, Status> {
         let plain = Arc::clone(&self.dialer.plain);
-        let there = address.to_owned();
-        let mut client = AdminServiceClient::new(lazy(address, move |_| plain.dial(&there))?);
+        let first_address = address.to_owned();
+        let mut client =
+            AdminServiceClient::new(lazy(address, move |_| plain.dial(&first_address))?);
         let call = client.get_cluster_status(Request::new(GetClusterStatusRequest::default()));
         let response = within(CALL_TIMEOUT, call).await?.into_inner();
         Ok(convert::uuid(&response.storage_id)?)
@@ -251,7 +252,7 @@ fn channel(
         let elsewhere = elsewhere.clone();
         Box::pin(async move {
             let place = match elsewhere {
-                Some(there) => find(&dialer, node_id, [first, there], limit * 2 / 5).await?,
+                Some(second) => find(&dialer, node_id, [first, second], limit * 2 / 5).await?,
                 None => first,
             };
             // A handshake fails first, so that it is reported as the cause.

@@ -139,7 +139,7 @@ fn may_be_forwarded(command: &Command) -> bool {
         Command::RecordAction(_) => true,
         Command::Operate(operate) => matches!(
             &*operate.command,
-            Command::ChangeAccess(it) if matches!(it.change, AccessChange::Recover { .. })
+            Command::ChangeAccess(access) if matches!(access.change, AccessChange::Recover { .. })
         ),
         _ => false,
     }

@@ -185,7 +185,7 @@ impl Liveness {
         state
             .commits
             .update(committed, continues && committed < last);
-        let is_behind = applied.is_some_and(|it| it < committed);
+        let is_behind = applied.is_some_and(|applied| applied < committed);
         state.apply.update(applied.unwrap_or(0), is_behind);
         if !continues {
             state.appended.clear();
@@ -266,7 +266,11 @@ impl Liveness {
 
     /// Returns true unless a large request, such as an append, has reached the peer within half a probe interval.
     pub(crate) fn needs_large_probe(&self, node_id: u64) -> bool {
-        let at = self.lock().links.get(&node_id).and_then(|it| it.large_at);
+        let at = self
+            .lock()
+            .links
+            .get(&node_id)
+            .and_then(|link| link.large_at);
         at.is_none_or(|at| at.elapsed() >= LARGE_PROBE_EVERY / 2)
     }
 
@@ -303,7 +307,9 @@ impl Liveness {
         // A candidate saves its own vote before it asks for votes. With a slow disk, its request could arrive after
         // another node has won, and would only depose that new leader.
         let slow = (!state.own.writes.slow_for.is_zero()).then_some(STALLED_AFTER);
-        let delay = backoff.max(slow).map(|it| it.min(CANDIDACY_DELAY_MAX));
+        let delay = backoff
+            .max(slow)
+            .map(|delay| delay.min(CANDIDACY_DELAY_MAX));
         delay.is_some_and(|delay| self.unled_for() < election + delay)
     }
 

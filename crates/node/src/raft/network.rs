@@ -679,7 +679,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             let opened = opened??;
             process_id = process_of(opened.metadata());
             let answers = opened.into_inner().inspect(|answer| {
-                if answer.as_ref().is_ok_and(|it| it.held.is_none()) {
+                if answer.as_ref().is_ok_and(|answer| answer.held.is_none()) {
                     liveness.transfer_advanced(node_id);
                 }
             });

@@ -205,7 +205,9 @@ impl PeerService {
 
 fn arrivals_of<T>(request: &Request<T>) -> Arrivals {
     let remote = request.extensions().get::<Remote>();
-    remote.map(|it| it.arrivals.clone()).unwrap_or_default()
+    remote
+        .map(|remote| remote.arrivals.clone())
+        .unwrap_or_default()
 }
 
 fn stopped(error: impl std::fmt::Display) -> Status {

@@ -198,7 +198,10 @@ fn judge(voters: &Voters, of: impl Fn(u64) -> VoterStatus) -> Verdict {
 }
 
 fn texts(problems: &[v1::ClusterProblem]) -> Vec<String> {
-    problems.iter().map(|it| it.text.clone()).collect()
+    problems
+        .iter()
+        .map(|problem| problem.text.clone())
+        .collect()
 }
 
 /// Capacity of all nodes, as this one knows it.
@@ -339,7 +342,11 @@ impl ClusterResources {
     pub(crate) fn another_lacks_disk(&self) -> bool {
         let state = self.lock();
         let mut others = state.others.values().filter_map(|report| report.resources);
-        others.any(|(it, _)| it.disk_free.is_some_and(|free| free < it.disk_free_min))
+        others.any(|(resources, _)| {
+            resources
+                .disk_free
+                .is_some_and(|free| free < resources.disk_free_min)
+        })
     }
 
     /// Returns true if a node is known to have enough capacity to take over from one that lacks some.

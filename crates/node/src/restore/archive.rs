@@ -22,10 +22,17 @@ pub(super) fn plan(
     let plan = inventory.plan(backup, until)?;
     let last = last_index(&plan);
     // A backup without further entries shows that the cluster was idle until then.
-    let snapshots = inventory.backups.readable.iter().map(|it| it.snapshot);
-    let backups = snapshots.filter(|it| it.index <= last);
-    let segments = plan.segments.iter().map(|it| it.latest_ms);
-    let end_ms = backups.map(|it| it.wall_time_ms).chain(segments).max();
+    let snapshots = inventory
+        .backups
+        .readable
+        .iter()
+        .map(|backup| backup.snapshot);
+    let backups = snapshots.filter(|snapshot| snapshot.index <= last);
+    let segments = plan.segments.iter().map(|segment| segment.latest_ms);
+    let end_ms = backups
+        .map(|snapshot| snapshot.wall_time_ms)
+        .chain(segments)
+        .max();
     match (until, end_ms) {
         (Until::Time(until_ms), Some(end_ms)) if until_ms > end_ms => {
             Err(RestoreError::NotFound(format!(
@@ -52,11 +59,11 @@ pub(super) fn warnings(inventory: &Inventory, plan: &Plan) -> Vec<String> {
         return Vec::new();
     }
     let newest = inventory.backups.readable.last();
-    let newer = newest.filter(|it| it.snapshot.index > last).map(|it| {
+    let newer = newest.filter(|backup| backup.snapshot.index > last).map(|backup| {
         format!(
             "the backup {} has log entries through {}, but this restore ends at {last}; to use it, empty the data \
              directory and restore again without --backup",
-            it.id, it.snapshot.index
+            backup.id, backup.snapshot.index
         )
     });
     let gap = inventory.gaps.last().filter(|gap| gap.last > last).map(|gap| {
@@ -106,13 +113,13 @@ pub(super) fn absent(inventory: &Inventory, plan: &Plan, is_configured: bool) ->
 /// Returns true if the archive reached further when the plan's backup was taken.
 fn is_archive_lost(inventory: &Inventory, plan: &Plan) -> bool {
     let archive = plan.manifest.archive.as_ref();
-    archive_end(inventory) < archive.and_then(|it| it.index)
+    archive_end(inventory) < archive.and_then(|archive| archive.index)
 }
 
 /// The last index in a segment or in a recorded gap.
 fn archive_end(inventory: &Inventory) -> Option<u64> {
-    let gap = inventory.gaps.last().map(|it| it.last);
-    gap.max(inventory.segments.last().map(|it| it.last))
+    let gap = inventory.gaps.last().map(|gap| gap.last);
+    gap.max(inventory.segments.last().map(|segment| segment.last))
 }
 
 /// Brings an empty replica in `directory` to the plan's end.

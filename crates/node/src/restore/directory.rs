@@ -64,9 +64,11 @@ impl Directory {
             return Err(RestoreError::NotFound(text));
         }
         let directory = Self::lock(path, |_| Ok(()))?;
-        let device = |path: &Path| fs::metadata(path).ok().map(|it| it.dev());
+        let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
         for part in BUILT.map(|name| path.join(name)) {
-            if part.is_symlink() || device(&part).is_some_and(|it| Some(it) != device(path)) {
+            if part.is_symlink()
+                || device(&part).is_some_and(|part_device| Some(part_device) != device(path))
+            {
                 return Err(RestoreError::Conflict(format!(
                     "{part:?} is a symbolic link or a mount point, which a recovery cannot replace in one step; copy \
                      the data directory to one file system, and recover the copy"
@@ -78,7 +80,7 @@ impl Directory {
 
     fn lock(path: &Path, create: fn(&Path) -> io::Result<()>) -> Result<Self, RestoreError> {
         let lock_file = path.join(LOCK);
-        let is_missing = |it: &&Path| !it.as_os_str().is_empty() && !it.exists();
+        let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
         let missing = lock_file.ancestors().take_while(is_missing);
         let created = missing.map(Path::to_owned).collect();
         create(path).map_err(IdentityError::io("create", path))?;

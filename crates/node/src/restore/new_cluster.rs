@@ -172,7 +172,11 @@ impl<'a> NewCluster<'a> {
 
     /// Opens the state in `building`, or the simulated one.
     pub(super) fn open_replica(&self, building: &Path) -> Result<Replica, RestoreError> {
-        let engine = self.seams.storage.as_ref().map(|it| Arc::clone(&it.state));
+        let engine = self
+            .seams
+            .storage
+            .as_ref()
+            .map(|storage| Arc::clone(&storage.state));
         let options = MachineOptions {
             rules: self.options.rules,
             check_invariants: self.seams.check_invariants,
@@ -205,7 +209,7 @@ impl<'a> NewCluster<'a> {
         let has_forked = origin.has_forked || self.options.forked;
         let mut forked = self.forked_ancestors(&restores, repository).await?;
         forked.extend(has_forked.then_some(old_incarnation));
-        let known = restores.iter().map(|it| it.incarnation).collect();
+        let known = restores.iter().map(|restore| restore.incarnation).collect();
         let incarnation = self.choose(known, origin.cluster_id, repository).await?;
 
         let now = self.now();
@@ -441,7 +445,11 @@ pub(super) fn unclaimed(repository: impl Display, why: impl Display) -> String {
 
 /// The node's peer and public address in the new membership: those in `[[peers]]`, or else those that it listens on.
 fn addresses(config: &Config) -> Result<(String, String), ConfigErrors> {
-    if let Some(own) = config.peers.iter().find(|it| it.node_id == config.node_id) {
+    if let Some(own) = config
+        .peers
+        .iter()
+        .find(|peer| peer.node_id == config.node_id)
+    {
         return Ok((own.peer.clone(), own.public.clone()));
     }
     let listeners = [("peer", config.peer), ("public", config.public)].into_iter();

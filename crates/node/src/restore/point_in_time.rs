@@ -24,21 +24,23 @@ pub(super) async fn resolve(
         return Ok((until, None));
     };
     let mut segments = inventory.segments.iter();
-    let last = segments.rfind(|it| (1..=until_ms).contains(&it.earliest_ms));
+    let last = segments.rfind(|segment| (1..=until_ms).contains(&segment.earliest_ms));
     let resolved = match (inventory.plan(backup, until), last) {
         (Ok(plan), Some(last)) => past_step(reader, inventory, &plan, *last, until_ms).await?,
         (Err(Error::NotFound(_)), last) => {
             // Once a clock was ahead, every backup has that time as the latest of its entries.
             let backups = inventory.backups.readable.iter();
-            let mut backups = backups.filter(|it| backup.is_none_or(|id| id == it.id));
-            let start = backups.rfind(|it| {
-                it.snapshot.wall_time_ms > now_ms.saturating_add(CLOCK_SKEW_MS_MAX)
-                    && it.time_ms() <= until_ms
+            let mut backups = backups.filter(|manifest| backup.is_none_or(|id| id == manifest.id));
+            let start = backups.rfind(|manifest| {
+                manifest.snapshot.wall_time_ms > now_ms.saturating_add(CLOCK_SKEW_MS_MAX)
+                    && manifest.time_ms() <= until_ms
             });
             match start {
                 Some(start) => {
                     let entry = last_entry(reader, last.copied(), until_ms).await?;
-                    let index = entry.map_or(0, |it| it.index).max(start.snapshot.index);
+                    let index = entry
+                        .map_or(0, |entry| entry.index)
+                        .max(start.snapshot.index);
                     let warning = passed(start.snapshot.wall_time_ms, index, until_ms);
                     Some((Until::Index(index), Some(warning)))
                 }
@@ -63,26 +65,31 @@ async fn past_step(
         return Ok(None);
     };
     let mut between = inventory.segments.iter();
-    if !between.any(|it| (first.last..=last.last).contains(&it.last) && it.latest_ms > far_ms) {
+    if !between.any(|segment| {
+        (first.last..=last.last).contains(&segment.last) && segment.latest_ms > far_ms
+    }) {
         return Ok(None);
     }
     // The restore itself reports a damaged segment, with the point before it.
     let Ok(mut entries) = reader.entries(*first).await else {
         return Ok(None);
     };
-    entries.retain(|it| it.index > plan.manifest.snapshot.index);
-    let Some(place) = entries.iter().position(|it| it.wall_time_ms > until_ms) else {
+    entries.retain(|entry| entry.index > plan.manifest.snapshot.index);
+    let Some(place) = entries
+        .iter()
+        .position(|entry| entry.wall_time_ms > until_ms)
+    else {
         return Ok(None);
     };
     let kept = &entries[..place];
     let late = &entries[place];
-    let kept_ms = kept.iter().map(|it| it.wall_time_ms);
-    let kept_ms = kept_ms.chain(before.iter().map(|it| it.latest_ms));
+    let kept_ms = kept.iter().map(|entry| entry.wall_time_ms);
+    let kept_ms = kept_ms.chain(before.iter().map(|segment| segment.latest_ms));
     let kept_ms = kept_ms.fold(plan.manifest.snapshot.wall_time_ms, u64::max);
     let found = last_entry(reader, Some(last), until_ms).await?;
     // An entry that is much earlier than what is kept comes from a clock that was behind.
-    let is_candidate = |it: &Entry| {
-        it.index > late.index && it.wall_time_ms.saturating_add(CLOCK_SKEW_MS_MAX) >= kept_ms
+    let is_candidate = |entry: &Entry| {
+        entry.index > late.index && entry.wall_time_ms.saturating_add(CLOCK_SKEW_MS_MAX) >= kept_ms
     };
     Ok(found.filter(is_candidate).map(|found| {
         let stop = late.index - 1;
@@ -111,7 +118,7 @@ async fn last_entry(
         return Ok(None);
     };
     let mut entries = reader.entries(segment).await?.into_iter();
-    Ok(entries.rfind(|it| (1..=until_ms).contains(&it.wall_time_ms)))
+    Ok(entries.rfind(|entry| (1..=until_ms).contains(&entry.wall_time_ms)))
 }
 
 fn passed(ahead_ms: u64, index: u64, until_ms: u64) -> String {

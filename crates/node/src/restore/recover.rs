@@ -267,7 +267,7 @@ async fn last_index_in(
         .await?
         .readable
         .last()
-        .map(|it| it.snapshot.index);
+        .map(|backup| backup.snapshot.index);
     Ok(directory.archive_end(hint).await?.max(backed_up))
 }
 
@@ -286,7 +286,7 @@ async fn replay(
     for entries in storage.unapplied() {
         let mut entries = entries.map_err(RestoreError::storage)?;
         let mut tail =
-            entries.split_off(entries.partition_point(|it| it.log_id.index <= committed));
+            entries.split_off(entries.partition_point(|entry| entry.log_id.index <= committed));
         if !entries.is_empty() {
             replica.apply(entries).await?;
         }
@@ -303,7 +303,7 @@ async fn replay(
         let index = replica.applied().map_or(0, |applied| applied.index);
         watch.enter(Phase::Replaying { index, last })?;
     }
-    let differing = replica.query(|view| shared.map(|it| it.differing_from(view.state)));
+    let differing = replica.query(|view| shared.map(|shared| shared.differing_from(view.state)));
     differing.await
 }
 

@@ -75,7 +75,8 @@ impl Replica {
     pub(super) async fn catch_up_with_snapshot(&mut self) -> Result<(), RestoreError> {
         let newest = self.machine.get_current_snapshot().await;
         let newest = newest.map_err(RestoreError::storage)?;
-        let Some(ahead) = newest.filter(|it| it.meta.last_log_id > self.applied()) else {
+        let Some(ahead) = newest.filter(|snapshot| snapshot.meta.last_log_id > self.applied())
+        else {
             return Ok(());
         };
         let installed = self.machine.install_snapshot(&ahead.meta, ahead.snapshot);

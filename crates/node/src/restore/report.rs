@@ -188,7 +188,9 @@ impl LossReport {
              interfaces created after it do not exist. Repeat those changes before you release interfaces."
         ));
         let broken = self.interfaces.iter();
-        let broken = broken.filter(|it| it.broken_invariant.is_some()).count();
+        let broken = broken
+            .filter(|interface| interface.broken_invariant.is_some())
+            .count();
         if broken > 0 {
             sentences.push(format!(
                 "Interfaces that failed an invariant: {broken}. They are quarantined until `ordo interface repair`."
@@ -221,7 +223,7 @@ fn next_steps(config: &Config, serve_command: &str, report: &LossReport) -> Vec<
         ),
     ];
     let others = config.peers.iter();
-    for other in others.filter(|it| it.node_id != config.node_id) {
+    for other in others.filter(|peer| peer.node_id != config.node_id) {
         let node_id = other.node_id;
         let peer = &other.peer;
         let public = &other.public;
@@ -282,8 +284,8 @@ pub(super) fn interfaces(view: View<'_>) -> Result<Vec<InterfaceLoss>, StoreErro
         Ok(InterfaceLoss {
             name: interface.name.to_string(),
             last_sequence: interface.last_sequence.0,
-            shared_sequence: branch.map_or(0, |it| it.last_sequence.0),
-            branch_point: branch.map_or(0, |it| it.watermark.0),
+            shared_sequence: branch.map_or(0, |branch| branch.last_sequence.0),
+            branch_point: branch.map_or(0, |branch| branch.watermark.0),
             last_message_id: last_message_id(interface, view.store)?.map(|id| id.0),
             producers: producers.collect(),
             broken_invariant: interface.quarantined().map(str::to_owned),
@@ -303,7 +305,7 @@ fn last_message_id(
     for sequence in recorded.rev().take(RECORDS_READ_MAX) {
         // The sender does not know the ids of redrives and corrections.
         let record = store.record(interface.id, Sequence(sequence))?;
-        if let Some(record) = record.filter(|it| !it.derived && it.corrects.is_none()) {
+        if let Some(record) = record.filter(|record| !record.derived && record.corrects.is_none()) {
             return Ok(Some(record.message_id));
         }
     }

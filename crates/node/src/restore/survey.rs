@@ -109,10 +109,18 @@ pub fn survey(directories: &[PathBuf]) -> Survey {
         }
     });
     let directories: Vec<_> = surveyed.collect();
-    let problems = directories.iter().filter_map(|it| it.problem.clone());
+    let problems = directories
+        .iter()
+        .filter_map(|directory| directory.problem.clone());
     let mut problems: Vec<_> = problems.collect();
-    let nodes = || directories.iter().filter_map(|it| Some((it, it.node?)));
-    let clusters: BTreeSet<_> = nodes().map(|(_, it)| it.cluster_id.to_string()).collect();
+    let nodes = || {
+        directories
+            .iter()
+            .filter_map(|directory| Some((directory, directory.node?)))
+    };
+    let clusters: BTreeSet<_> = nodes()
+        .map(|(_, node)| node.cluster_id.to_string())
+        .collect();
     let has_conflict = nodes().any(|(_, node)| node.history_conflict);
     if has_conflict {
         problems.push(
@@ -172,12 +180,14 @@ pub(super) fn open(
         |error| RestoreError::Storage(format!("{path:?} is damaged or unreadable: {error}"));
     let cluster_id = cluster_id.ok_or_else(no_data)?;
     let storage = match simulated {
-        Some(it) => StoppedStorage::open_with(&*it.disk, &*it.state, path),
+        Some(simulated) => StoppedStorage::open_with(&*simulated.disk, &*simulated.state, path),
         None => StoppedStorage::open(path),
     };
     let storage = storage.map_err(unreadable)?;
     let last = storage.last_log_id().ok_or_else(no_data)?;
-    let membership = storage.membership().map_err(|it| unreadable(it.into()))?;
+    let membership = storage
+        .membership()
+        .map_err(|error| unreadable(error.into()))?;
     let own = membership.get_node(&node_id);
     let role = match own.filter(|member| member.storage_id == storage_id) {
         Some(_) if membership.voter_ids().any(|voter| voter == node_id) => Role::Voter,
@@ -186,8 +196,10 @@ pub(super) fn open(
     };
     // A marker about another storage id is about data that a rebuild or a recovery has replaced.
     let ids = (cluster_id, storage_id);
-    let diverged = Diverged::read(path)?.filter(|it| (it.cluster_id, it.storage_id) == ids);
-    let rebuild = RebuildRecord::read(path)?.filter(|it| (it.cluster_id, it.storage_id) == ids);
+    let diverged =
+        Diverged::read(path)?.filter(|marker| (marker.cluster_id, marker.storage_id) == ids);
+    let rebuild =
+        RebuildRecord::read(path)?.filter(|record| (record.cluster_id, record.storage_id) == ids);
     let findings = Findings::load(path, storage_id)?;
     let node = StoppedNode {
         node_id,
@@ -198,7 +210,7 @@ pub(super) fn open(
         last_index: last.index,
         committed_index: storage.committed_index(),
         applied_index: storage.applied().map_or(0, |applied| applied.index),
-        diverged_index: diverged.map(|it| it.index),
+        diverged_index: diverged.map(|marker| marker.index),
         rebuilding: rebuild.is_some(),
         history_conflict: findings.has_conflicts(),
         last,

@@ -139,7 +139,9 @@ impl Verification {
             let is_whole = store
                 .stored_dead_letter(id, summary.at())
                 .and_then(|dead_letter| {
-                    dead_letter.map_or(Ok(false), |it| has_body(it.body, it.header_rows))
+                    dead_letter.map_or(Ok(false), |dead_letter| {
+                        has_body(dead_letter.body, dead_letter.header_rows)
+                    })
                 });
             if !is_whole.map_err(RestoreError::storage)? {
                 let sequence = summary.sequence;

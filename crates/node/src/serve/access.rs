@@ -141,7 +141,10 @@ fn denial_row(context: &Context, (actor, detail): (String, String)) -> Command {
 async fn recover(context: &Context) -> Result<(), String> {
     let data_dir = &context.config.data_dir;
     let gate = &context.gate;
-    let Some(request) = Request::read(data_dir).await.map_err(|it| it.to_string())? else {
+    let Some(request) = Request::read(data_dir)
+        .await
+        .map_err(|error| error.to_string())?
+    else {
         return Ok(());
     };
     if context.peers.levels.cluster.get() < FeatureLevel::V3 {
@@ -155,7 +158,10 @@ async fn recover(context: &Context) -> Result<(), String> {
             identity = request.identity,
             "an admin token was made for recovery"
         );
-        return request.remove(data_dir).await.map_err(|it| it.to_string());
+        return request
+            .remove(data_dir)
+            .await
+            .map_err(|error| error.to_string());
     }
     let command = Command::Operate(Operate {
         actor: "system:recovery".to_owned(),

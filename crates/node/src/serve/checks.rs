@@ -60,12 +60,13 @@ async fn watch_files(context: &Arc<Context>) {
             let checked = &mut last.checked;
             if let (None, Some(next)) = (&checked.problem, &checked.next) {
                 let reason = super::tls::objection_to_restart(context, next).await;
-                checked.problem = reason.map(|it| Running::sentence(&context.config, vec![it]));
+                checked.problem =
+                    reason.map(|reason| Running::sentence(&context.config, vec![reason]));
             }
             let checks = &context.peers.checks;
             let next = checked.next.as_ref();
             checks.set_configured_peers(
-                next.map(|it| it.peers.iter().map(|it| it.node_id).collect()),
+                next.map(|config| config.peers.iter().map(|peer| peer.node_id).collect()),
             );
             checks.set_own(settings, checked.problem.clone());
         }
@@ -133,7 +134,12 @@ impl Last {
 
 fn versions(config: &Config, named: &[PathBuf]) -> Vec<Version> {
     let mut paths = config.files();
-    paths.extend(config.source.as_ref().and_then(|it| it.file.clone()));
+    paths.extend(
+        config
+            .source
+            .as_ref()
+            .and_then(|source| source.file.clone()),
+    );
     paths.push(config.data_dir.join(IDENTITY));
     let version = |path: &PathBuf| {
         let file = path.metadata().ok()?;

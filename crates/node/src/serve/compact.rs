@@ -41,7 +41,7 @@ pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
             () = context.tick(EVERY) => {}
         }
         let retained = retained(&context, &log);
-        let retained_bytes = retained.map_or(0, |it| it.bytes);
+        let retained_bytes = retained.map_or(0, |retained| retained.bytes);
         let bytes = log.bytes_on_disk().saturating_sub(retained_bytes);
         let is_beyond = |times| bytes > log_bytes.saturating_mul(times);
         // The log has changed since the measurement if it was just truncated.
@@ -125,7 +125,9 @@ pub(super) fn retained(context: &Context, log: &Log) -> Option<Retained> {
 
 /// The last index that the archive allows to be purged.
 pub(super) fn purge_limit(retained: Option<Retained>) -> Option<u64> {
-    retained.map_or(Some(u64::MAX), |it| it.first_index.checked_sub(1))
+    retained.map_or(Some(u64::MAX), |retained| {
+        retained.first_index.checked_sub(1)
+    })
 }
 
 /// The index through which openraft would purge after a snapshot, but no further than `limit`.

@@ -41,7 +41,9 @@ async fn request_hashes(context: &Context, interval: Duration) {
         context.tick(TICK).await;
         let agreement = context.peers.divergence.agreement();
         // An earlier leader may have made the last request.
-        let agreed = agreement.map_or(Duration::MAX, |it| Duration::from_millis(it.age_ms));
+        let agreed = agreement.map_or(Duration::MAX, |agreement| {
+            Duration::from_millis(agreement.age_ms)
+        });
         let since = requested.elapsed().min(agreed);
         // A member that is still hashing would skip the request, and might never hash at the same index as the others.
         let waits = since < interval * INTERVALS_MAX && context.peers.divergence.is_any_hashing();

@@ -40,7 +40,7 @@ pub(super) async fn run(context: &Context, cause: Cause) {
                 transfer_diverged(context, &mut throttle).await;
             }
             Cause::Shortage if tried.is_none_or(|at| at.elapsed() >= HAND_OVER_EVERY) => {
-                if let Some(what) = context.resources.own().lacks().map(|it| it.text)
+                if let Some(what) = context.resources.own().lacks().map(|problem| problem.text)
                     && is_another_ample(context)
                 {
                     tried = Some(Instant::now());

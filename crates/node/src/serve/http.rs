@@ -70,10 +70,13 @@ impl Pages {
             // One that a busy leader did not finish in time leaves the numbers as they were.
             // The survey of problems goes on by itself, and its result is shown by a later page.
             let context = Arc::clone(&self.context);
-            let is_running = cached.problems.as_ref().is_some_and(|it| !it.is_finished());
+            let is_running = cached
+                .problems
+                .as_ref()
+                .is_some_and(|task| !task.is_finished());
             if !is_running {
                 cached.problems = Some(tokio::spawn(async move {
-                    let counts = context.survey().await.map(|it| it.counts());
+                    let counts = context.survey().await.map(|survey| survey.counts());
                     context.metrics.problems.show(&counts.unwrap_or_default());
                 }));
             }
@@ -134,7 +137,7 @@ impl Pages {
             .set(liveness.commit_wait().as_secs_f64());
         gauges.sync_wait_seconds.set(writes.current.as_secs_f64());
         let problems = liveness.problems();
-        let has = |kind| i64::from(problems.iter().any(|it| it.kind() == kind));
+        let has = |kind| i64::from(problems.iter().any(|problem| problem.kind() == kind));
         gauges.storage_damaged.set(has(Kind::StorageDamaged));
         gauges.elections_at_risk.set(has(Kind::ElectionsAtRisk));
         let status = context.cluster.describe(true, None);
@@ -224,13 +227,13 @@ async fn show_ready(
     RawQuery(query): RawQuery,
 ) -> impl IntoResponse {
     let mut ready = pages.readiness.ready();
-    if query.is_some_and(|it| it.split(['&', '=']).any(|name| name == "voter")) {
+    if query.is_some_and(|query| query.split(['&', '=']).any(|name| name == "voter")) {
         ready = ready.and_then(|()| pages.context.check_voter());
     }
     match ready {
         Ok(()) => {
             let problems = pages.context.resources.problems().into_iter();
-            let mut problems: Vec<String> = problems.map(|it| it.text).collect();
+            let mut problems: Vec<String> = problems.map(|problem| problem.text).collect();
             problems.extend(quarantined(&pages.context.metrics));
             let lines: String = problems.iter().map(|line| format!("{line}\n")).collect();
             (StatusCode::OK, format!("ok\n{lines}"))

@@ -46,12 +46,12 @@ async fn observe(context: &Context) {
         let problems = liveness.problems();
         let found: Vec<_> = problems
             .iter()
-            .map(|it| (it.kind, it.unreachable_node_id))
+            .map(|problem| (problem.kind, problem.unreachable_node_id))
             .collect();
         for (problem, _) in problems
             .iter()
             .zip(&found)
-            .filter(|it| !logged.contains(it.1))
+            .filter(|pair| !logged.contains(pair.1))
         {
             tracing::error!("{}", problem.text);
         }
@@ -65,10 +65,10 @@ async fn observe(context: &Context) {
 
 fn observation(context: &Context) -> Observation {
     let mut problems = context.security.problems((context.wall)());
-    problems.retain(|it| it.kind() == Kind::CertificateExpired);
+    problems.retain(|problem| problem.kind() == Kind::CertificateExpired);
     problems.extend(context.peers.rebuilding.problem());
     problems.extend(context.resources.own().lacks());
-    let mut faults: Vec<_> = problems.iter().map(|it| it.kind()).collect();
+    let mut faults: Vec<_> = problems.iter().map(|problem| problem.kind()).collect();
     faults.extend(context.is_diverged().then_some(Kind::Diverged));
     let last_log_id = context.raft.data_metrics().borrow_watched().last_log;
     let metrics = context.raft.metrics();

@@ -129,7 +129,7 @@ impl Attempt {
         Self {
             applied_index,
             at: Instant::now(),
-            pause: futile_after.map_or(EVERY, |it| (it.pause * 2).min(PAUSE_MAX)),
+            pause: futile_after.map_or(EVERY, |earlier| (earlier.pause * 2).min(PAUSE_MAX)),
         }
     }
 
@@ -167,7 +167,9 @@ impl Reclaimer {
     ) -> Result<(), Failure> {
         let version = (self.applied_index(), space.store.table_bytes);
         let is_current = self.is_estimate_current(version, &space);
-        let is_old = |it: &Estimate| it.at.elapsed() >= estimate_every(&space, is_quiet, it.took);
+        let is_old = |estimate: &Estimate| {
+            estimate.at.elapsed() >= estimate_every(&space, is_quiet, estimate.took)
+        };
         let is_due = !is_current && self.estimate.as_ref().is_none_or(is_old);
         if is_due {
             self.estimate().await?;
@@ -182,7 +184,10 @@ impl Reclaimer {
         } else {
             space
         };
-        let ranges = self.estimate.as_ref().map_or(&[][..], |it| &it.ranges);
+        let ranges = self
+            .estimate
+            .as_ref()
+            .map_or(&[][..], |estimate| &estimate.ranges);
         let (ranges, gain) = worth_compacting(ranges, &space, is_quiet);
         let misjudged_bytes = match &mut self.misjudged {
             Some((bytes, attempt)) if !attempt.may_repeat(version.0) => {
@@ -211,9 +216,10 @@ impl Reclaimer {
     /// Returns true while the tables are the same, and little of them was deleted since the estimate. Messages that come
     /// and go in memory do not change it. Where space is short, every entry counts.
     fn is_estimate_current(&self, version: (u64, u64), space: &Space) -> bool {
-        self.estimate.as_ref().is_some_and(|it| {
-            let is_deleted = || space.is_short() || self.context.store.changes_sample(&it.ranges);
-            it.of == version || (it.of.1 == version.1 && !is_deleted())
+        self.estimate.as_ref().is_some_and(|estimate| {
+            let is_deleted =
+                || space.is_short() || self.context.store.changes_sample(&estimate.ranges);
+            estimate.of == version || (estimate.of.1 == version.1 && !is_deleted())
         })
     }
 
@@ -222,7 +228,7 @@ impl Reclaimer {
     async fn compact_for_writer(&mut self, gain_min: u64) -> Result<(), Failure> {
         let applied_index = self.applied_index();
         let last = self.held_back.as_ref();
-        if last.is_some_and(|it| !it.may_repeat(applied_index)) {
+        if last.is_some_and(|last| !last.may_repeat(applied_index)) {
             return Ok(());
         }
         let freed = self.compact(vec![everything()]).await?;

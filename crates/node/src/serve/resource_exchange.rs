@@ -68,7 +68,7 @@ pub(super) async fn ask_others(
         let mut reached = false;
         for (node_id, answer) in join_all(answers).await {
             // A learner that has not received the membership yet calls nobody.
-            let votes = raft.voter_ids().any(|it| it == node_id);
+            let votes = raft.voter_ids().any(|voter| voter == node_id);
             reached |= votes && matches!(&answer, Ok(answer) if answer.room.is_some());
             if let (Some(backups), Ok(answer)) = (&backups, &answer) {
                 backups.receive(node_id, answer);
@@ -130,13 +130,13 @@ async fn hidden(config: &Config, peers: &Peers, member: &Member) -> Option<Mispl
         (Mode::Off, AccessMode::Off) => peers.storage_at(&member.public).await,
         _ => peers.probe(&member.public).await.map(|()| own),
     };
-    let there = match found {
+    let occupant = match found {
         Ok(storage_id) if storage_id == own => return None,
         Ok(_) => "another node answers".to_owned(),
         Err(status) => format!("nobody answers ({})", status.message()),
     };
     let text = format!(
-        "the membership sends clients of this node to {}, where {there}; the node listens on {bound}: correct the \
+        "the membership sends clients of this node to {}, where {occupant}; the node listens on {bound}: correct the \
          address with `ordo cluster move {} --peer {} --public ADDR`",
         member.public, config.node_id, member.peer
     );

@@ -52,7 +52,9 @@ async fn pass(context: &Context) -> Option<String> {
                 suspected = None;
                 sleep(Duration::from_secs_f64(bytes? as f64 / BYTES_PER_SECOND)).await;
             }
-            Err(text) if NO_DAMAGE.iter().any(|it| text.contains(it)) => sleep(PAUSE_MIN).await,
+            Err(text) if NO_DAMAGE.iter().any(|phrase| text.contains(phrase)) => {
+                sleep(PAUSE_MIN).await
+            }
             Err(text) if suspected.as_ref() == Some(&text) => return Some(text),
             Err(text) => {
                 suspected = Some(text);

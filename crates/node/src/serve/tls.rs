@@ -34,7 +34,8 @@ async fn follow_files(context: &Context) {
         sleep(RELOAD_EVERY).await;
         let connector = dialer.connector.clone();
         // Blocking tasks fail only while the runtime shuts down.
-        let Ok(mut files) = spawn_blocking(move || connector.map(|it| it.read_files())).await
+        let Ok(mut files) =
+            spawn_blocking(move || connector.map(|connector| connector.read_files())).await
         else {
             continue;
         };
@@ -84,7 +85,7 @@ async fn objection(
     let trials = members.iter().map(|(node_id, address)| async move {
         let tried = trial.try_handshake(renewed, *node_id, address).await;
         let error = tried.err().filter(|error| error.is_refusal())?;
-        let before = in_use.map(|it| dialer.try_handshake(it, *node_id, address));
+        let before = in_use.map(|connector| dialer.try_handshake(connector, *node_id, address));
         let before = OptionFuture::from(before).await.and_then(Result::err);
         (!before.is_some_and(|error| error.is_refusal())).then(|| LoadError {
             setting: "certificate or ca",

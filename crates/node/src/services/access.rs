@@ -94,7 +94,12 @@ impl AccessControl {
                         counts.1 += 1;
                     }
                 }
-                (counts, interfaces.next().map(|it| Arc::clone(&it.name)))
+                (
+                    counts,
+                    interfaces
+                        .next()
+                        .map(|interface| Arc::clone(&interface.name)),
+                )
             };
             (counts, next) = self.reader.read(true, count).await?;
         }

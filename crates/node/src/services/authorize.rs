@@ -123,7 +123,7 @@ where
             }
             let unreachable = request.headers_mut().remove(UNREACHABLE_LEADER);
             let client = Client {
-                address: address.map(|it| it.to_canonical()),
+                address: address.map(|address| address.to_canonical()),
                 identity: caller.identity().cloned(),
             };
             request.extensions_mut().insert(caller);
@@ -141,7 +141,7 @@ where
 /// Returns true if the response sends the client to this address.
 fn redirects_to(response: &Response<Body>, address: &HeaderValue) -> bool {
     let status = Status::from_header_map(response.headers());
-    let leader = status.and_then(|it| Failure::from_status(&it).leader);
+    let leader = status.and_then(|status| Failure::from_status(&status).leader);
     leader.is_some_and(|leader| *address == leader)
 }
 

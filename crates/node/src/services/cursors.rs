@@ -18,7 +18,9 @@ pub(super) fn check<P: Copy + Ord, T: Display>(
 ) -> Result<(), Failure> {
     let current = state.incarnation();
     // Nothing is shared with an incarnation that has forked.
-    let restore = state.restore_after(given).filter(|it| it.log_index > 0);
+    let restore = state
+        .restore_after(given)
+        .filter(|restore| restore.log_index > 0);
     let cursor = text(given, place);
     let shared = shared(restore);
     if given > current {

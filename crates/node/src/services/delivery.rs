@@ -208,8 +208,8 @@ impl Pump {
             DeliverPush::Granted { number, .. } | DeliverPush::Ended { number, .. }
                 if self.delivering.remove(&number) =>
             {
-                let void = |there: &DeliverPush| matches!(there, DeliverPush::Deliveries { number: of, .. } if *of == number);
-                self.out.retain(|there| !void(there));
+                let void = |push: &DeliverPush| matches!(push, DeliverPush::Deliveries { number: of, .. } if *of == number);
+                self.out.retain(|push| !void(push));
             }
             _ => {}
         }

@@ -174,7 +174,9 @@ impl Cursor {
 
     /// Fails if a restore has lost events before this place.
     fn check(self, state: &State) -> Result<(), Failure> {
-        let shared = |restore: Option<&RestorePoint>| (restore.map_or(0, |it| it.log_index + 1), 0);
+        let shared = |restore: Option<&RestorePoint>| {
+            (restore.map_or(0, |restore| restore.log_index + 1), 0)
+        };
         let given = (self.incarnation, (self.index, self.event));
         cursors::check(state, "cursor", given, shared, Self::at)
     }

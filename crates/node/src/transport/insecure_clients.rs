@@ -73,7 +73,10 @@ impl InsecureClients {
         let listed = open.chain(closed).take(LISTED_MAX).map(|(key, group)| {
             let identity = key.identity.as_deref().unwrap_or_default();
             v1::InsecureClient {
-                address: key.address.map(|it| it.to_string()).unwrap_or_default(),
+                address: key
+                    .address
+                    .map(|address| address.to_string())
+                    .unwrap_or_default(),
                 plaintext: key.plaintext,
                 identity: identity.chars().take(IDENTITY_CHARS_MAX).collect(),
                 connections: group.open,

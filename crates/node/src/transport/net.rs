@@ -72,7 +72,9 @@ async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     let resolved = RESOLVER.resolve(name).await;
     let mut resolved =
         resolved.map_err(|error| RESOLVER.trouble(name).map_or(error, io::Error::other))?;
-    resolved.iter_mut().for_each(|it| it.set_port(port));
+    resolved
+        .iter_mut()
+        .for_each(|address| address.set_port(port));
     Ok(resolved)
 }
 

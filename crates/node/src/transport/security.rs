@@ -63,7 +63,13 @@ impl Security {
     /// Follows changes of the files. It blocks. The peer port, if it has TLS, uses `peer_files` or reports why it cannot.
     /// So do the ports with the same files: a certificate that the nodes refuse would also lock clients out.
     pub(crate) fn reload(&self, peer_files: Option<Result<&FilesOnDisk, &LoadError>>) {
-        let paths = |it: &Settings| [it.certificate.clone(), it.key.clone(), it.ca.clone()];
+        let paths = |settings: &Settings| {
+            [
+                settings.certificate.clone(),
+                settings.key.clone(),
+                settings.ca.clone(),
+            ]
+        };
         for acceptor in self.files.acceptors.values() {
             let is_shared = paths(acceptor.settings()) == paths(&self.config.tls.peer);
             if let Some(files) = peer_files
@@ -83,16 +89,22 @@ impl Security {
     pub(crate) fn status(&self) -> v1::NodeSecurity {
         let listener = |port: Port| {
             let acceptor = self.files.acceptors.get(&port);
-            let files = acceptor.map(|it| it.status()).unwrap_or_default();
+            let files = acceptor
+                .map(|acceptor| acceptor.status())
+                .unwrap_or_default();
             let certificate = files.certificate.as_ref();
             v1::ListenerSecurity {
                 name: port.name().to_owned(),
                 tls_mode: self.config.tls.of(port).mode.to_string(),
-                certificate_expires_at_ms: certificate.map_or(0, |it| it.not_after_ms),
+                certificate_expires_at_ms: certificate
+                    .map_or(0, |certificate| certificate.not_after_ms),
                 ca_expires_at_ms: files.ca_expires_at_ms.unwrap_or(0),
-                reload_error: files.error.map(|it| it.to_string()).unwrap_or_default(),
+                reload_error: files
+                    .error
+                    .map(|error| error.to_string())
+                    .unwrap_or_default(),
                 certificate_serial: certificate
-                    .map(|it| it.serial.to_string())
+                    .map(|certificate| certificate.serial.to_string())
                     .unwrap_or_default(),
             }
         };
@@ -114,9 +126,9 @@ impl Security {
                     "the files on disk cannot be used, and the previous ones stay in use: {error}"
                 )
             });
-            let own = files.certificate.and_then(|it| {
-                let when = expiry(it.not_after_ms, wall_ms)?;
-                let kind = if it.not_after_ms < wall_ms {
+            let own = files.certificate.and_then(|certificate| {
+                let when = expiry(certificate.not_after_ms, wall_ms)?;
+                let kind = if certificate.not_after_ms < wall_ms {
                     Kind::CertificateExpired
                 } else {
                     Kind::Certificate

@@ -111,7 +111,7 @@ impl LogWriter {
     fn is_probe_due(&self) -> bool {
         let latency = self.shared.stopwatch.read();
         let is_due =
-            |after| !latency.slow_for.is_zero() || latency.last_age.is_none_or(|it| it >= after);
+            |after| !latency.slow_for.is_zero() || latency.last_age.is_none_or(|age| age >= after);
         self.options.probe_after.is_some_and(is_due) && self.is_idle()
     }
 

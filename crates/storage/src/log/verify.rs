@@ -27,11 +27,14 @@ impl Log {
     ) -> Result<Option<u64>, LogError> {
         let state = self.shared.lock();
         // The file is not reused while this holds its segment.
-        let segment = state.segments.iter().find(|it| it.number >= cursor.segment);
+        let segment = state
+            .segments
+            .iter()
+            .find(|segment| segment.number >= cursor.segment);
         let segment = segment.map(Arc::clone);
         let written = state.written_end;
         drop(state);
-        let Some(segment) = segment.filter(|it| it.number <= written.segment) else {
+        let Some(segment) = segment.filter(|segment| segment.number <= written.segment) else {
             return MetaFile::read(disk).map(|_| None);
         };
         let name = &segment.name;
@@ -61,12 +64,13 @@ impl Log {
             }
             at = BLOCK as usize;
         } else {
-            let length = |data: &[u8]| BatchHeader::decode(data).map_or(0, |it| it.0.length);
+            let length =
+                |data: &[u8]| BatchHeader::decode(data).map_or(0, |decoded| decoded.0.length);
             let first = u64::from(length(&read(BLOCK)?)).next_multiple_of(BLOCK);
             let data = read(first.max(STEP_BYTES))?;
             // A batch that the step cuts off begins the next one.
             while at == 0 || (at < data.len() && at + length(&data[at..]) as usize <= data.len()) {
-                at += read_batch(&data, at).map_err(|it| damage(at, it))?.padded;
+                at += read_batch(&data, at).map_err(|why| damage(at, why))?.padded;
             }
         }
         *cursor = match offset + at as u64 {

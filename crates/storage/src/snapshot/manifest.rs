@@ -63,9 +63,9 @@ impl Manifest {
         let mut files = Vec::with_capacity(names.len());
         for name in names {
             let path = directory.join(name);
-            let shared = known.and_then(|(there, manifest)| {
+            let shared = known.and_then(|(known_directory, manifest)| {
                 let file = manifest.files.iter().find(|file| file.name == *name)?;
-                same_file(&there.join(name), &path).then(|| file.clone())
+                same_file(&known_directory.join(name), &path).then(|| file.clone())
             });
             files.push(match shared {
                 Some(file) => file,

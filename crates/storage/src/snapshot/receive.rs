@@ -334,7 +334,12 @@ impl Left<'_> {
                 return Ok(Some(found));
             }
         // A partial file is the beginning of this one only if the manifest that it came with lists the same checksum.
-        } else if length < file.bytes && self.earlier.as_ref().is_some_and(|it| it.has(file)) {
+        } else if length < file.bytes
+            && self
+                .earlier
+                .as_ref()
+                .is_some_and(|manifest| manifest.has(file))
+        {
             return Ok(Some(checksum(&path, self.progress)?));
         }
         remove(&path)?;
@@ -344,7 +349,11 @@ impl Left<'_> {
     /// Takes a file from this node's newest snapshot, which shares files with the incoming one if both came from one
     /// leader.
     fn of_newest(&self, file: &SnapshotFile, to: &Path) -> Result<Option<(u64, u32)>, StoreError> {
-        let Some(newest) = self.newest.as_ref().filter(|it| it.manifest.has(file)) else {
+        let Some(newest) = self
+            .newest
+            .as_ref()
+            .filter(|snapshot| snapshot.manifest.has(file))
+        else {
             return Ok(None);
         };
         let from = newest.path.join(&file.name);

@@ -90,7 +90,7 @@ impl StateStore {
         let mut headers = Vec::new();
         for row in (0..64u8).filter(|row| header_rows & (1 << row) != 0) {
             match self.get(&Key::Headers(interface, body, row))? {
-                Some(Row::Headers(there)) => headers.push((row, there)),
+                Some(Row::Headers(stored)) => headers.push((row, stored)),
                 _ => return Ok(None),
             }
         }
@@ -116,8 +116,8 @@ impl StateStore {
         body: BodyId,
     ) -> Result<Option<Bytes>, StoreError> {
         for body in [body.original(), body] {
-            if let Some(Row::Payload(there)) = self.get(&Key::Payload(interface, body))? {
-                return Ok((there.row == 0).then_some(there.payload));
+            if let Some(Row::Payload(stored)) = self.get(&Key::Payload(interface, body))? {
+                return Ok((stored.row == 0).then_some(stored.payload));
             }
         }
         Ok(None)

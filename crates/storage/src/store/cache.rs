@@ -46,9 +46,9 @@ struct Cached {
 
 impl Cached {
     fn has(&self, header_rows: u64) -> bool {
-        let there = self.headers.iter();
-        let there = there.fold(0, |there, (row, _)| there | bit(*row));
-        header_rows & !there == 0
+        let headers = self.headers.iter();
+        let cached_rows = headers.fold(0, |cached_rows, (row, _)| cached_rows | bit(*row));
+        header_rows & !cached_rows == 0
     }
 
     /// Brings the beginning of the payload into the processor's cache.
@@ -97,8 +97,8 @@ impl BodyCache {
             Mutation::Delete(Key::Payload(id, at)) => self.bodies.get(&(*id, *at)),
             _ => None,
         });
-        black_box(gone.fold(0, |read, there| {
-            read ^ there.bytes ^ there.payload.payload.len()
+        black_box(gone.fold(0, |read, cached| {
+            read ^ cached.bytes ^ cached.payload.payload.len()
         }));
     }
 
@@ -107,7 +107,9 @@ impl BodyCache {
     pub(crate) fn follow(&mut self, mutations: &mut [Mutation]) {
         if self.is_on {
             self.read_ahead(mutations);
-            mutations.iter_mut().for_each(|it| self.take(it));
+            mutations
+                .iter_mut()
+                .for_each(|mutation| self.take(mutation));
         }
     }
 
@@ -147,7 +149,7 @@ impl BodyCache {
     /// Returns true if a body is cached with all of its header rows. Also reads its payload ahead, which is about to be
     /// sent.
     pub(crate) fn has(&self, key: BodyKey, header_rows: u64) -> bool {
-        let cached = self.bodies.get(&key).inspect(|it| it.read_ahead());
+        let cached = self.bodies.get(&key).inspect(|cached| cached.read_ahead());
         cached.is_some_and(|cached| cached.has(header_rows))
     }
 
@@ -159,11 +161,11 @@ impl BodyCache {
             payload: Bytes::copy_from_slice(&new.payload),
         };
         // A replaced payload keeps its headers and its place in the order.
-        if let Some(there) = self.bodies.get_mut(&key) {
-            let bytes = there.bytes - there.payload.payload.len() + length;
-            self.bytes = self.bytes - there.bytes + bytes;
-            there.bytes = bytes;
-            there.payload = new;
+        if let Some(cached) = self.bodies.get_mut(&key) {
+            let bytes = cached.bytes - cached.payload.payload.len() + length;
+            self.bytes = self.bytes - cached.bytes + bytes;
+            cached.bytes = bytes;
+            cached.payload = new;
         } else {
             self.serial += 1;
             let bytes = ENTRY_BYTES + length;
@@ -184,11 +186,11 @@ impl BodyCache {
 
     /// Adds a header row, unless its body is not cached.
     fn headers(&mut self, key: BodyKey, row: u8, headers: Vec<Header>) {
-        let Some(there) = self.bodies.get_mut(&key) else {
+        let Some(cached) = self.bodies.get_mut(&key) else {
             return;
         };
-        let before = match there.headers.iter().position(|(number, _)| *number == row) {
-            Some(place) => header_bytes(&there.headers.remove(place).1),
+        let before = match cached.headers.iter().position(|(number, _)| *number == row) {
+            Some(place) => header_bytes(&cached.headers.remove(place).1),
             None => 0,
         };
         let after = if headers.is_empty() {
@@ -197,10 +199,10 @@ impl BodyCache {
             header_bytes(&headers)
         };
         if !headers.is_empty() {
-            let place = there.headers.partition_point(|(number, _)| *number < row);
-            there.headers.insert(place, (row, headers));
+            let place = cached.headers.partition_point(|(number, _)| *number < row);
+            cached.headers.insert(place, (row, headers));
         }
-        there.bytes = there.bytes - before + after;
+        cached.bytes = cached.bytes - before + after;
         self.bytes = self.bytes - before + after;
         self.shrink();
     }
@@ -220,7 +222,7 @@ impl BodyCache {
             if self
                 .bodies
                 .get(&key)
-                .is_some_and(|there| there.serial == serial)
+                .is_some_and(|cached| cached.serial == serial)
                 && let Some(gone) = self.bodies.remove(&key)
             {
                 self.bytes -= gone.bytes;
@@ -244,7 +246,7 @@ impl BodyCache {
                 return;
             };
             let cached = self.bodies.get(&key);
-            let stays = cached.is_some_and(|there| there.serial == serial);
+            let stays = cached.is_some_and(|cached| cached.serial == serial);
             if stays && !pile_up {
                 return;
             }

@@ -408,7 +408,9 @@ impl Engine for RocksEngine {
         options.set_max_open_files(OPEN_FILES_MAX);
         let directory = &self.directory.path;
         let listed = listed_tables(options, directory)?;
-        listed.iter().try_for_each(|it| check_table(directory, it))
+        listed
+            .iter()
+            .try_for_each(|table| check_table(directory, table))
     }
 
     fn end_writes(&self) {
@@ -445,7 +447,7 @@ fn listed_tables(mut options: Options, directory: &Path) -> Result<Vec<LiveFile>
 }
 
 fn has_length_of(path: &Path, file: &LiveFile) -> bool {
-    fs::metadata(path).is_ok_and(|there| there.len() == file.size as u64)
+    fs::metadata(path).is_ok_and(|metadata| metadata.len() == file.size as u64)
 }
 
 fn check_table(directory: &Path, file: &LiveFile) -> Result<(), StoreError> {

@@ -311,27 +311,27 @@ fn counted(
 
 impl Batch for RowTable {
     fn read_ahead(&self, mutations: &[Mutation]) {
-        let there = mutations.iter().filter_map(|mutation| {
+        let found = mutations.iter().filter_map(|mutation| {
             let (Mutation::Put(key, _) | Mutation::Delete(key)) = mutation else {
                 return None;
             };
             self.interfaces.get(&key.interface()?.0.as_u128())
         });
-        let there: Vec<_> = there.collect();
-        let last = there.into_iter().flatten().filter_map(SortedMap::last_key);
+        let found: Vec<_> = found.collect();
+        let last = found.into_iter().flatten().filter_map(SortedMap::last_key);
         black_box(last.fold(0, |read, last| read ^ last));
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) {
         self.change(key, |before| {
             Some(match before {
-                Some(Change::New(mut there)) => {
-                    refill(&mut there, value);
-                    Change::New(there)
+                Some(Change::New(mut buffer)) => {
+                    refill(&mut buffer, value);
+                    Change::New(buffer)
                 }
-                Some(Change::Put(mut there)) => {
-                    refill(&mut there, value);
-                    Change::Put(there)
+                Some(Change::Put(mut buffer)) => {
+                    refill(&mut buffer, value);
+                    Change::Put(buffer)
                 }
                 Some(Change::Delete) | None => Change::Put(value.to_vec()),
             })
@@ -359,27 +359,27 @@ impl Batch for RowTable {
         // Joined with the ranges that it touches.
         let mut first = first.to_vec();
         let mut end = end.to_vec();
-        while let Some((before, there)) = self.deleted.range(..=end.clone()).next_back()
-            && *there >= first
+        while let Some((before, earlier_end)) = self.deleted.range(..=end.clone()).next_back()
+            && *earlier_end >= first
         {
             let before = before.clone();
-            let there = self.deleted.remove(&before).expect("it was just found");
-            self.bytes -= before.len() + there.len() + ROW_BYTES;
+            let earlier_end = self.deleted.remove(&before).expect("it was just found");
+            self.bytes -= before.len() + earlier_end.len() + ROW_BYTES;
             first = first.min(before);
-            end = end.max(there);
+            end = end.max(earlier_end);
         }
         self.bytes += first.len() + end.len() + ROW_BYTES;
         self.deleted.insert(first, end);
     }
 }
 
-fn refill(there: &mut Vec<u8>, value: &[u8]) {
-    if there.capacity() > 2 * value.len() {
-        *there = value.to_vec();
+fn refill(buffer: &mut Vec<u8>, value: &[u8]) {
+    if buffer.capacity() > 2 * value.len() {
+        *buffer = value.to_vec();
         return;
     }
-    there.clear();
-    there.extend_from_slice(value);
+    buffer.clear();
+    buffer.extend_from_slice(value);
 }
 
 #[cfg(test)]

@@ -118,7 +118,7 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
             out.extend_from_slice(payload);
         }
         Row::DeadLetter(row) => {
-            let only_for = row.details.as_ref().map(|it| it.only_for);
+            let only_for = row.details.as_ref().map(|details| details.only_for);
             encode_extended(row, DEAD_LETTER, &only_for.unwrap_or_default(), out);
         }
         Row::Slot(row) => encode_slot(row, out),
@@ -407,15 +407,15 @@ struct Level5Details {
 impl Level5Details {
     /// `None` if the details have nothing of it.
     fn of(details: Option<&Details>) -> Option<Self> {
-        let has_any = |it: &&Details| {
-            it.only_for != DestinationSet::NONE
-                || it.made_at().is_some()
-                || !it.settlements.is_empty()
+        let has_any = |details: &&Details| {
+            details.only_for != DestinationSet::NONE
+                || details.made_at().is_some()
+                || !details.settlements.is_empty()
         };
-        details.filter(has_any).map(|it| Self {
-            only_for: it.only_for,
-            made_at: it.made_at,
-            settlements: it.settlements.clone(),
+        details.filter(has_any).map(|details| Self {
+            only_for: details.only_for,
+            made_at: details.made_at,
+            settlements: details.settlements.clone(),
         })
     }
 
@@ -516,19 +516,19 @@ fn has_level_5(extension: &DestinationExtension) -> bool {
 fn encode_destination(row: &Destination, out: &mut Vec<u8>) {
     let receiver = &row.extension.receiver;
     if has_level_5(&row.extension) {
-        let it = &row.extension;
+        let source = &row.extension;
         let fields = (
             row,
-            it,
+            source,
             receiver,
-            &it.operator_holds,
-            &it.replies,
-            it.vacant_since,
+            &source.operator_holds,
+            &source.replies,
+            source.vacant_since,
         );
         if let Some(awaited) = row.awaited() {
             encode_fields(&(fields, &row.extension.replies.unmatched, awaited), out);
             out[0] = DESTINATION_WITH_AWAITED;
-        } else if let Some(unmatched) = &it.replies.unmatched {
+        } else if let Some(unmatched) = &source.replies.unmatched {
             encode_fields(&(fields, unmatched), out);
             out[0] = DESTINATION_WITH_UNMATCHED;
         } else {

@@ -105,7 +105,7 @@ fn search<K: Ord, V>(list: &VecDeque<(K, V)>, key: &K) -> Result<usize, usize> {
     } else if list[0].0 == *key {
         Ok(0)
     } else {
-        list.binary_search_by(|(there, _)| there.cmp(key))
+        list.binary_search_by(|(listed, _)| listed.cmp(key))
     }
 }
 
@@ -123,9 +123,9 @@ pub(super) fn change_in_tree<K: Ord, V: Default>(
     change: impl FnOnce(Option<V>) -> Option<V>,
 ) {
     match tree.entry(key) {
-        Occupied(mut there) => match change(Some(mem::take(there.get_mut()))) {
-            Some(after) => *there.get_mut() = after,
-            None => drop(there.remove()),
+        Occupied(mut entry) => match change(Some(mem::take(entry.get_mut()))) {
+            Some(after) => *entry.get_mut() = after,
+            None => drop(entry.remove()),
         },
         Vacant(free) => {
             if let Some(after) = change(None) {

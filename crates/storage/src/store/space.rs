@@ -86,7 +86,9 @@ impl StateStore {
             (bytes + sizes.written.saturating_sub(estimated.written)).min(sizes.tables)
         };
         // With an allowance for the error of the estimate.
-        let output = estimated.map_or(sizes.tables, |it| now(it, it.live_raw + it.live_raw / 16));
+        let output = estimated.map_or(sizes.tables, |estimate| {
+            now(estimate, estimate.live_raw + estimate.live_raw / 16)
+        });
         StoreUsage {
             file_bytes: files.bytes,
             table_bytes: sizes.tables,
@@ -94,7 +96,7 @@ impl StateStore {
             backup_bytes,
             transient_bytes: state_tables.saturating_sub(sizes.tables),
             buffered_bytes: buffer.buffered_bytes(),
-            live_bytes: estimated.map(|it| now(it, it.live)),
+            live_bytes: estimated.map(|estimate| now(estimate, estimate.live)),
             compaction_bytes: buffer.engine().compaction_bytes(output),
         }
     }
@@ -121,8 +123,8 @@ impl StateStore {
                     is_for_backup: name.starts_with(PINNED),
                 });
                 // RocksDB numbers its files. The one in the making has the same name each time.
-                let is_numbered = |it: &Path| !it.ends_with(NEW_TABLE);
-                files.extend(all.filter(|it| is_table(&it.path) && is_numbered(&it.path)));
+                let is_numbered = |path: &Path| !path.ends_with(NEW_TABLE);
+                files.extend(all.filter(|file| is_table(&file.path) && is_numbered(&file.path)));
             }
         }
         Ok(files)
@@ -140,7 +142,9 @@ impl StateStore {
             let written = buffer.engine().sizes().written;
             let is_replaced = |key: &[u8]| buffer.changes(key);
             let ranges = store.checked(|| buffer.engine().estimate(&is_replaced))?;
-            let raw = ranges.iter().map(|it| it.live_raw_bytes.min(it.bytes));
+            let raw = ranges
+                .iter()
+                .map(|range| range.live_raw_bytes.min(range.bytes));
             buffer.set_estimated(Estimated {
                 live: ranges.iter().map(|range| range.live_bytes).sum(),
                 live_raw: raw.sum(),

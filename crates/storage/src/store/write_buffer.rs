@@ -239,7 +239,7 @@ impl WriteBuffer {
                 }
             }
             for steps in 0.. {
-                if is_placed && cursor.item().is_none_or(|(there, _)| there >= key) {
+                if is_placed && cursor.item().is_none_or(|(found, _)| found >= key) {
                     break;
                 }
                 if is_placed && steps < STEPS_PER_SEEK {
@@ -250,7 +250,7 @@ impl WriteBuffer {
                 is_placed = true;
             }
             match cursor.item() {
-                Some((there, value)) => Ok((there == key).then(|| value.to_vec())),
+                Some((found, value)) => Ok((found == key).then(|| value.to_vec())),
                 None => cursor.status().map(|()| None),
             }
         }
@@ -403,8 +403,8 @@ impl<C: DerefMut<Target: Cursor>> MergedCursor<C> {
                 return;
             }
             let mut value = None;
-            if let Some((_, there)) = self.engine.item().filter(|(there, _)| *there == key) {
-                value = Some(there.to_vec());
+            if let Some((_, stored)) = self.engine.item().filter(|(found, _)| *found == key) {
+                value = Some(stored.to_vec());
                 self.engine.next();
             }
             let mut deleted = None;
@@ -414,7 +414,7 @@ impl<C: DerefMut<Target: Cursor>> MergedCursor<C> {
                     deleted = Some((end.to_vec(), older_tables));
                     value = None;
                 }
-                if let Some((_, change)) = next.take_if(|(there, _)| *there == key) {
+                if let Some((_, change)) = next.take_if(|(found, _)| *found == key) {
                     value = change;
                     *next = owned(table.next(Bound::Excluded(&key)));
                 }

@@ -122,9 +122,9 @@ impl InterfaceModel {
         }
         let at = self.order(c.order, now, c.by_hand)?;
         let given = c.items;
-        let there = self.orders[at].items.len() as u64;
-        if given != there {
-            return Err(Refusal::OrderItems { given, there });
+        let item_count = self.orders[at].items.len() as u64;
+        if given != item_count {
+            return Err(Refusal::OrderItems { given, item_count });
         }
         let order = self.orders.remove(at);
         let message = Ingest {

@@ -39,7 +39,8 @@ impl Caller {
         let Some(instance) = instance else {
             return Ok(self.admin());
         };
-        Instance::parse(FIELD, instance).map_err(|it| Problem::invalid(FIELD, it.text))?;
+        Instance::parse(FIELD, instance)
+            .map_err(|failure| Problem::invalid(FIELD, failure.text))?;
         Ok(self.admin().for_instance(interface, instance))
     }
 

@@ -104,10 +104,13 @@ async fn carry_out(admin: &Admin, plan: Plan, dry_run: bool) -> BulkAnswer<Repor
     let report = plan.carry_out(admin, dry_run, &|_| {}).await?;
     if report.failed > 0 && !report.may_have_changed() {
         let has_omitted_setting = report.has_omitted_setting();
-        let failures = report.failures.into_iter().map(|it| match it.line {
-            Some(line) => (it.interface, format!("line {line}: {}", it.error)),
-            None => (it.interface, it.error),
-        });
+        let failures = report
+            .failures
+            .into_iter()
+            .map(|failure| match failure.line {
+                Some(line) => (failure.interface, format!("line {line}: {}", failure.error)),
+                None => (failure.interface, failure.error),
+            });
         let mut problem = bulk::unchanged(report.failed, failures);
         if has_omitted_setting {
             problem.detail += "; give the omitted settings in the file, or add reset_omitted=true to delete that data";

@@ -226,16 +226,16 @@ async fn change(caller: Caller, action: Action, body: ChangeDeadLetters) -> Bulk
 
 /// Dead letters whose key is held are a failure, except in a dry run, whose purpose is to report them.
 fn answer(outcome: Outcome) -> BulkAnswer<Outcome> {
-    let failure = |it: &InterfaceOutcome| {
-        let error = match it.effect.key_held {
-            _ if !it.error.is_empty() => it.error.clone(),
+    let failure = |result: &InterfaceOutcome| {
+        let error = match result.effect.key_held {
+            _ if !result.error.is_empty() => result.error.clone(),
             held if held > 0 && !outcome.dry_run => format!(
                 "left out {} whose key is held; resolve the hold instead",
                 counted(held, "dead letter")
             ),
             _ => return None,
         };
-        Some((it.interface.clone(), error))
+        Some((result.interface.clone(), error))
     };
     let failures: Vec<_> = outcome.interfaces.iter().filter_map(failure).collect();
     let may_have_changed = !outcome.dry_run && outcome.total.changed + outcome.unknown > 0;

@@ -141,7 +141,7 @@ async fn resume_all(caller: Caller, body: ResumeDeliveries) -> BulkAnswer<Delive
     };
     let has_failures = outcome
         .as_ref()
-        .is_some_and(|it| it.failed + it.unfinished > 0);
+        .is_some_and(|outcome| outcome.failed + outcome.unfinished > 0);
     Ok(bulk::answer(
         has_failures,
         DeliveriesResumed {
@@ -162,10 +162,10 @@ fn unless_all_failed(mut outcome: ResumeOutcome) -> Result<ResumeOutcome, Proble
     match error {
         None => Ok(outcome),
         Some(CallError::Refused(_)) => {
-            let failures = outcome.failures.into_iter().map(|it| {
+            let failures = outcome.failures.into_iter().map(|failure| {
                 (
-                    it.interface,
-                    format!("destination {}: {}", it.destination, it.error),
+                    failure.interface,
+                    format!("destination {}: {}", failure.destination, failure.error),
                 )
             });
             Err(bulk::unchanged(outcome.failed, failures))

@@ -99,7 +99,7 @@ async fn read_json(request: Request, bytes_max: usize) -> Result<Bytes, Problem>
         let parameter = parameter.to_ascii_lowercase().replace([' ', '"', '-'], "");
         parameter
             .strip_prefix("charset=")
-            .is_some_and(|it| it != "utf8")
+            .is_some_and(|charset| charset != "utf8")
     };
     if given.split(';').any(is_other_charset) && !bytes.is_ascii() {
         let text = "the body must be UTF-8, but Content-Type names another charset";

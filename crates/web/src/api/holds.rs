@@ -173,11 +173,13 @@ async fn resolve_all(caller: Caller, body: ResolveHolds) -> BulkAnswer<HoldsReso
     } else {
         Some(plan.run(&admin, &|| {}).await)
     };
-    let unchanged = outcome.as_ref().filter(|it| it.resolved + it.unknown == 0);
-    if let Some(error) = unchanged.and_then(|it| it.error.clone()) {
+    let unchanged = outcome
+        .as_ref()
+        .filter(|outcome| outcome.resolved + outcome.unknown == 0);
+    if let Some(error) = unchanged.and_then(|outcome| outcome.error.clone()) {
         return Err(error.into());
     }
-    let has_failures = outcome.as_ref().is_some_and(|it| it.left() > 0);
+    let has_failures = outcome.as_ref().is_some_and(|outcome| outcome.left() > 0);
     Ok(bulk::answer(has_failures, HoldsResolved { plan, outcome }))
 }
 

@@ -140,7 +140,7 @@ fn message(headers: &HeaderMap, payload: Bytes) -> Result<Message, Problem> {
     if is_multipart(headers)
         && !own
             .iter()
-            .any(|it| it.name.eq_ignore_ascii_case("content-type"))
+            .any(|header| header.name.eq_ignore_ascii_case("content-type"))
     {
         let text = "the body must be the payload itself, not a multipart upload (with curl, use --data-binary instead \
                     of -F); to store all parts as one payload, repeat the Content-Type in Ordo-Headers";

@@ -284,8 +284,11 @@ async fn control_all(caller: Caller, body: ControlInterfaces) -> BulkAnswer<Inte
     let plan = controls::plan(&admin, control, &selection).await?;
     instance::check_plan(body.plan_id.as_deref(), &plan.plan_id)?;
     if body.dry_run && plan.refused() > 0 {
-        let refused = plan.interfaces.iter().filter(|it| !it.refusal.is_empty());
-        let failures = refused.map(|it| (it.interface.clone(), it.refusal.clone()));
+        let refused = plan
+            .interfaces
+            .iter()
+            .filter(|planned| !planned.refusal.is_empty());
+        let failures = refused.map(|planned| (planned.interface.clone(), planned.refusal.clone()));
         return Err(bulk::unchanged(plan.refused(), failures));
     }
     let outcome = if body.dry_run {
@@ -295,7 +298,7 @@ async fn control_all(caller: Caller, body: ControlInterfaces) -> BulkAnswer<Inte
     };
     let has_failures = outcome
         .as_ref()
-        .is_some_and(|it| it.failed + it.unfinished > 0);
+        .is_some_and(|outcome| outcome.failed + outcome.unfinished > 0);
     Ok(bulk::answer(
         has_failures,
         InterfacesControlled { plan, outcome },
@@ -311,7 +314,7 @@ fn unless_all_failed(mut outcome: ControlOutcome) -> Result<ControlOutcome, Prob
         None => Ok(outcome),
         Some(CallError::Refused(_)) => {
             let failures = outcome.failures.into_iter();
-            let failures = failures.map(|it| (it.interface, it.error));
+            let failures = failures.map(|failure| (failure.interface, failure.error));
             Err(bulk::unchanged(outcome.failed, failures))
         }
         Some(error) => Err(error.into()),

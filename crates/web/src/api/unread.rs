@@ -47,10 +47,12 @@ impl Operations {
 impl Takes {
     fn of(operation: &Value) -> Self {
         let parameters = || operation["parameters"].as_array().into_iter().flatten();
-        let headers = parameters().filter(|it| it["in"] == "header");
-        let headers = headers.filter_map(|it| it["name"].as_str()).chain([WHY]);
+        let headers = parameters().filter(|parameter| parameter["in"] == "header");
+        let headers = headers
+            .filter_map(|parameter| parameter["name"].as_str())
+            .chain([WHY]);
         Self {
-            query: parameters().any(|it| it["in"] == "query"),
+            query: parameters().any(|parameter| parameter["in"] == "query"),
             body: operation["requestBody"].is_object(),
             headers: headers.map(str::to_ascii_lowercase).collect(),
         }
@@ -58,10 +60,14 @@ impl Takes {
 
     /// Refuses a header that is meant for Ordo, but misspelt or of another operation.
     fn check_headers(&self, headers: &HeaderMap) -> Result<(), Problem> {
-        let takes = |name: &str| self.headers.iter().any(|it| it == name);
+        let takes = |name: &str| self.headers.iter().any(|header| header == name);
         // The webhook of another cluster describes its delivery in headers of its own.
         let is_webhook = headers.contains_key("webhook-id");
-        for name in headers.keys().map(|it| it.as_str()).filter(|it| !takes(it)) {
+        for name in headers
+            .keys()
+            .map(|name| name.as_str())
+            .filter(|name| !takes(name))
+        {
             let meant = name.strip_prefix("x-").unwrap_or(name).replace('_', "-");
             let is_misspelt = takes(&meant) && !headers.contains_key(&meant);
             if is_misspelt || name.starts_with("ordo-") && !is_webhook {
@@ -89,7 +95,8 @@ pub(super) async fn refuse(
         if is_change {
             takes.check_headers(request.headers())?;
         }
-        if is_change && !takes.query && request.uri().query().is_some_and(|it| !it.is_empty()) {
+        if is_change && !takes.query && request.uri().query().is_some_and(|query| !query.is_empty())
+        {
             let place = if takes.body {
                 "; put them into the body"
             } else {
@@ -101,7 +108,7 @@ pub(super) async fn refuse(
         if !takes.body {
             let given = std::mem::replace(request.body_mut(), Body::empty());
             let given = body::read(given, EMPTY_OBJECT.len()).await;
-            if !given.is_ok_and(|it| it.is_empty() || it == EMPTY_OBJECT) {
+            if !given.is_ok_and(|body| body.is_empty() || body == EMPTY_OBJECT) {
                 return Err(Problem::invalid("body", "this call takes no body"));
             }
         }

@@ -21,9 +21,9 @@ async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     } else {
         Some(count(visitor, uri).await?)
     };
-    let periods = counts.iter().flat_map(|it| &it.periods);
+    let periods = counts.iter().flat_map(|counts| &counts.periods);
     let highest = periods
-        .flat_map(|it| [it.accepted, it.failed, it.resent])
+        .flat_map(|period| [period.accepted, period.failed, period.resent])
         .fold(2, u64::max);
     let values = json!({ "query": query, "counts": counts, "top": highest.next_multiple_of(2 * 10u64.pow((highest / 2).ilog10())) });
     Ok(Page::new("counts.html", values).section("messages"))

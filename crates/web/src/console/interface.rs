@@ -47,7 +47,10 @@ async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     // The page shows no contents, so looking at it leaves no audit rows.
     let admin = visitor.admin().without_contents();
     let (pipeline, why) = tokio::try_join!(admin.pipeline(&name), admin.explain_interface(&name))?;
-    let last = pipeline.interface.as_ref().map_or(0, |it| it.last_sequence);
+    let last = pipeline
+        .interface
+        .as_ref()
+        .map_or(0, |interface| interface.last_sequence);
     let request = FindMessagesRequest {
         interface: name.clone(),
         after_sequence: last.saturating_sub(RECENT_MESSAGES.into()),
@@ -79,12 +82,12 @@ fn page(
     let destinations = pipeline.destinations.iter();
     let marks = json!({
         "ingest": mark_at(Place::Ingest),
-        "stages": stages.map(|it| mark_at(Place::Stage(&it.name))).collect::<Vec<_>>(),
+        "stages": stages.map(|stage| mark_at(Place::Stage(&stage.name))).collect::<Vec<_>>(),
         "release": mark_at(Place::Release),
-        "destinations": destinations.map(|it| mark_at(Place::Destination(&it.name))).collect::<Vec<_>>(),
+        "destinations": destinations.map(|destination| mark_at(Place::Destination(&destination.name))).collect::<Vec<_>>(),
     });
     let recent = recent.into_iter().rev();
-    let recent = recent.map(|it| ListedMessage::new(it, true, ""));
+    let recent = recent.map(|message| ListedMessage::new(message, true, ""));
     let values = json!({
         "interface": pipeline.interface,
         "pipeline": {
@@ -107,7 +110,9 @@ fn page(
 
 /// The worst problem that holds up messages at a place. `problems` has the worst first.
 fn mark(problems: &[Problem], place: Place) -> Option<Mark> {
-    let problem = problems.iter().find(|it| place_of(it) == Some(place))?;
+    let problem = problems
+        .iter()
+        .find(|problem| place_of(problem) == Some(place))?;
     Some(Mark {
         tone: problems::tone(problem.severity),
         label: problems::label(problem),

@@ -252,8 +252,9 @@ impl Query {
 impl From<proto::InterfaceStatus> for Row {
     fn from(wire: proto::InterfaceStatus) -> Self {
         let times = wire.interface.as_ref();
-        let (last_accepted_ms, last_delivered_ms) =
-            times.map_or((0, 0), |it| (it.last_accepted_ms, it.last_delivered_ms));
+        let (last_accepted_ms, last_delivered_ms) = times.map_or((0, 0), |times| {
+            (times.last_accepted_ms, times.last_delivered_ms)
+        });
         let status = InterfaceStatus::from(wire);
         let (tone, state) = match &status.problem {
             Some(problem) => (problems::tone(problem.severity), problems::label(problem)),
@@ -267,7 +268,7 @@ impl From<proto::InterfaceStatus> for Row {
         };
         let problem = status.problem.unwrap_or_default();
         let destinations = status.interface.destinations.iter();
-        let holds = destinations.filter_map(|it| it.operator_hold.as_ref());
+        let holds = destinations.filter_map(|destination| destination.operator_hold.as_ref());
         Self {
             operator_hold_ms: holds.map(|hold| hold.since_ms).min(),
             forwarding: status.interface.forwarding,

@@ -73,7 +73,12 @@ fn page(
 
 /// The nodes' modes and earliest expiries; null if no node reports them.
 fn security(status: &Status) -> serde_json::Value {
-    let nodes = || status.nodes.iter().filter_map(|it| it.security.as_ref());
+    let nodes = || {
+        status
+            .nodes
+            .iter()
+            .filter_map(|node| node.security.as_ref())
+    };
     let ports = || nodes().flat_map(|node| &node.listeners);
     if nodes().next().is_none() {
         return serde_json::Value::Null;

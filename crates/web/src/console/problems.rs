@@ -35,7 +35,8 @@ impl<'a> ProblemView<'a> {
             let mut buttons = buttons(problem);
             buttons.retain(|button| may_change || !button.changes);
             let mut commands = problem.commands.iter();
-            let redrive = commands.position(|it| it.command.starts_with("ordo dlq redrive"));
+            let redrive =
+                commands.position(|remedy| remedy.command.starts_with("ordo dlq redrive"));
             Self {
                 problem,
                 tone: tone(problem.severity),
@@ -82,7 +83,9 @@ fn headline(problem: &Problem) -> String {
     if problem.interfaces == 0 {
         return capitalized(sentence);
     }
-    let statement = sentence.split_once(": ").map_or(sentence, |(it, _)| it);
+    let statement = sentence
+        .split_once(": ")
+        .map_or(sentence, |(statement, _)| statement);
     let waiting = ordo_wire::units::counted(problem.waiting, "message");
     let short = statement.strip_suffix(&format!(" ({waiting} waiting)"));
     short.unwrap_or(statement).to_owned()
@@ -131,7 +134,7 @@ fn buttons(problem: &Problem) -> Vec<Button> {
     let its_holds = [interface, ("problem", problem.id.as_str())];
     let dead_letters = || button("Show dead letters", "/dead-letters", &group);
     let mut commands = problem.commands.iter();
-    let may_redrive = commands.any(|it| it.command.starts_with("ordo dlq redrive"));
+    let may_redrive = commands.any(|remedy| remedy.command.starts_with("ordo dlq redrive"));
     match (problem.kind.as_str(), only.is_some()) {
         _ if problem.interfaces == 0 => vec![button("Show the nodes", "/cluster", &[])],
         ("destination_unreachable" | "destination_retrying", _) => vec![resume("Retry now")],

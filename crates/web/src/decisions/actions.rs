@@ -169,8 +169,8 @@ impl Action {
     /// Keeps it in the session, and returns the address of its review page.
     fn keep(self, visitor: &Visitor) -> String {
         let id = visitor.keep(self);
-        visitor.limit(BULK_PLANS_MAX, |it: &Self| {
-            it.preview.interface.is_empty() && !it.is_started()
+        visitor.limit(BULK_PLANS_MAX, |action: &Self| {
+            action.preview.interface.is_empty() && !action.is_started()
         });
         review_link(&id)
     }
@@ -253,8 +253,9 @@ async fn ticked(
 async fn prepare(visitor: Visitor, Path(name): Path<String>, uri: Uri) -> Response {
     let address = prepared(&visitor, &name, &uri).await.map(|mut action| {
         let parameters = uri.query().unwrap_or_default().split('&');
-        let parameters =
-            parameters.filter(|it| !it.starts_with("instance=") && !it.starts_with("turn="));
+        let parameters = parameters.filter(|parameter| {
+            !parameter.starts_with("instance=") && !parameter.starts_with("turn=")
+        });
         let query = parameters.collect::<Vec<_>>().join("&");
         action.preview.again = format!("/actions/{name}?{query}");
         action.keep(&visitor)

@@ -115,7 +115,7 @@ async fn list(visitor: &Visitor, view: &mut View, more: bool) -> Result<Response
     let query = view.query.at(&view.query.cursor);
     let grants = &visitor.caller().grants;
     let scan = visitor.kept::<Scan>(&view.query.scan);
-    if let Some(scan) = scan.filter(|it| it.query == query && it.grants == *grants) {
+    if let Some(scan) = scan.filter(|scan| scan.query == query && scan.grants == *grants) {
         let mut listing = scan.listing.lock().await;
         if more {
             step(&admin, &mut listing).await?;
@@ -160,7 +160,7 @@ async fn step(admin: &Admin, listing: &mut Listing) -> Result<(), CallError> {
 
 fn is_finished(listing: &Listing) -> bool {
     let page = listing.page();
-    page.is_some_and(|it| it.continue_cursor.is_empty())
+    page.is_some_and(|page| page.continue_cursor.is_empty())
 }
 
 fn contents_of(visitor: &Visitor, query: &Query) -> Result<Contents, Failure> {

@@ -257,7 +257,7 @@ fn page(
         let (parts, rest) = group.split(shown_max);
         let parts = parts
             .iter()
-            .map(|it| json!({ "part": it, "links": links(&it.id) }));
+            .map(|part| json!({ "part": part, "links": links(&part.id) }));
         json!({
             "group": group,
             "description": group.description(),
@@ -285,7 +285,7 @@ fn page(
         "complete": summary.complete,
         "groups": groups.collect::<Vec<_>>(),
         "dead_letters": dead_letters.collect::<Vec<_>>(),
-        "may_operate": summary.interfaces.iter().any(|there| may_operate(&there.interface)),
+        "may_operate": summary.interfaces.iter().any(|entry| may_operate(&entry.interface)),
         "links": {
             "redrive": filter.link_with("/actions/redrive", all),
             "discard": filter.link_with("/actions/discard", all),

@@ -116,7 +116,7 @@ fn of_problem(holds: Holds, query: &Query) -> (Groups, ListHeldResponse) {
     };
     let after = (&query.after, query.after_generation);
     let held = holds.held.into_iter();
-    let mut held = held.filter(|it| (&it.interface, it.generation) > after);
+    let mut held = held.filter(|held| (&held.interface, held.generation) > after);
     let list = ListHeldResponse {
         held: held.by_ref().take(PAGE_ROWS as usize).collect(),
         more: held.next().is_some(),
@@ -128,9 +128,13 @@ fn of_problem(holds: Holds, query: &Query) -> (Groups, ListHeldResponse) {
 /// One row for each problem, or for each reason of the selected one.
 fn group_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_json::Value> {
     let mut rows = Vec::new();
-    for problem in groups.problems.iter().filter(|it| is_decidable(it.kind())) {
+    for problem in groups
+        .problems
+        .iter()
+        .filter(|problem| is_decidable(problem.kind()))
+    {
         let mut examples = problem.examples.iter();
-        let may_operate = examples.any(|it| may(Role::Operator, &it.interface));
+        let may_operate = examples.any(|example| may(Role::Operator, &example.interface));
         let row = |reason_id: &str, reason: &str, holds: u64| {
             json!({
                 "problem": problem.id,
@@ -158,8 +162,8 @@ fn group_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_js
             groups
                 .reasons
                 .iter()
-                .flat_map(|it| it.rows(EXACT_REASONS_MAX))
-                .map(|it| row(&it.id, &it.reason, it.holds)),
+                .flat_map(|reason| reason.rows(EXACT_REASONS_MAX))
+                .map(|part| row(&part.id, &part.reason, part.holds)),
         );
     }
     rows
@@ -181,12 +185,12 @@ fn operator_hold_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<
             "since_ms": problem.since_ms,
             "interfaces": problem.interfaces,
             "waiting": problem.waiting,
-            "only": only.map(|it| json!({ "interface": it.interface, "instance": it.instance, "turn": it.turn })),
-            "may_operate": examples.any(|it| may(Role::Operator, &it.interface)),
+            "only": only.map(|example| json!({ "interface": example.interface, "instance": example.instance, "turn": example.turn })),
+            "may_operate": examples.any(|example| may(Role::Operator, &example.interface)),
         })
     };
     let problems = groups.problems.iter();
-    let holds = problems.filter(|it| it.kind() == proto::ProblemKind::OperatorHold);
+    let holds = problems.filter(|problem| problem.kind() == proto::ProblemKind::OperatorHold);
     holds.map(row).collect()
 }
 

@@ -99,7 +99,7 @@ async fn load(visitor: &Visitor, uri: &Uri, is_refresh: bool) -> Result<Page, Fa
             .interface
             .config
             .as_ref()
-            .is_some_and(|it| it.keep_original());
+            .is_some_and(|config| config.keep_original());
         Some(Revealed::read(&visitor.admin(), &query, keeps_original).await?)
     } else {
         None
@@ -175,22 +175,22 @@ fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: b
         interface, message, ..
     } = found;
     let outcome = Outcome::of(&message);
-    let destinations = interface.destinations.iter().map(|there| {
-        let result = message.results.iter().find(|it| it.destination == there.name);
+    let destinations = interface.destinations.iter().map(|state| {
+        let result = message.results.iter().find(|result| result.destination == state.name);
         json!({
             "result": result.map(DeliveryResult::from),
-            "name": there.name,
-            "outcome": outcome.destinations.iter().find(|it| it.destination == there.name),
-            "is_done": there.checkpoint >= message.sequence,
-            "is_next": message.released && there.checkpoint + 1 == message.sequence,
-            "head": there.checkpoint + 1,
-            "held": there.held,
-            "operator_holds": ordo_model::destination::OperatorHold::all(there),
-            "suspended_ms": there.suspended_ms,
-            "has_consumer": !there.holder.is_empty(),
-            "reason": there.reason,
-            "has_dead_letter": found.dead_letters.iter().any(|dead_letter| dead_letter.destination == there.name),
-            "is_edited": is_edited_for(&message, &there.name),
+            "name": state.name,
+            "outcome": outcome.destinations.iter().find(|own| own.destination == state.name),
+            "is_done": state.checkpoint >= message.sequence,
+            "is_next": message.released && state.checkpoint + 1 == message.sequence,
+            "head": state.checkpoint + 1,
+            "held": state.held,
+            "operator_holds": ordo_model::destination::OperatorHold::all(state),
+            "suspended_ms": state.suspended_ms,
+            "has_consumer": !state.holder.is_empty(),
+            "reason": state.reason,
+            "has_dead_letter": found.dead_letters.iter().any(|dead_letter| dead_letter.destination == state.name),
+            "is_edited": is_edited_for(&message, &state.name),
         })
     });
     let destinations: Vec<_> = destinations.collect();
@@ -204,7 +204,7 @@ fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: b
     let values = json!({
         "message": ordo_model::Message::new(message, true),
         "instance": ordo_model::instance::of(&interface),
-        "has_stages": interface.config.as_ref().is_some_and(|it| !it.stages.is_empty()),
+        "has_stages": interface.config.as_ref().is_some_and(|config| !config.stages.is_empty()),
         "watermark": interface.watermark,
         "destinations": destinations,
         "dead_letters": dead_letters.map(|dead_letter| DeadLetterRow::new(dead_letter, true)).collect::<Vec<_>>(),

@@ -121,7 +121,7 @@ impl Revealed {
             destination: text(),
             key: text(),
             headers: vec![(text(), format!("{part:?}"))],
-            content: payload.map(|it| Content::of(it.as_bytes())),
+            content: payload.map(|payload| Content::of(payload.as_bytes())),
             missing: text(),
             whole_bytes: 1 << 20,
             payload: payload.unwrap_or_default().to_owned().into(),
@@ -161,10 +161,10 @@ impl Version {
             }
             Err(error) => return Err(error),
         };
-        let pair = |it: &Header| {
+        let pair = |header: &Header| {
             (
-                one_line(&it.name).into_owned(),
-                one_line(&it.value).into_owned(),
+                one_line(&header.name).into_owned(),
+                one_line(&header.value).into_owned(),
             )
         };
         (version.key, version.headers) = (key_text(&key), headers.iter().map(pair).collect());

@@ -108,9 +108,9 @@ async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
 /// that are no longer kept, or whose interface is another now, are removed.
 async fn refresh(admin: &Admin, results: &mut SearchResults) -> Result<(), CallError> {
     let hits = results.hits.iter().map(|hit| &hit.message).enumerate();
-    let open = hits.filter(|(_, it)| it.outcome.status != "delivered");
+    let open = hits.filter(|(_, message)| message.outcome.status != "delivered");
     let open: Vec<_> = open
-        .map(|(at, it)| (at, it.interface.clone(), it.sequence))
+        .map(|(at, message)| (at, message.interface.clone(), message.sequence))
         .collect();
     let reads = stream::iter(open).map(|(at, interface, sequence)| {
         let admin = admin.clone();
@@ -127,8 +127,8 @@ async fn refresh(admin: &Admin, results: &mut SearchResults) -> Result<(), CallE
     let read: Vec<_> = reads.buffered(REFRESHED_AT_ONCE).try_collect().await?;
     for (at, message) in read.into_iter().rev() {
         let old = &mut results.hits[at].message;
-        let message = message.map(|it| ordo_model::Message::new(it, true));
-        match message.filter(|it| it.message_id == old.message_id) {
+        let message = message.map(|message| ordo_model::Message::new(message, true));
+        match message.filter(|message| message.message_id == old.message_id) {
             Some(message) => *old = message,
             None => _ = results.hits.remove(at),
         }

@@ -38,8 +38,8 @@ pub(super) fn of(messages: &[Message]) -> Vec<Entry> {
                 Kind::Accepted => index > 0,
                 Kind::Completed => !completed.insert((event.at_ms, &event.place)),
                 Kind::Redriven | Kind::Resent | Kind::Reprocessed => related_sequence(event)
-                    .filter(|it| *it < message.sequence)
-                    .is_some_and(|source| messages.iter().any(|it| it.sequence == source)),
+                    .filter(|related| *related < message.sequence)
+                    .is_some_and(|source| messages.iter().any(|other| other.sequence == source)),
                 _ => false,
             };
             // An event without a time stays behind the one before it.
@@ -116,7 +116,7 @@ fn entry(sequence: u64, event: &MessageEvent) -> Entry {
         Kind::Discarded => ("Dead letter discarded", "neutral"),
         Kind::Cancelled => ("Canceled", "neutral"),
     };
-    let next = related_sequence(event).filter(|it| *it >= sequence);
+    let next = related_sequence(event).filter(|related| *related >= sequence);
     let (code, reason) = match event.kind() {
         Kind::Noted | Kind::RejectedLate => {
             ordo_model::delivery_result::split_note(&event.code, &event.reason)

@@ -191,8 +191,13 @@ impl Provider {
             ("code_verifier", &login.verifier),
         ];
         let response = self.redeem(&grant).await?;
-        let lacks_scope = |granted: &String| !granted.split(' ').any(|it| it == OFFLINE_ACCESS);
-        let is_dropped = self.config.scopes.iter().any(|it| it == OFFLINE_ACCESS)
+        let lacks_scope =
+            |granted: &String| !granted.split(' ').any(|scope| scope == OFFLINE_ACCESS);
+        let is_dropped = self
+            .config
+            .scopes
+            .iter()
+            .any(|scope| scope == OFFLINE_ACCESS)
             && response.refresh_token.is_none()
             && response.scope.as_ref().is_some_and(lacks_scope);
         if is_dropped && !login.asks_consent {
@@ -221,7 +226,7 @@ impl Provider {
         let metadata = self.metadata().await?;
         let id = self.config.client_id.as_str();
         let methods = &metadata.token_endpoint_auth_methods_supported;
-        let supports = |method: &str| methods.iter().any(|it| it == method);
+        let supports = |method: &str| methods.iter().any(|supported| supported == method);
         let is_posted = supports("client_secret_post") && !supports("client_secret_basic");
         let mut fields = grant.to_vec();
         let mut basic = None;
@@ -327,7 +332,7 @@ fn refusal(error: &str, description: &str) -> String {
     };
     let shown = text
         .chars()
-        .filter(|it| !it.is_control())
+        .filter(|character| !character.is_control())
         .take(ERROR_CHARS_MAX);
     format!("the provider refused: {}", shown.collect::<String>())
 }

@@ -92,7 +92,11 @@ impl Sessions {
 impl Table {
     /// Removes the least recently used of some sessions if there are `max` of them.
     fn evict_if_full(&mut self, max: usize, counts: impl Fn(&Session) -> bool) {
-        let counted = || self.entries.iter().filter(|(_, it)| counts(&it.session));
+        let counted = || {
+            self.entries
+                .iter()
+                .filter(|(_, entry)| counts(&entry.session))
+        };
         if counted().count() >= max {
             let oldest = counted().min_by_key(|(_, entry)| entry.used_at);
             if let Some(key) = oldest.map(|(key, _)| key.clone()) {

@@ -122,7 +122,9 @@ impl FromRequestParts<App> for Visitor {
         let is_refresh = parts.headers.contains_key(REFRESH);
         let id = Purpose::Session.read(&app.url, &parts.headers);
         let session = id.as_ref().and_then(|id| app.sessions.find(id, is_refresh));
-        let had_login = session.as_ref().is_some_and(|it| it.is_logged_in());
+        let had_login = session
+            .as_ref()
+            .is_some_and(|session| session.is_logged_in());
         let visitor = match session {
             Some(session) => resume(app, session).await,
             None => {

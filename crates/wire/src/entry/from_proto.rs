@@ -364,7 +364,11 @@ pub(super) fn dead_letter_keys(
 }
 
 pub(super) fn destination_set(numbers: &[u32]) -> Result<ordo_core::DestinationSet, DecodeError> {
-    if numbers.is_empty() || numbers.iter().any(|it| *it as usize >= DESTINATIONS_MAX) {
+    if numbers.is_empty()
+        || numbers
+            .iter()
+            .any(|number| *number as usize >= DESTINATIONS_MAX)
+    {
         return Err(DecodeError::Field("destinations"));
     }
     numbers.iter().copied().map(destination).collect()
@@ -375,8 +379,8 @@ fn reprocess_from_proto(c: proto::Reprocess) -> Result<Reprocess, DecodeError> {
         return Err(DecodeError::Field("originals"));
     }
     let messages = c.messages.iter().zip(c.originals);
-    let messages =
-        messages.map(|(it, original)| Ok((resend_from_proto(it)?, edit_from_proto(original))));
+    let messages = messages
+        .map(|(message, original)| Ok((resend_from_proto(message)?, edit_from_proto(original))));
     Ok(Reprocess {
         interface: interface(&c.interface_id)?,
         destinations: destination_set(&c.destinations)?,
@@ -538,17 +542,17 @@ pub(super) fn interface(bytes: &[u8]) -> Result<InterfaceId, DecodeError> {
 }
 
 fn shared_history(shared: &proto::SharedHistory) -> Result<Box<SharedHistory>, DecodeError> {
-    let interfaces = shared.interfaces.iter().map(|it| {
-        let edits = it.edits.iter().map(|it| {
-            let edits = u16::try_from(it.edits).map_err(|_| DecodeError::Field("edits"))?;
-            Ok((Sequence(it.origin), edits))
+    let interfaces = shared.interfaces.iter().map(|entry| {
+        let edits = entry.edits.iter().map(|edited| {
+            let edits = u16::try_from(edited.edits).map_err(|_| DecodeError::Field("edits"))?;
+            Ok((Sequence(edited.origin), edits))
         });
         let before_tail = SharedInterface {
-            watermark: Sequence(it.watermark),
-            last_sequence: Sequence(it.last_sequence),
+            watermark: Sequence(entry.watermark),
+            last_sequence: Sequence(entry.last_sequence),
             edits: edits.collect::<Result<_, DecodeError>>()?,
         };
-        Ok((interface(&it.interface_id)?, before_tail))
+        Ok((interface(&entry.interface_id)?, before_tail))
     });
     Ok(Box::new(SharedHistory {
         log_index: shared.log_index,

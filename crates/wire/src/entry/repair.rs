@@ -65,7 +65,11 @@ fn change_to_proto((origin, change): &(Sequence, RepairChange)) -> proto::Repair
             redriven: None,
             source: Some(resend_to_proto(&copy.source)),
             edit: copy.edit.as_ref().map(edit_to_proto),
-            destinations: copy.destinations.numbers().map(|it| it.0.into()).collect(),
+            destinations: copy
+                .destinations
+                .numbers()
+                .map(|number| number.0.into())
+                .collect(),
             replaces: copy
                 .replaces
                 .iter()
@@ -77,7 +81,7 @@ fn change_to_proto((origin, change): &(Sequence, RepairChange)) -> proto::Repair
                 .map(|(_, edits)| (*edits).into())
                 .collect(),
             is_repeat: copy.is_repeat,
-            rejected: copy.rejected.iter().map(|it| it.0).collect(),
+            rejected: copy.rejected.iter().map(|sequence| sequence.0).collect(),
         },
     }
 }
@@ -86,7 +90,7 @@ pub(super) fn from_proto(command: proto::RepairMessages) -> Result<RepairMessage
     let changes = command
         .changes
         .into_iter()
-        .map(|it| Ok((Sequence(it.origin), change_from_proto(it)?)));
+        .map(|change| Ok((Sequence(change.origin), change_from_proto(change)?)));
     Ok(RepairMessages {
         interface: interface(&command.interface_id)?,
         id: command.id,
@@ -128,7 +132,7 @@ fn change_from_proto(change: proto::RepairChange) -> Result<RepairChange, Decode
         let edits = change
             .replaced_edits
             .get(index)
-            .and_then(|it| u16::try_from(*it).ok());
+            .and_then(|edits| u16::try_from(*edits).ok());
         Ok((key(at)?, edits.ok_or(DecodeError::Field("replaced_edits"))?))
     };
     Ok(RepairChange::Append(RepairCopy {

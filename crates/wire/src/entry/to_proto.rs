@@ -162,12 +162,16 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             log_index: c.log_index,
             restored_to_ms: c.restored_to.0,
             shared: c.shared.as_deref().map(shared_history),
-            forked_incarnations: c.forked.iter().map(|it| it.0).collect(),
+            forked_incarnations: c.forked.iter().map(|incarnation| incarnation.0).collect(),
             actor: c.actor.clone(),
             why: c.why.clone(),
         }),
         Command::ReleaseInterfaces(c) => To::ReleaseInterfaces(proto::ReleaseInterfaces {
-            interface_ids: c.interfaces.iter().map(|it| id(it.0)).collect(),
+            interface_ids: c
+                .interfaces
+                .iter()
+                .map(|interface| id(interface.0))
+                .collect(),
             ingest: c.ingest,
             delivery: c.delivery,
         }),
@@ -249,14 +253,26 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
         Command::RepairMessages(c) => To::RepairMessages(super::repair::to_proto(c)),
         Command::Reprocess(c) => To::Reprocess(proto::Reprocess {
             interface_id: id(c.interface.0),
-            destinations: c.destinations.numbers().map(|it| it.0.into()).collect(),
-            messages: c.messages.iter().map(|it| resend_to_proto(&it.0)).collect(),
-            originals: c.messages.iter().map(|it| edit_to_proto(&it.1)).collect(),
+            destinations: c
+                .destinations
+                .numbers()
+                .map(|number| number.0.into())
+                .collect(),
+            messages: c
+                .messages
+                .iter()
+                .map(|pair| resend_to_proto(&pair.0))
+                .collect(),
+            originals: c
+                .messages
+                .iter()
+                .map(|pair| edit_to_proto(&pair.1))
+                .collect(),
         }),
         Command::DismissRejections(c) => To::DismissRejections(proto::DismissRejections {
             interface_id: id(c.interface.0),
             destination: c.destination.0.into(),
-            sequences: c.sequences.iter().map(|it| it.0).collect(),
+            sequences: c.sequences.iter().map(|sequence| sequence.0).collect(),
         }),
         Command::DiscardDeadLetters(c) => To::DiscardDeadLetters(proto::DiscardDeadLetters {
             interface_id: id(c.interface.0),
@@ -495,15 +511,18 @@ fn answer_to_proto(c: &Answer) -> proto::Answer {
 }
 
 fn shared_history(shared: &SharedHistory) -> proto::SharedHistory {
-    let interfaces = shared.interfaces.iter().map(|(interface, it)| {
-        let edits = it.edits.iter().map(|(origin, edits)| proto::SharedEdits {
-            origin: origin.0,
-            edits: u32::from(*edits),
-        });
+    let interfaces = shared.interfaces.iter().map(|(interface, shared)| {
+        let edits = shared
+            .edits
+            .iter()
+            .map(|(origin, edits)| proto::SharedEdits {
+                origin: origin.0,
+                edits: u32::from(*edits),
+            });
         proto::SharedInterface {
             interface_id: id(interface.0),
-            watermark: it.watermark.0,
-            last_sequence: it.last_sequence.0,
+            watermark: shared.watermark.0,
+            last_sequence: shared.last_sequence.0,
             edits: edits.collect(),
         }
     });

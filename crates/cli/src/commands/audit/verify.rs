@@ -72,7 +72,10 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
         [first, ..] => {
             // For programs, standard error has one JSON object.
             let shown = if output.is_json() { 0 } else { PROBLEMS_MAX };
-            problems.iter().take(shown).for_each(|it| output::note(it));
+            problems
+                .iter()
+                .take(shown)
+                .for_each(|problem| output::note(problem));
             bail!(
                 "verification found {} problems; the first: {first}",
                 problems.len()

@@ -111,7 +111,10 @@ async fn own_history(
     index: u64,
 ) -> Result<ClusterDirectory> {
     let newest = directory.backups().await?.readable.pop();
-    let Some(ahead) = newest.map(|it| it.snapshot.index).filter(|it| *it > index) else {
+    let Some(ahead) = newest
+        .map(|backup| backup.snapshot.index)
+        .filter(|backed_up| *backed_up > index)
+    else {
         return Ok(directory);
     };
     // That backup may have been taken since this snapshot.

@@ -167,7 +167,9 @@ impl Key {
 
 /// The exit status for the first error of a repository among the causes, if it determines one.
 pub fn exit_of(error: &anyhow::Error) -> Option<Exit> {
-    let cause = error.chain().find_map(|it| it.downcast_ref::<Error>())?;
+    let cause = error
+        .chain()
+        .find_map(|cause| cause.downcast_ref::<Error>())?;
     Some(match cause {
         Error::Invalid(_) | Error::NoKey { .. } => Exit::Usage,
         Error::NotFound(_) => Exit::NotFound,

@@ -46,7 +46,7 @@ pub async fn run(admin: &Admin, named: &[String], args: Args, output: Output) ->
 }
 
 fn text(result: &CanStop) -> String {
-    let problems = result.problems.iter().map(|it| format!("; {it}"));
+    let problems = result.problems.iter().map(|problem| format!("; {problem}"));
     result.sentence.clone() + &problems.collect::<String>()
 }
 

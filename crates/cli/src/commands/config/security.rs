@@ -121,7 +121,9 @@ impl From<OidcConfig> for OidcSettings {
         Self {
             issuer: config.issuer,
             audience: config.audience,
-            algorithms: algorithms.map(|it| format!("{it:?}")).collect(),
+            algorithms: algorithms
+                .map(|algorithm| format!("{algorithm:?}"))
+                .collect(),
             groups_claim: config.groups_claim,
             ca: config.ca,
             jwks_file: config.jwks_file,

@@ -41,15 +41,15 @@ pub async fn run(
     held.retain(|held| held.ahead.is_some());
     let all = held.iter_mut();
     let all = all
-        .map(|it| (it.interface.as_str(), &mut it.instance))
+        .map(|held| (held.interface.as_str(), &mut held.instance))
         .collect();
     instance::complete(admin, all).await?;
-    let plan_id = instance::plan_id(held.iter().map(|it| {
+    let plan_id = instance::plan_id(held.iter().map(|held| {
         let mark = (
-            &it.destination,
-            it.ahead.map(|ahead| ahead.through_sequence),
+            &held.destination,
+            held.ahead.map(|ahead| ahead.through_sequence),
         );
-        (it.instance.as_str(), instance::step(("received", mark)))
+        (held.instance.as_str(), instance::step(("received", mark)))
     }));
     expected.check(&plan_id)?;
     let mark = async |held: &Held, through| {
@@ -114,7 +114,7 @@ async fn mark_all(
         unrelated: unrelated.len() as u64,
         ..Counts::default()
     };
-    let mut waiting = (related.into_iter()).map(|(held, it)| mark(held, it.through_sequence));
+    let mut waiting = (related.into_iter()).map(|(held, ahead)| mark(held, ahead.through_sequence));
     let mut calls: FuturesUnordered<_> = waiting.by_ref().take(CALLS_MAX).collect();
     let mut result = Ok(());
     while let Some(marked) = calls.next().await {

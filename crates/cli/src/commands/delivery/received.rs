@@ -124,7 +124,12 @@ async fn sequence_of(admin: &Admin, interface: &str, control_id: String) -> Resu
 
 fn explain_missing_index(error: Error) -> Error {
     let refusal = error.downcast_ref::<CallError>().map(CallError::refusal);
-    if !refusal.is_some_and(|refusal| refusal.fields.iter().any(|it| it.field == "header.name")) {
+    if !refusal.is_some_and(|refusal| {
+        refusal
+            .fields
+            .iter()
+            .any(|violation| violation.field == "header.name")
+    }) {
         return error;
     }
     let text = format!(

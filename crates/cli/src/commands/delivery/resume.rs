@@ -165,10 +165,10 @@ async fn resume(admin: &Admin, output: Output, mut args: Args) -> Result<()> {
     }
     let printed = output.done(&outcome.sentence(), &outcome);
     let failures = outcome.failures.iter();
-    let failures = failures.map(|it| {
+    let failures = failures.map(|failure| {
         format!(
             "{}, destination {}: {}",
-            it.interface, it.destination, it.error
+            failure.interface, failure.destination, failure.error
         )
     });
     let left = counted(outcome.failed + outcome.unfinished, "destination");
@@ -184,12 +184,12 @@ async fn resume_one(admin: &Admin, output: Output, interface: &str, args: &Args)
     let is_held = |name: &str| {
         let mut meant = states
             .iter()
-            .filter(|it| name.is_empty() || it.name == name);
-        meant.any(|it| it.operator_hold.is_some())
+            .filter(|state| name.is_empty() || state.name == name);
+        meant.any(|state| state.operator_hold.is_some())
     };
     let meant = if is_for_all { "" } else { destination };
-    let has_both = |it: &&DestinationState| {
-        (is_for_all || it.name == destination) && it.held && it.operator_hold.is_some()
+    let has_both = |state: &&DestinationState| {
+        (is_for_all || state.name == destination) && state.held && state.operator_hold.is_some()
     };
     if let Some(state) = states.iter().find(has_both)
         && !args.operator_holds
@@ -251,41 +251,43 @@ async fn end_holds(
     let mut holds: Vec<_> = answer
         .ended
         .into_iter()
-        .map(|it| (it.destination, it.reason))
+        .map(|hold| (hold.destination, hold.reason))
         .collect();
     if holds.is_empty() {
         // Nodes before version 0.4 name only the destinations.
-        for there in before
+        for state in before
             .iter()
-            .filter(|it| answer.destinations.contains(&it.name))
+            .filter(|state| answer.destinations.contains(&state.name))
         {
             holds.extend(
-                OperatorHold::all(there)
+                OperatorHold::all(state)
                     .into_iter()
-                    .map(|it| (there.name.clone(), it.reason)),
+                    .map(|hold| (state.name.clone(), hold.reason)),
             );
         }
     }
     let interface = Interface::from(answer.interface.unwrap_or_default());
     let ended = answer.destinations;
-    let is_meant = |it: &&Destination| destination.is_empty() || it.name == destination;
+    let is_meant = |state: &&Destination| destination.is_empty() || state.name == destination;
     let meant = interface.destinations.iter().filter(is_meant);
-    let stopped = meant.filter(|it| ended.contains(&it.name) || it.operator_hold.is_some());
-    let obstacles = interface.obstacles(&stopped.map(|it| it.name.clone()).collect::<Vec<_>>());
+    let stopped =
+        meant.filter(|state| ended.contains(&state.name) || state.operator_hold.is_some());
+    let obstacles =
+        interface.obstacles(&stopped.map(|state| state.name.clone()).collect::<Vec<_>>());
     if let Some(reason) = &args.reason
         && ended.is_empty()
         && interface
             .destinations
             .iter()
             .filter(is_meant)
-            .any(|it| it.operator_hold.is_some())
+            .any(|state| state.operator_hold.is_some())
     {
         bail!(no_such_hold(reason, &one_line(&obstacles.join("; "))));
     }
     let which = args
         .reason
         .as_deref()
-        .map(|it| format!(" {}", with_reason(it)));
+        .map(|reason| format!(" {}", with_reason(reason)));
     let mut lines = vec![if ended.is_empty() {
         format!(
             "{name}: there is no operator hold{} to end",
@@ -302,14 +304,17 @@ async fn end_holds(
     lines.extend(
         obstacles
             .iter()
-            .map(|it| format!("still stopped: {}", one_line(it))),
+            .map(|obstacle| format!("still stopped: {}", one_line(obstacle))),
     );
     let first = ended.first().map_or(destination, String::as_str);
-    let state = interface.destinations.iter().find(|it| it.name == first);
+    let state = interface
+        .destinations
+        .iter()
+        .find(|state| state.name == first);
     let object = json!({
         "interface": name,
         "destination": first,
-        "turn": state.map_or(0, |it| it.turn),
+        "turn": state.map_or(0, |state| state.turn),
         "operator_holds_ended": ended,
         "ended": holds.iter().map(|(at, reason)| json!({ "destination": at, "reason": reason })).collect::<Vec<_>>(),
         "still_stopped": obstacles,

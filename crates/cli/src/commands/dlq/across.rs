@@ -41,7 +41,7 @@ fn summary_text(summary: &Summary) -> String {
     if summary.other > 0 {
         text += &format!(", {} of them in smaller groups", summary.other);
     }
-    let is_uncounted = |it: &DeadLetterGroup| !it.is_exact && it.reasons.is_empty();
+    let is_uncounted = |group: &DeadLetterGroup| !group.is_exact && group.reasons.is_empty();
     if summary.groups.len() > 1 && summary.groups.iter().any(is_uncounted) {
         text += "\n`ordo dlq summary --group ID` counts the exact reasons of a group";
     }
@@ -158,7 +158,10 @@ pub async fn change(
     for warning in &outcome.warnings {
         output::note(&format!("warning: {warning}"));
     }
-    let failures = outcome.interfaces.iter().filter(|it| !it.error.is_empty());
+    let failures = outcome
+        .interfaces
+        .iter()
+        .filter(|result| !result.error.is_empty());
     for failure in failures.take(SHOWN_MAX) {
         output::note(&format!("{}: {}", failure.interface, failure.error));
     }

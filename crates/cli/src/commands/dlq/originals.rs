@@ -45,10 +45,11 @@ pub async fn redrive(admin: &Admin, output: Output, selection: &Selection) -> Re
             DEAD_LETTERS_MAX as usize,
         )
         .await?;
-        found.retain(|it| {
-            it.sequence <= target.through_sequence && it.failed_at_ms <= target.last_failed_at_ms
+        found.retain(|dead_letter| {
+            dead_letter.sequence <= target.through_sequence
+                && dead_letter.failed_at_ms <= target.last_failed_at_ms
         });
-        found.sort_by_key(|it| (it.origin, it.sequence));
+        found.sort_by_key(|dead_letter| (dead_letter.origin, dead_letter.sequence));
         for dead_letter in found {
             if dead_letter.redriven_as != 0 {
                 being_redriven += 1;

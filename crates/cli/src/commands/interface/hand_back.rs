@@ -65,17 +65,17 @@ impl HandBack {
                 )));
             }
         }
-        interfaces.retain(|it| !is_empty(it));
-        let sources = stream::iter(interfaces).map(|it| Source::list(admin, it));
+        interfaces.retain(|interface| !is_empty(interface));
+        let sources = stream::iter(interfaces).map(|interface| Source::list(admin, interface));
         let sources: Vec<_> = sources.buffered(INTERFACES_AT_ONCE).try_collect().await?;
-        let checks = stream::iter(&sources).map(|it| it.check_originals(admin, &self.to));
+        let checks = stream::iter(&sources).map(|source| source.check_originals(admin, &self.to));
         let overtaken: Vec<u64> = checks.buffered(INTERFACES_AT_ONCE).try_collect().await?;
         let overtaken_by_key: u64 = overtaken.iter().sum();
         let dry_run = self.selection.dry_run;
         if dry_run {
             let all = sources
                 .iter()
-                .flat_map(|it| it.messages.keys().map(move |origin| (it, *origin)));
+                .flat_map(|source| source.messages.keys().map(move |origin| (source, *origin)));
             let reads = stream::iter(all).map(|(source, origin)| source.original(admin, origin, 1));
             reads
                 .buffered(MESSAGES_AT_ONCE)
@@ -89,14 +89,17 @@ impl HandBack {
                 .start()?;
             let copied = copy(admin, &producer, &sources, &self.to).await;
             copied.context("no message was removed; keep the hold, and run the command again")?;
-            let emptied = stream::iter(&sources).map(|it| it.empty(admin));
+            let emptied = stream::iter(&sources).map(|source| source.empty(admin));
             let emptied = emptied
                 .buffer_unordered(INTERFACES_AT_ONCE)
                 .try_collect::<()>()
                 .await;
             emptied.context("all messages are copied; keep the hold, and run the command again")?;
         }
-        let messages: u64 = sources.iter().map(|it| it.messages.len() as u64).sum();
+        let messages: u64 = sources
+            .iter()
+            .map(|source| source.messages.len() as u64)
+            .sum();
         let mut sentence = format!(
             "{} {} of {} to {}",
             if dry_run { "would move" } else { "moved" },
@@ -128,7 +131,12 @@ fn why_not(source: &Interface, target: &Interface) -> Option<String> {
     let to = target.config.as_ref()?;
     let all = &source.destinations;
     let name = &target.name;
-    let is_held = |it: &Interface| it.destinations.iter().all(|at| at.operator_hold.is_some());
+    let is_held = |interface: &Interface| {
+        interface
+            .destinations
+            .iter()
+            .all(|at| at.operator_hold.is_some())
+    };
     let may_have_more = |at: &proto::DestinationState| {
         at.holder.is_empty()
             && has_had_consumer(source, at.epoch)
@@ -182,7 +190,7 @@ impl Source {
         };
         loop {
             let page = admin.find_messages(request.clone()).await?;
-            for message in page.messages.iter().filter(|it| is_waiting(it)) {
+            for message in page.messages.iter().filter(|message| is_waiting(message)) {
                 messages
                     .entry(message.origin)
                     .or_default()
@@ -197,18 +205,21 @@ impl Source {
         let mut after = 0;
         loop {
             let page = admin.list_dead_letters(name, after, 0).await?;
-            for it in &page.dead_letters {
-                if !it.destination.is_empty() {
+            for dead_letter in &page.dead_letters {
+                if !dead_letter.destination.is_empty() {
                     bail!(Conflict(format!(
                         "nothing was changed: {name} #{} is a dead letter of destination {}; redrive or discard it first",
-                        it.sequence, it.destination
+                        dead_letter.sequence, dead_letter.destination
                     )));
                 }
                 // The redrive stands for it, and may have been canceled or replaced.
-                if it.redriven_as == 0 {
-                    messages.entry(it.origin).or_default().push(it.sequence);
+                if dead_letter.redriven_as == 0 {
+                    messages
+                        .entry(dead_letter.origin)
+                        .or_default()
+                        .push(dead_letter.sequence);
                 }
-                after = it.sequence;
+                after = dead_letter.sequence;
             }
             if !page.more {
                 return Ok(Self {
@@ -226,13 +237,13 @@ impl Source {
         let origins: BTreeMap<_, _> = self
             .messages
             .iter()
-            .flat_map(|(origin, sequences)| sequences.iter().map(|it| (*it, *origin)))
+            .flat_map(|(origin, sequences)| sequences.iter().map(|sequence| (*sequence, *origin)))
             .collect();
         let mut overtaken = 0;
         for sequences in self
             .messages
             .values()
-            .filter_map(|it| it.iter().max().copied())
+            .filter_map(|sequences| sequences.iter().max().copied())
             .collect::<Vec<_>>()
             .chunks(MESSAGES_MAX as usize)
         {
@@ -250,7 +261,7 @@ impl Source {
             overtaken += plan
                 .destinations
                 .iter()
-                .map(|it| it.out_of_order)
+                .map(|counts| counts.out_of_order)
                 .max()
                 .unwrap_or(0);
             // Reading the original explains better why it is not kept.
@@ -258,7 +269,7 @@ impl Source {
                 .left_out
                 .iter()
                 .chain(&plan.partly_left_out)
-                .filter(|it| it.reason() != RepairReason::NotKept)
+                .filter(|finding| finding.reason() != RepairReason::NotKept)
             {
                 for sequence in &finding.sequences {
                     // An interrupted run may have copied it, and then canceled it for some destinations.
@@ -324,8 +335,8 @@ impl Source {
             .clone()
             .without_contents()
             .for_instance(name, &instance::of(&self.interface));
-        let cancels =
-            stream::iter(self.messages.values().flatten()).map(|it| self.cancel(admin, *it));
+        let cancels = stream::iter(self.messages.values().flatten())
+            .map(|sequence| self.cancel(admin, *sequence));
         cancels
             .buffered(MESSAGES_AT_ONCE)
             .try_collect::<()>()
@@ -378,9 +389,12 @@ impl Source {
 fn is_waiting(message: &proto::Message) -> bool {
     let results = &message.results;
     let is_cancelled = !results.is_empty()
-        && results
-            .iter()
-            .all(|it| matches!(it.state(), DeliveryState::Cancelled | DeliveryState::Parked));
+        && results.iter().all(|result| {
+            matches!(
+                result.state(),
+                DeliveryState::Cancelled | DeliveryState::Parked
+            )
+        });
     matches!(
         message.status(),
         MessageStatus::Pending | MessageStatus::Ready
@@ -402,7 +416,7 @@ async fn copy(admin: &Admin, producer: &Producer, sources: &[Source], to: &str) 
     };
     let all = sources
         .iter()
-        .flat_map(|it| it.messages.keys().map(move |origin| (it, *origin)));
+        .flat_map(|source| source.messages.keys().map(move |origin| (source, *origin)));
     let reads = stream::iter(all).map(async |(source, origin)| {
         anyhow::Ok((
             source.interface.name.as_str(),

@@ -84,10 +84,11 @@ impl List {
                 names.interfaces(admin).await?;
                 request.prefix = names.prefix();
                 let (mut found, _) = query::all(admin, request.clone(), usize::MAX).await?;
-                found.retain(|it| {
-                    it.interface
+                found.retain(|status| {
+                    status
+                        .interface
                         .as_ref()
-                        .is_some_and(|it| names.0.contains(&it.name))
+                        .is_some_and(|interface| names.0.contains(&interface.name))
                 });
                 let total = found.len() as u64;
                 found.truncate(limit);

@@ -28,7 +28,7 @@ impl<T: Part> Spec<T> {
                 .ok_or_else(|| format!("{part:?} is not KEY=VALUE"))?;
             let key = key.trim();
             let value = value.trim();
-            if settings.iter().any(|(there, _)| there == key) {
+            if settings.iter().any(|(known, _)| known == key) {
                 return Err(format!("{key} is given twice"));
             }
             T::default().set(key, value)?;
@@ -43,8 +43,8 @@ impl<T: Part> Spec<T> {
 
     /// The part of this name in `list`, or a new one, with the given settings.
     fn applied(&self, list: &[T]) -> T {
-        let there = list.iter().find(|part| part.name() == self.name);
-        let mut part = there
+        let existing = list.iter().find(|part| part.name() == self.name);
+        let mut part = existing
             .cloned()
             .unwrap_or_else(|| T::named(self.name.clone()));
         for (key, value) in &self.settings {

@@ -149,9 +149,9 @@ async fn release_each(
     request: &ReleaseInterfacesRequest,
     interfaces: Vec<Interface>,
 ) -> Result<ReleaseInterfacesResponse> {
-    let release = |it: Interface| {
+    let release = |interface: Interface| {
         admin.release_interfaces(ReleaseInterfacesRequest {
-            name: it.name,
+            name: interface.name,
             ..request.clone()
         })
     };

@@ -113,9 +113,9 @@ impl Update {
         }
         let config_version = self.config_version.unwrap_or(current.config_version);
         // After the checks above, so that a mistake in another option leaves nothing changed.
-        let first_sequence = self
-            .first_sequence
-            .filter(|it| current.first_sequence_pending || *it != current.first_sequence.max(1));
+        let first_sequence = self.first_sequence.filter(|sequence| {
+            current.first_sequence_pending || *sequence != current.first_sequence.max(1)
+        });
         if let Some(first) = first_sequence {
             current = admin.set_first_sequence(name, first).await?;
             output.remark(&format!("the first message will be #{first}"))?;
@@ -222,8 +222,8 @@ impl Update {
         let chained: Vec<_> = config
             .stages
             .iter()
-            .filter(|it| it.chained())
-            .map(|it| it.name.clone())
+            .filter(|stage| stage.chained())
+            .map(|stage| stage.name.clone())
             .collect();
         if self.no_stages {
             config.stages.clear();
@@ -247,7 +247,7 @@ impl Update {
         if let Some(first) = config
             .stages
             .first_mut()
-            .filter(|it| self.live && chained.contains(&it.name))
+            .filter(|stage| self.live && chained.contains(&stage.name))
         {
             first.chained = Some(false);
         }

@@ -88,9 +88,9 @@ impl Filters {
             outcome: self.outcome.unwrap_or_default(),
             key: self.key.clone().unwrap_or_default(),
             header: self.header.clone(),
-            payload: payload.map(|it| PayloadFilter {
+            payload: payload.map(|filter| PayloadFilter {
                 in_original: self.original,
-                ..it
+                ..filter
             }),
             ..Filter::default()
         })

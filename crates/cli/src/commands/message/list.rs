@@ -125,7 +125,7 @@ impl List {
                 page.messages.len()
             ));
         }
-        if page.messages.iter().any(|it| it.withheld) {
+        if page.messages.iter().any(|message| message.withheld) {
             output::note("keys and headers are withheld: they need the role `reader`");
         }
         if page.has_row_without_headers() {

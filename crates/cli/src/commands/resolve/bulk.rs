@@ -69,8 +69,11 @@ pub async fn run(admin: &Admin, output: Output, args: super::Args) -> Result<()>
     let outcome = plan.run(admin, &|| {}).await;
     let printed = output.done(&outcome.sentence(), &outcome);
     if !output.is_json() {
-        for it in &outcome.failures {
-            output::note(&format!("{} #{}: {}", it.interface, it.sequence, it.error));
+        for failure in &outcome.failures {
+            output::note(&format!(
+                "{} #{}: {}",
+                failure.interface, failure.sequence, failure.error
+            ));
         }
     }
     let left = format!("{} may remain", counted(outcome.left(), "hold"));
@@ -129,7 +132,10 @@ fn preview(plan: &HoldPlan) -> String {
     if plan.omitted > 0 {
         sentence += &format!("; {} more need another run", plan.omitted);
     }
-    let reasons = plan.reasons.iter().flat_map(|it| it.rows(EXACT_SHOWN_MAX));
+    let reasons = plan
+        .reasons
+        .iter()
+        .flat_map(|reason| reason.rows(EXACT_SHOWN_MAX));
     let parts = [
         ordo_format::table(&plan.holds[..count.min(SHOWN_MAX)]),
         ordo_format::table(&reasons.collect::<Vec<_>>()),

@@ -110,7 +110,7 @@ fn time(claim: &Value) -> Option<WallTime> {
 }
 
 fn shown(text: &str) -> String {
-    let printable = text.chars().filter(|it| !it.is_control());
+    let printable = text.chars().filter(|character| !character.is_control());
     printable.take(SHOWN_CHARS_MAX).collect()
 }
 

@@ -48,7 +48,7 @@ impl Liveness {
     /// The time since a node's last response, while that is recent.
     pub(crate) fn silent_for(&self, node_id: u64) -> Option<Duration> {
         let at = self.lock().links.get(&node_id)?.response.as_ref()?.0;
-        Some(at.elapsed()).filter(|it| *it < STALLED_AFTER)
+        Some(at.elapsed()).filter(|age| *age < STALLED_AFTER)
     }
 
     /// The leader that another node follows with a later vote than `vote`.
@@ -86,7 +86,7 @@ impl Liveness {
         let mut reports = state.links.values().filter_map(Link::report);
         if state.disk() == DiskState::Hung {
             Err("this node's disk does not respond".to_owned())
-        } else if state.stalled_commits().is_some() || reports.any(|it| it.cannot_commit) {
+        } else if state.stalled_commits().is_some() || reports.any(|report| report.cannot_commit) {
             Err("the leader cannot commit".to_owned())
         } else {
             Ok(())
@@ -98,16 +98,17 @@ impl Liveness {
         let state = self.lock();
         let own = state.node_id;
         let stalled = state.stalled_storage();
-        let stalled = stalled.map(|it| Kind::StorageStalled.problem(it));
+        let stalled = stalled.map(|text| Kind::StorageStalled.problem(text));
         let commits = state.stalled_commits();
-        let commits = commits.map(|it| Kind::CommitsStalled.problem(it));
-        let damage = state.damage.as_ref().map(|it| {
+        let commits = commits.map(|text| Kind::CommitsStalled.problem(text));
+        let damage = state.damage.as_ref().map(|damage| {
             Kind::StorageDamaged.problem(format!(
-                "node {own} has a damaged file, and may not come back after a restart: {it}"
+                "node {own} has a damaged file, and may not come back after a restart: {damage}"
             ))
         });
         let links = state.links.iter();
-        let lossy = links.filter(|(_, it)| it.responds() && it.large_failures >= FAILURES_MAX);
+        let lossy =
+            links.filter(|(_, link)| link.responds() && link.large_failures >= FAILURES_MAX);
         let lossy = lossy.map(|(node_id, _)| ClusterProblem {
             unreachable_node_id: *node_id,
             ..Kind::PeerConnection.problem(format!(
@@ -118,14 +119,14 @@ impl Liveness {
         let problems = [commits, stalled, damage].into_iter().flatten();
         let risks = state
             .election_risks()
-            .map(|it| Kind::ElectionsAtRisk.problem(it));
+            .map(|text| Kind::ElectionsAtRisk.problem(text));
         problems.chain(lossy).chain(risks).collect()
     }
 
     /// Returns true if a node is known to have `raft.avoid_leadership`.
     pub(crate) fn avoids_leadership(&self, node_id: u64) -> bool {
         self.report_of(node_id)
-            .is_some_and(|it| it.avoids_leadership)
+            .is_some_and(|report| report.avoids_leadership)
     }
 
     /// On a leader, a healthy voter that has caught up and does not avoid leadership. Its `can_lead` does not count: under
@@ -138,11 +139,11 @@ impl Liveness {
         }
         let voters = state.own.voters.last()?;
         let candidates = voters.iter().filter_map(|node_id| {
-            let link = state.links.get(node_id).filter(|it| !it.is_broken())?;
-            let report = link.report().filter(|it| !it.avoids_leadership)?;
+            let link = state.links.get(node_id).filter(|link| !link.is_broken())?;
+            let report = link.report().filter(|report| !report.avoids_leadership)?;
             let reached = voters
                 .iter()
-                .filter(|it| !report.unreached_node_ids.contains(it))
+                .filter(|voter| !report.unreached_node_ids.contains(voter))
                 .count();
             let stored = link.replication.position;
             // The clients beside the other voter of such a pair may not reach it either.
@@ -171,7 +172,7 @@ impl Liveness {
         let needs_flawless = proven.is_none();
         let reason = proven.or_else(|| state.suspected_fault())?;
         let candidates = state.links.iter().filter_map(|(node_id, link)| {
-            let report = link.report().filter(|it| it.can_lead)?;
+            let report = link.report().filter(|report| report.can_lead)?;
             let is_flawless = is_flawless(report);
             let rank = (
                 is_flawless,
@@ -209,10 +210,12 @@ impl State {
 
     pub(super) fn later_leader(&self, own: Option<Vote>) -> Option<u64> {
         let reports = self.links.values().filter_map(Link::report);
-        let votes = reports.filter_map(|it| convert::vote(it.vote).ok());
-        let leaders = votes.filter(|it| it.committed).map(|it| it.leader_id);
-        let later = leaders.filter(|it| own.is_some_and(|own| *it > own.leader_id));
-        later.max().map(|it| it.node_id)
+        let votes = reports.filter_map(|report| convert::vote(report.vote).ok());
+        let leaders = votes
+            .filter(|vote| vote.committed)
+            .map(|vote| vote.leader_id);
+        let later = leaders.filter(|leader| own.is_some_and(|own| *leader > own.leader_id));
+        later.max().map(|leader| leader.node_id)
     }
 
     fn disk(&self) -> DiskState {
@@ -239,9 +242,12 @@ impl State {
 
     /// Returns true if this node has recent evidence that it would win an election, and could then commit.
     fn can_lead(&self) -> bool {
-        let is_fast = |link: &Link| link.report().is_some_and(|it| it.disk() == DiskState::Fast);
+        let is_fast = |link: &Link| {
+            link.report()
+                .is_some_and(|report| report.disk() == DiskState::Fast)
+        };
         let would_vote = |link: &Link| {
-            let last = link.report().and_then(|it| it.last_log_id);
+            let last = link.report().and_then(|report| report.last_log_id);
             is_fast(link) && last.map(convert::log_id) <= self.own.last_log_id
         };
         let would_store = |link: &Link| {
@@ -249,7 +255,7 @@ impl State {
             is_fast(link) && has_arrived && link.large_failures == 0
         };
         let newest_voters = self.own.voters.last();
-        newest_voters.is_some_and(|it| it.contains(&self.node_id))
+        newest_voters.is_some_and(|voters| voters.contains(&self.node_id))
             && self.disk() == DiskState::Fast
             && self.stalled_storage().is_none()
             && !self.own.faults.contains(&Kind::Diverged)
@@ -283,7 +289,10 @@ impl State {
     /// Says why this leader cannot commit, whether or not an entry waits. Where no quorum responds at all, it has
     /// nothing to add.
     fn stalled_commits(&self) -> Option<String> {
-        let is_hung = |link: &Link| link.report().is_some_and(|it| it.disk() == DiskState::Hung);
+        let is_hung = |link: &Link| {
+            link.report()
+                .is_some_and(|report| report.disk() == DiskState::Hung)
+        };
         let can_store = |link: &Link| !link.is_broken() && !is_hung(link);
         let is_stalled = self.commits.duration() >= STALLED_AFTER
             || !self.is_quorum(self.disk() != DiskState::Hung, can_store);

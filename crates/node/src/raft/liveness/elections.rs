@@ -48,10 +48,13 @@ impl Liveness {
             failed_before,
         });
         let link = state.links.get(&candidate.node_id);
-        let write_ms = link.and_then(Link::report).map_or(0, |it| it.write_ms);
+        let write_ms = link
+            .and_then(Link::report)
+            .map_or(0, |report| report.write_ms);
         let write = Duration::from_millis(write_ms).max(state.own.writes.last);
         let round_trip = link.map_or(Duration::ZERO, Link::round_trip);
-        let [least, most] = [failed_before, last].map(|it| Duration::from_secs(WAIT_SECONDS[it]));
+        let [least, most] =
+            [failed_before, last].map(|index| Duration::from_secs(WAIT_SECONDS[index]));
         drop(state);
         self.await_leader_for((WRITES * write + ROUND_TRIPS * round_trip).clamp(least, most));
     }
@@ -89,7 +92,10 @@ impl Liveness {
             link.transfer_at
                 .is_some_and(|at| at.elapsed() < FULL_LINK_LEASES * state.own.lease)
         };
-        let follows = |link: &Link| link.report().map_or(is_full(link), |it| it.vote == own);
+        let follows = |link: &Link| {
+            link.report()
+                .map_or(is_full(link), |report| report.vote == own)
+        };
         state.own.leads && state.links.values().any(is_full) && state.is_quorum(true, follows)
     }
 
@@ -118,7 +124,12 @@ impl State {
                 )
             })
         };
-        let votes = |node_id: u64| self.own.voters.iter().any(|it| it.contains(&node_id));
+        let votes = |node_id: u64| {
+            self.own
+                .voters
+                .iter()
+                .any(|voters| voters.contains(&node_id))
+        };
         let others = self
             .links
             .iter()

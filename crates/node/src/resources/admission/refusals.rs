@@ -34,10 +34,11 @@ impl InterfaceView {
         }
         let now = Instant::now();
         let mut refusals = self.refusals();
-        let before = refusals.filter(|it| it.reason == reason && self.continues(it));
+        let before =
+            refusals.filter(|refusals| refusals.reason == reason && self.continues(refusals));
         *refusals = Some(Refusals {
             reason,
-            first: before.map_or(now, |it| it.first),
+            first: before.map_or(now, |refusals| refusals.first),
             latest: now,
             sequence: self.last.load(Ordering::Acquire),
         });
@@ -45,7 +46,9 @@ impl InterfaceView {
 
     /// Why and for how long a sender has been waiting.
     pub(crate) fn refusing(&self) -> Option<(Reason, Duration)> {
-        let refusals = self.refusals().filter(|it| self.continues(it))?;
+        let refusals = self
+            .refusals()
+            .filter(|refusals| self.continues(refusals))?;
         (refusals.reason == Reason::Paused || refusals.latest - refusals.first >= BACK_PRESSURE)
             .then(|| (refusals.reason, refusals.first.elapsed()))
     }

@@ -78,11 +78,16 @@ impl Eraser {
             .await
             .ok()?;
         let read = read.inspect_err(|error| tracing::warn!(%error, "the last erasure is unknown"));
-        let written = read.ok().flatten().filter(|it| it.storage_id == storage_id);
+        let written = read
+            .ok()
+            .flatten()
+            .filter(|record| record.storage_id == storage_id);
         let record = Record {
             storage_id,
-            index: written.map_or(0, |it| it.index),
-            since_ms: written.and_then(|it| it.since_ms).map(|ms| ms.min(now_ms)),
+            index: written.map_or(0, |record| record.index),
+            since_ms: written
+                .and_then(|record| record.since_ms)
+                .map(|ms| ms.min(now_ms)),
         };
         let mut eraser = Self {
             context: Arc::clone(context),
@@ -105,7 +110,10 @@ impl Eraser {
         }
         if self.has_waited(self.begins_percent()) {
             let began = Instant::now();
-            let cause = self.erase(reclaimer).await.unwrap_or_else(|it| it.text);
+            let cause = self
+                .erase(reclaimer)
+                .await
+                .unwrap_or_else(|failure| failure.text);
             let seconds = &self.context.metrics.storage.disk_reclaim_seconds;
             seconds.inc_by(began.elapsed().as_secs_f64());
             self.update(&cause).await;
@@ -192,7 +200,7 @@ impl Eraser {
             self.context.store.changed_index() > index
                 && now_ms >= at_ms + self.share_ms(self.begins_percent())
         });
-        if is_due && erasure.retry.as_ref().is_none_or(|it| now_ms >= it.0) {
+        if is_due && erasure.retry.as_ref().is_none_or(|retry| now_ms >= retry.0) {
             erasure.retry = match compact(erasure, reclaimer).await {
                 Ok(()) => {
                     erasure.compacted = Some((index, now_ms));
@@ -206,9 +214,11 @@ impl Eraser {
             return Ok(Some(cause.clone()));
         }
         let left = table_files(reclaimer).await?;
-        erasure.tables.retain(|it| left.binary_search(it).is_ok());
-        let tables_wait_for = erasure.tables.first().map(|it| {
-            if it.is_for_backup {
+        erasure
+            .tables
+            .retain(|table| left.binary_search(table).is_ok());
+        let tables_wait_for = erasure.tables.first().map(|table| {
+            if table.is_for_backup {
                 "a backup still reads old table files"
             } else {
                 "old table files are still in use"
@@ -252,7 +262,7 @@ impl Eraser {
                 return Ok(Some("its log has entries that are not in the archive yet"));
             }
             let followers = metrics.borrow_watched().replication.clone();
-            let mut matched = followers.iter().flat_map(|it| it.values());
+            let mut matched = followers.iter().flat_map(|followers| followers.values());
             let is_needed = matched.any(|id| id.map(|id| id.index) < Some(last));
             let for_follower = Ok(Some("a follower still needs entries of its log"));
             if is_needed {
@@ -295,7 +305,9 @@ async fn compact(erasure: &mut Erasure, reclaimer: &mut Reclaimer) -> Result<(),
     if erasure.compacted.is_none() {
         // A backup that began meanwhile has files from before the last step.
         let tables = table_files(reclaimer).await?.into_iter();
-        erasure.tables.extend(tables.filter(|it| it.is_for_backup));
+        erasure
+            .tables
+            .extend(tables.filter(|table| table.is_for_backup));
     }
     Ok(())
 }

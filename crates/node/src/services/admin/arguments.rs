@@ -56,7 +56,9 @@ pub(super) fn sequences_of(given: &[u64], least: usize) -> Result<Vec<Sequence>,
         );
         return Err(Failure::field("sequences", text));
     }
-    let all = given.iter().map(|it| sequence_of("sequences", *it));
+    let all = given
+        .iter()
+        .map(|sequence| sequence_of("sequences", *sequence));
     let mut all = all.collect::<Result<Vec<_>, _>>()?;
     all.sort_unstable();
     all.dedup();

@@ -73,7 +73,10 @@ impl Disclosure {
         request: v1::GetMessageRequest,
     ) -> Result<v1::GetMessageResponse, Failure> {
         let response = self.reader.message(request).await?;
-        let sequence = response.message.as_ref().map_or(0, |it| it.sequence);
+        let sequence = response
+            .message
+            .as_ref()
+            .map_or(0, |message| message.sequence);
         let detail = format!("key and headers of sequence {sequence}");
         self.release(response, READ, detail).await
     }
@@ -123,7 +126,7 @@ impl Disclosure {
     ) -> Result<v1::ListDeadLettersResponse, Failure> {
         let search = self.dead_letter_search(request.filter.as_ref())?;
         let response = self.reader.dead_letters(request).await?;
-        self.disclose_dead_letters(response, search, |it| &it.dead_letters)
+        self.disclose_dead_letters(response, search, |response| &response.dead_letters)
             .await
     }
 
@@ -178,7 +181,9 @@ impl Disclosure {
         let (action, detail) = match search {
             Some(parameters) => (SEARCH, parameters),
             None => {
-                let sequences = dead_letters(&response).iter().map(|it| it.sequence);
+                let sequences = dead_letters(&response)
+                    .iter()
+                    .map(|dead_letter| dead_letter.sequence);
                 (
                     LIST,
                     format!("keys of dead letters: {}", summary("sequence", sequences)),
@@ -214,7 +219,7 @@ impl Disclosure {
         let keys: Vec<_> = response
             .held
             .iter()
-            .filter(|it| it.has_contents())
+            .filter(|held| held.has_contents())
             .collect();
         let by_interface: Vec<_> = keys.chunk_by(|a, b| a.interface == b.interface).collect();
         let (interface, what) = match by_interface[..] {

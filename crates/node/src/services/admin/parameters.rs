@@ -27,7 +27,7 @@ pub(super) fn find_parameters(request: &v1::FindMessagesRequest) -> String {
         number("limit", (*limit).into()),
         id.map(|id| format!("message_id {id}")),
         text("key", key),
-        header.map(|it| format!("header {} = {:?}", quoted(&it.name), it.value)),
+        header.map(|header| format!("header {} = {:?}", quoted(&header.name), header.value)),
     ];
     listed("messages", parameters)
 }
@@ -55,7 +55,7 @@ pub(super) fn search_parameters(request: &v1::SearchMessagesRequest) -> String {
         id.map(|id| format!("message_id {id}")),
         text("key", key),
         text("text", searched.as_bytes()),
-        header.map(|it| format!("header {} = {:?}", quoted(&it.name), it.value)),
+        header.map(|header| format!("header {} = {:?}", quoted(&header.name), header.value)),
     ];
     listed("messages", parameters)
 }
@@ -77,7 +77,7 @@ pub(super) fn browse_parameters(request: &v1::BrowseMessagesRequest) -> String {
         count: _,
         is_export: _,
     } = request;
-    let by_field = payload.as_ref().map(|it| !it.field.is_empty());
+    let by_field = payload.as_ref().map(|filter| !filter.field.is_empty());
     let kinds = [
         ("time", *accepted_from_ms != 0 || *accepted_before_ms != 0),
         ("outcome", *outcome != 0),
@@ -88,7 +88,7 @@ pub(super) fn browse_parameters(request: &v1::BrowseMessagesRequest) -> String {
         ("payload field", by_field == Some(true)),
         (
             "in originals",
-            payload.as_ref().is_some_and(|it| it.in_original),
+            payload.as_ref().is_some_and(|filter| filter.in_original),
         ),
     ];
     let given = kinds.into_iter().filter(|(_, is_given)| *is_given);

@@ -103,11 +103,11 @@ impl Reader {
         question: impl FnOnce(&Interface, &LeaderView<'_>) -> T + Send + 'static,
     ) -> Result<T, Failure> {
         let wanted = name.to_owned();
-        let there = self.read(stale_ok, move |view| {
+        let found = self.read(stale_ok, move |view| {
             let interface = view.state.interface_named(&wanted)?;
             Some(question(interface, &view))
         });
-        there.await?.ok_or_else(|| unknown_interface(name))
+        found.await?.ok_or_else(|| unknown_interface(name))
     }
 
     /// Runs a further query about an interface that was looked up before, which has confirmed that this node leads.
@@ -140,8 +140,8 @@ impl Reader {
         destination: &str,
     ) -> Result<(InterfaceId, Option<DestinationNumber>), Failure> {
         let wanted = destination.to_owned();
-        let find = move |there: &Interface, _: &LeaderView<'_>| {
-            (there.id, there.config.destination_number(&wanted))
+        let find = move |interface: &Interface, _: &LeaderView<'_>| {
+            (interface.id, interface.config.destination_number(&wanted))
         };
         let (id, number) = self.read_interface(interface, false, find).await?;
         if !destination.is_empty() && number.is_none() {

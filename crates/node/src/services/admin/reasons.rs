@@ -68,7 +68,7 @@ macro_rules! responses {
                 })*
                 if let Some(response) = response.downcast_mut::<v1::GetDeadLetterResponse>() {
                     let mut dead_letter = response.dead_letter.iter();
-                    if !dead_letter.any(|it| shown.contains(&it.interface)) {
+                    if !dead_letter.any(|dead_letter| shown.contains(&dead_letter.interface)) {
                         response.events.hide(shown);
                     }
                 }
@@ -200,13 +200,13 @@ impl HasReasons for String {
 
 impl<T: HasReasons> HasReasons for Vec<T> {
     fn hide(&mut self, shown: &Scope) {
-        self.iter_mut().for_each(|it| it.hide(shown));
+        self.iter_mut().for_each(|item| item.hide(shown));
     }
 }
 
 impl<T: HasReasons> HasReasons for Option<T> {
     fn hide(&mut self, shown: &Scope) {
-        self.iter_mut().for_each(|it| it.hide(shown));
+        self.iter_mut().for_each(|item| item.hide(shown));
     }
 }
 
@@ -243,9 +243,9 @@ pub(super) fn hidden(reason: &str) -> String {
     for introduction in INTRODUCTIONS {
         let code = rest
             .strip_prefix(introduction)
-            .and_then(|it| it.split([':', ' ']).next());
-        if let Some(code) =
-            code.filter(|it| it.len() <= 3 && it.bytes().all(|it| it.is_ascii_alphanumeric()))
+            .and_then(|rest| rest.split([':', ' ']).next());
+        if let Some(code) = code
+            .filter(|code| code.len() <= 3 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()))
         {
             left += &format!("{introduction}{code} ");
         }
@@ -260,7 +260,7 @@ fn after_own_phrase(text: &str) -> Option<&str> {
         let fits = match phrase.chars().last()? {
             '*' => word
                 .strip_suffix('s')
-                .is_some_and(|it| it.trim_end_matches('m').parse::<f64>().is_ok()),
+                .is_some_and(|number| number.trim_end_matches('m').parse::<f64>().is_ok()),
             '@' => is_address(word, true),
             '#' => ordo_core::validate_interface_name(word).is_ok(),
             _ => return Some(rest),
@@ -271,8 +271,10 @@ fn after_own_phrase(text: &str) -> Option<&str> {
 
 fn after_address(text: &str) -> Option<&str> {
     let (first, rest) = text.split_once(": ")?;
-    let is_announced =
-        after_own_phrase(rest).is_some() || INTRODUCTIONS.iter().any(|it| rest.starts_with(it));
+    let is_announced = after_own_phrase(rest).is_some()
+        || INTRODUCTIONS
+            .iter()
+            .any(|introduction| rest.starts_with(introduction));
     is_address(first, is_announced).then_some(rest)
 }
 
@@ -282,7 +284,7 @@ fn is_system_error(text: &str) -> bool {
         .trim_end_matches(')')
         .rsplit(' ')
         .next()
-        .and_then(|it| it.parse().ok());
+        .and_then(|word| word.parse().ok());
     code.is_some_and(|code| std::io::Error::from_raw_os_error(code).to_string() == text)
 }
 
@@ -290,7 +292,7 @@ fn is_system_error(text: &str) -> bool {
 fn is_address(word: &str, is_announced: bool) -> bool {
     let is_name = |host: &str| {
         host.bytes()
-            .all(|it| it.is_ascii_alphanumeric() || b".-_".contains(&it))
+            .all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
             && (is_announced || host.contains('.') && !host.contains(char::is_uppercase))
     };
     let named = word.rsplit_once(':');

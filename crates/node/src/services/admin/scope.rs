@@ -37,8 +37,10 @@ impl Scope {
 
     fn of(caller: &Caller, prefix: &str, is_allowed: impl Fn(&str) -> bool) -> Self {
         let granted = caller.grants().iter().map(|grant| grant.prefix.as_str());
-        let within = granted.chain([prefix]).filter(|it| it.starts_with(prefix));
-        let mut prefixes: Vec<_> = within.filter(|it| is_allowed(it)).collect();
+        let within = granted
+            .chain([prefix])
+            .filter(|candidate| candidate.starts_with(prefix));
+        let mut prefixes: Vec<_> = within.filter(|candidate| is_allowed(candidate)).collect();
         prefixes.sort_unstable();
         prefixes.dedup_by(|later, earlier| later.starts_with(*earlier));
         Self(prefixes.into_iter().map(str::to_owned).collect())

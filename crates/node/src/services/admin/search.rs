@@ -165,12 +165,19 @@ impl Searches {
         let filter = call.filter(asked.filter.as_ref())?;
         let mut response =
             dead_letters::list(&mut call.walk, &filter, limit_of(asked.limit)).await?;
-        response.withheld = call.withhold(&mut response.dead_letters, |it| &it.interface);
+        response.withheld = call.withhold(&mut response.dead_letters, |dead_letter| {
+            &dead_letter.interface
+        });
         if let Some(parameters) = call.disclosure.audited_parameters(&filter) {
             call.record(SEARCH, parameters).await?;
         } else if response.has_contents() {
-            let keyed = response.dead_letters.iter().filter(|it| it.has_contents());
-            let mut names: Vec<_> = keyed.map(|it| it.interface.as_str()).collect();
+            let keyed = response
+                .dead_letters
+                .iter()
+                .filter(|dead_letter| dead_letter.has_contents());
+            let mut names: Vec<_> = keyed
+                .map(|dead_letter| dead_letter.interface.as_str())
+                .collect();
             let count = names.len();
             names.dedup();
             let detail = format!("keys of {count} dead letters of {}", names.join(", "));
@@ -193,7 +200,9 @@ impl Searches {
         let readable = Scope::readable_by(&call.caller);
         let mut response = messages::search(&mut call.walk, asked, readable).await?;
         response.withheld = call.withhold(&mut response.hits, |hit| {
-            hit.message.as_ref().map_or("", |it| &it.interface)
+            hit.message
+                .as_ref()
+                .map_or("", |message| &message.interface)
         });
         call.record(SEARCH, search_parameters(asked)).await?;
         respond(Ok(response))

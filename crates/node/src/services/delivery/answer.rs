@@ -55,7 +55,7 @@ impl Answers {
             let number = answer.subscription;
             let granted = subscriptions.get_mut(&number).and_then(Option::as_mut);
             let (mut command, name) = match command_of(rules, level, granted, answer, &mut notes) {
-                Ok(there) => there,
+                Ok(converted) => converted,
                 Err(failure) => {
                     plan.push((number, Plan::Refused(failure.into())));
                     continue;
@@ -153,8 +153,11 @@ fn command_of(
     }
     let interface = granted.interface;
     let destination = granted.destination;
-    let is_rejection =
-        level >= FeatureLevel::V5 && answer.reply.as_ref().is_some_and(|it| it.is_rejection);
+    let is_rejection = level >= FeatureLevel::V5
+        && answer
+            .reply
+            .as_ref()
+            .is_some_and(|reply| reply.is_rejection);
     let awaited = answer.reply.as_ref().and_then(|reply| reply.awaited);
     let habits = answer.reply.as_ref().and_then(|reply| reply.habits);
     let reply = answer.reply.map(reply_of).transpose()?;

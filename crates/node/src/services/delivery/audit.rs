@@ -10,17 +10,21 @@ use ordo_wire::v1;
 /// also names the grants that they are limited to.
 pub(super) fn propose_row(stream: &Stream, subscriptions: &[v1::Subscribe]) -> SessionRow {
     let caller = &stream.caller;
-    let is_permitted = |it: &&v1::Subscribe| {
-        let destination = destination_or_default(&it.destination);
-        !caller.is_enforced() || caller.has(Role::Consumer, &it.interface, destination)
+    let is_permitted = |subscribe: &&v1::Subscribe| {
+        let destination = destination_or_default(&subscribe.destination);
+        !caller.is_enforced() || caller.has(Role::Consumer, &subscribe.interface, destination)
     };
     let permitted: Vec<_> = subscriptions.iter().filter(is_permitted).collect();
     let Some(first) = permitted.first() else {
         return SessionRow::Unproposed;
     };
-    let names = permitted.iter().map(|it| {
-        let destination = destination_or_default(&it.destination);
-        format!("{} to {}", quoted(&it.interface), quoted(destination))
+    let names = permitted.iter().map(|subscribe| {
+        let destination = destination_or_default(&subscribe.destination);
+        format!(
+            "{} to {}",
+            quoted(&subscribe.interface),
+            quoted(destination)
+        )
     });
     let detail = format!(
         "first subscriptions: {} {}; grants {}",

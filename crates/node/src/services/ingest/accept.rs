@@ -475,7 +475,7 @@ fn check_all(
         });
         accepted.candidates.push(Candidate {
             ingest: checked.ingest,
-            refused: checked.too_large.map(|it| wrong(*it)),
+            refused: checked.too_large.map(|failure| wrong(*failure)),
             impossible: checked.impossible,
             stores_id: !message.random_id && config.stores_ids(level),
             at,

@@ -41,7 +41,7 @@ impl SessionRow {
         detail: &str,
     ) -> Self {
         let address = stream.caller.address();
-        let address = address.map_or_else(|| "unknown".to_owned(), |it| it.to_string());
+        let address = address.map_or_else(|| "unknown".to_owned(), |address| address.to_string());
         let name = ordo_wire::request::quoted(name);
         let row = Command::RecordAction(RecordAction {
             actor: stream.caller.name(),

@@ -57,7 +57,7 @@ impl Reports {
         let mut last: Option<(Arc<InterfaceConfig>, Arc<InterfaceView>)> = None;
         let ids = reports
             .iter()
-            .filter_map(|it| Uuid::from_slice(&it.interface_id).ok());
+            .filter_map(|report| Uuid::from_slice(&report.interface_id).ok());
         context.admission.read_ahead(ids.map(InterfaceId));
         for (at, report) in reports.iter_mut().enumerate() {
             if let Some(failure) = denied.remove(&at) {

@@ -86,10 +86,10 @@ impl RocksEngine {
     /// in, so the live rows are taken to be in uncompressed files as far as those can hold them.
     fn attribute_compression(&self, ranges: &mut [RangeEstimate]) {
         let files = self.db.live_files().unwrap_or_default();
-        let last_level = files.iter().map(|it| it.level).max().unwrap_or(0);
-        let flushed = files.iter().filter(|it| it.level < last_level.max(1));
-        let uncompressed: u64 = flushed.map(|it| it.size as u64).sum();
-        let stored = |it: &RangeEstimate| it.live_raw_bytes.min(it.bytes);
+        let last_level = files.iter().map(|file| file.level).max().unwrap_or(0);
+        let flushed = files.iter().filter(|file| file.level < last_level.max(1));
+        let uncompressed: u64 = flushed.map(|file| file.size as u64).sum();
+        let stored = |range: &RangeEstimate| range.live_raw_bytes.min(range.bytes);
         let all_stored: u64 = ranges.iter().map(stored).sum();
         for range in ranges {
             let most = u128::from(stored(range).saturating_sub(range.live_bytes));

@@ -19,7 +19,7 @@ pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
         let stages: Vec<_> = stages.iter().map(v1::StageConfig::encode_to_vec).collect();
         return prepend_fields(WITH_LEVEL_6, &(row.history, &row.stage_lists, stages), out);
     }
-    if let Some(details) = details_of(row).filter(|it| it.stage_list > 0) {
+    if let Some(details) = details_of(row).filter(|details| details.stage_list > 0) {
         prepend_fields(WITH_LEVEL_6, &details.stage_list, out);
     }
 }
@@ -33,7 +33,7 @@ pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
         let mut numbered = interface_config_to_proto(&InterfaceConfig::default());
         numbered.stages = stages
             .into_iter()
-            .map(|it| v1::StageConfig::decode(it).ok())
+            .map(|bytes| v1::StageConfig::decode(bytes).ok())
             .collect::<Option<_>>()?;
         row.config.numbered_stages = interface_config_from_entry(numbered).ok()?.stages;
         row.history = history;

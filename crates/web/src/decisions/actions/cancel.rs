@@ -22,9 +22,9 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
     let dead_letters = dead_letters_of(&admin, &interface.name, sequence).await?;
     let is_kept = dead_letters
         .iter()
-        .any(|it| it.destination == target.destination);
+        .any(|dead_letter| dead_letter.destination == target.destination);
     let is_open = match destination {
-        Some(there) => message.released && sequence > there.checkpoint,
+        Some(state) => message.released && sequence > state.checkpoint,
         None => !message.released && message.status() != MessageStatus::Cancelled,
     };
     let mut name = format!("{} #{sequence}", interface.name);
@@ -32,8 +32,8 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
     let options = option("destination", &target.destination) + &instance::option(&instance);
     let command = about("cancel", &interface.name, &format!(" {sequence}"), &options);
     let mut warnings = vec!["This cannot be undone.".to_owned()];
-    if let Some(there) = destination {
-        name += &format!(" for {}", there.name);
+    if let Some(state) = destination {
+        name += &format!(" for {}", state.name);
         warnings.push("The message may have reached the receiver already.".to_owned());
     }
     if !is_open && !is_kept {

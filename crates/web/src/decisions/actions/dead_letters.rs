@@ -73,11 +73,11 @@ pub(super) async fn matching(
     let summary = &mut plan.summary;
     summary
         .interfaces
-        .retain(|there| visitor.may(Role::Operator, &there.interface));
+        .retain(|entry| visitor.may(Role::Operator, &entry.interface));
     summary.dead_letters = summary
         .interfaces
         .iter()
-        .map(|there| there.dead_letters)
+        .map(|entry| entry.dead_letters)
         .sum();
     let total = match (matching, summary.dead_letters) {
         (0, _) => {
@@ -93,8 +93,8 @@ pub(super) async fn matching(
         .interfaces
         .iter()
         .take(TRIED_INTERFACES_MAX)
-        .take_while(|there| {
-            dead_letters += there.dead_letters;
+        .take_while(|entry| {
+            dead_letters += entry.dead_letters;
             dead_letters <= TRIED_DEAD_LETTERS_MAX
         });
     let tried = tried.count().max(1);
@@ -137,8 +137,11 @@ pub(super) async fn matching(
             done.fetch_add(count, Ordering::Relaxed);
         };
         let ran = plan.execute(&admin, advance).await;
-        let failed = ran.interfaces.into_iter().filter(|it| !it.error.is_empty());
-        let failures = failed.map(|it| Row::failure(it.interface, 0, it.error));
+        let failed = ran
+            .interfaces
+            .into_iter()
+            .filter(|result| !result.error.is_empty());
+        let failures = failed.map(|result| Row::failure(result.interface, 0, result.error));
         let is_unknown = ran.unknown > 0;
         result(action, total, ran.total, is_unknown, failures.collect())
     });
@@ -330,12 +333,12 @@ fn plan_preview(plan: &Plan, tried: &dead_letters::Outcome) -> Preview {
             .facts
             .push(("Reason", format!("{reason} ({count})")));
         let parts = group.split(EXACT_REASONS_MAX).0.iter();
-        preview.facts.extend(parts.map(|it| {
-            let count = counted(it.count, "dead letter");
-            ("Of these", format!("{} ({count})", it.reason))
+        preview.facts.extend(parts.map(|part| {
+            let count = counted(part.count, "dead letter");
+            ("Of these", format!("{} ({count})", part.reason))
         }));
     }
-    if summary.groups.iter().any(|it| it.reasons.len() > 1) {
+    if summary.groups.iter().any(|group| group.reasons.len() > 1) {
         let text = "These dead letters have different reasons. The page of dead letters can act on each exact reason \
                     separately.";
         preview.warnings.push(text.to_owned());
@@ -354,7 +357,7 @@ fn plan_preview(plan: &Plan, tried: &dead_letters::Outcome) -> Preview {
     if let Some(failed) = tried
         .interfaces
         .iter()
-        .find(|there| !there.error.is_empty())
+        .find(|result| !result.error.is_empty())
     {
         let text = format!(
             "The dry run failed on {}: {}",
@@ -363,12 +366,12 @@ fn plan_preview(plan: &Plan, tried: &dead_letters::Outcome) -> Preview {
         preview.warnings.push(text);
     }
     preview.columns = &[">Dead letters", ">Through sequence"];
-    let rows = summary.interfaces.iter().take(ROWS_MAX).map(|there| Row {
-        interface: there.interface.clone(),
+    let rows = summary.interfaces.iter().take(ROWS_MAX).map(|entry| Row {
+        interface: entry.interface.clone(),
         sequence: 0,
         cells: vec![
-            number(there.dead_letters),
-            there.through_sequence.to_string(),
+            number(entry.dead_letters),
+            entry.through_sequence.to_string(),
         ],
     });
     preview.rows = rows.collect();
@@ -399,7 +402,7 @@ async fn read(admin: Admin, name: Name) -> Result<Option<DeadLetter>, Failure> {
     let dead_letters = dead_letters_of(&admin, &name, sequence).await?;
     let dead_letter = dead_letters
         .into_iter()
-        .find(|it| it.destination == destination);
+        .find(|dead_letter| dead_letter.destination == destination);
     let instance = ordo_model::instance::of(&interface);
     Ok(dead_letter.map(|dead_letter| DeadLetter {
         instance,

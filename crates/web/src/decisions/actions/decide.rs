@@ -150,9 +150,14 @@ pub(super) async fn retry_preview(
             format!("Its sequence was skipped, so it goes to the tail under a new one{behind}.")
         }
     };
-    if let State::DeadLetter(it) = &subject.state {
+    if let State::DeadLetter(dead_letter) = &subject.state {
         preview.warnings.extend(
-            forecast::unserved(admin, std::slice::from_ref(it), verb == REDRIVE_ORIGINAL).await?,
+            forecast::unserved(
+                admin,
+                std::slice::from_ref(dead_letter),
+                verb == REDRIVE_ORIGINAL,
+            )
+            .await?,
         );
     }
     preview.effects.push(effect);
@@ -253,7 +258,7 @@ async fn decide(
     let name = subject.name();
     let done = match decision {
         Decision::Skip => format!("{name} was skipped"),
-        _ if edit.as_ref().is_some_and(|it| it.from_original) => {
+        _ if edit.as_ref().is_some_and(|edit| edit.from_original) => {
             format!("{name} is being retried from its original")
         }
         Decision::Edit => format!("{name} is being retried with the new contents"),

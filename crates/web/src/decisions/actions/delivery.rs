@@ -24,17 +24,17 @@ const MAY_FAIL_AGAIN: &str =
 
 pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
     let interface = target.read_interface(visitor).await?;
-    let there = blocked(&interface, target)?;
+    let blocked = blocked(&interface, target)?;
     let name = interface.name.clone();
-    let destination = there.name.clone();
-    let turn = there.turn;
-    let state = match (there.held, there.suspended_ms) {
+    let destination = blocked.name.clone();
+    let turn = blocked.turn;
+    let state = match (blocked.held, blocked.suspended_ms) {
         (true, _) => "held".to_owned(),
         (false, 0) => {
             let text =
                 format!("Delivery to {destination} is neither held nor suspended at the moment.");
             return Err(nothing_to_do(
-                operator_holds::remains(there).unwrap_or(text),
+                operator_holds::remains(blocked).unwrap_or(text),
             ));
         }
         (false, ms) => format!(
@@ -42,7 +42,7 @@ pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action,
             ordo_model::span(ms)
         ),
     };
-    let next = there.checkpoint + 1;
+    let next = blocked.checkpoint + 1;
     let instance = instance::of(&interface);
     let mut preview = Preview {
         title: format!("Resume the delivery from {name} to {destination}"),
@@ -52,17 +52,17 @@ pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action,
         facts: vec![
             ("Destination", destination.clone()),
             ("State", state),
-            ("Reason", there.reason.clone()),
+            ("Reason", blocked.reason.clone()),
             (
                 "Waiting messages",
-                number(interface.watermark.saturating_sub(there.checkpoint)),
+                number(interface.watermark.saturating_sub(blocked.checkpoint)),
             ),
             ("Turn", turn.to_string()),
         ],
         effects: vec![
             format!(
                 "Message #{next} is sent {}, followed by the others. The order is kept.",
-                operator_holds::when_sent(there)
+                operator_holds::when_sent(blocked)
             ),
             MAY_FAIL_AGAIN.to_owned(),
         ],
@@ -81,14 +81,14 @@ pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action,
         ..Preview::default()
     };
     preview.facts.retain(|(_, value)| !value.is_empty());
-    preview.warnings.extend(operator_holds::remains(there));
-    if there.repeats > 0 {
+    preview.warnings.extend(operator_holds::remains(blocked));
+    if blocked.repeats > 0 {
         let text = format!(
             "An earlier attempt may have reached the receiver, which would then get #{next} twice."
         );
         preview.warnings.push(text);
     }
-    if let Some(ahead) = there.ahead.map(Ahead::from) {
+    if let Some(ahead) = blocked.ahead.map(Ahead::from) {
         let [received, _] = ahead.commands(&name, &instance, &destination);
         preview.danger = true;
         preview.warnings.push(format!(
@@ -97,7 +97,7 @@ pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action,
             ahead.sentence()
         ));
     }
-    if let Some(behind) = there.behind.map(Behind::from) {
+    if let Some(behind) = blocked.behind.map(Behind::from) {
         let [resend, _] = Behind::commands(&name, &instance, &destination, turn);
         preview.danger = true;
         preview.warnings.push(format!(
@@ -105,8 +105,8 @@ pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action,
             behind.sentence()
         ));
     }
-    let is_out_of_step = there.ahead.is_some() || there.behind.is_some();
-    let done = match there.operator_hold {
+    let is_out_of_step = blocked.ahead.is_some() || blocked.behind.is_some();
+    let done = match blocked.operator_hold {
         Some(_) => format!(
             "The delivery from {name} to {destination} resumes when its operator hold ends."
         ),
@@ -135,7 +135,7 @@ pub(super) async fn skip(visitor: &Visitor, mut target: Target) -> Result<Action
 /// The destination that an address names, or else the first one that is held or suspended.
 fn blocked<'a>(interface: &'a Interface, target: &Target) -> Result<&'a DestinationState, Failure> {
     let mut all = interface.destinations.iter();
-    let first = all.find(|there| there.held || there.suspended_ms > 0);
+    let first = all.find(|state| state.held || state.suspended_ms > 0);
     let text = || format!("No destination of {} is held or suspended.", interface.name);
     let named = target.destination_in(interface)?;
     named.or(first).ok_or_else(|| nothing_to_do(text()))
@@ -168,7 +168,7 @@ pub(super) async fn resume_all(visitor: &Visitor, uri: &Uri) -> Result<Action, F
     };
     let blocked = plan.deliveries.len();
     plan.deliveries
-        .retain(|it| visitor.may(Role::Operator, &it.interface));
+        .retain(|delivery| visitor.may(Role::Operator, &delivery.interface));
     if blocked == 0 {
         return Err(nothing_to_do(
             "These deliveries have resumed, or are being attempted right now.",
@@ -197,12 +197,12 @@ fn preview_of(plan: &ResumePlan) -> Preview {
         counted(plan.deliveries.len() as u64, "interface")
     );
     let first = plan.deliveries.first().cloned().unwrap_or_default();
-    let rows = plan.deliveries.iter().take(ROWS_MAX).map(|it| Row {
-        interface: it.interface.clone(),
-        sequence: it.sequence,
+    let rows = plan.deliveries.iter().take(ROWS_MAX).map(|delivery| Row {
+        interface: delivery.interface.clone(),
+        sequence: delivery.sequence,
         cells: vec![
-            if it.held { "held" } else { "suspended" }.to_owned(),
-            it.turn.to_string(),
+            if delivery.held { "held" } else { "suspended" }.to_owned(),
+            delivery.turn.to_string(),
         ],
     });
     let effects = [
@@ -210,7 +210,10 @@ fn preview_of(plan: &ResumePlan) -> Preview {
         MAY_FAIL_AGAIN,
         "An interface whose turn has changed since this preview is left alone.",
     ];
-    let is_exact = plan.deliveries.iter().all(|it| it.reason == first.reason);
+    let is_exact = plan
+        .deliveries
+        .iter()
+        .all(|delivery| delivery.reason == first.reason);
     let reason = reasons::describe(&first.reason, is_exact, plan.deliveries.len());
     let mut preview = Preview {
         verb: title.clone(),
@@ -247,7 +250,7 @@ fn preview_of(plan: &ResumePlan) -> Preview {
 fn outcome(resumed: ResumeOutcome) -> Outcome {
     let text = format!("The console {}.", resumed.sentence());
     let failures = resumed.failures.into_iter();
-    let failures = failures.map(|it| Row::failure(it.interface, 0, it.error));
+    let failures = failures.map(|failure| Row::failure(failure.interface, 0, failure.error));
     // A delivery that was attempted automatically in the meantime has had what resuming would give it.
     let has_changed = resumed.resumed + resumed.retried > 0;
     Outcome::of_many(text, has_changed, failures.collect()).with_failed(resumed.failed as usize)

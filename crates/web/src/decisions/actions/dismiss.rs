@@ -13,14 +13,14 @@ use crate::session::Visitor;
 /// Without a sequence, it is about all open rejections of the destination.
 pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
     let interface = target.read_interface(visitor).await?;
-    let there = target.destination_in(&interface)?;
-    let there = there.ok_or_else(|| Failure::invalid("The address names no destination."))?;
+    let state = target.destination_in(&interface)?;
+    let state = state.ok_or_else(|| Failure::invalid("The address names no destination."))?;
     let name = &interface.name;
-    let destination = &there.name;
+    let destination = &state.name;
     let open = if target.unmatched {
-        there.unmatched_rejections
+        state.unmatched_rejections
     } else {
-        there.late_rejections
+        state.late_rejections
     };
     if open == 0 {
         return Err(nothing_to_do(format!(
@@ -94,7 +94,7 @@ async fn dismiss(
         let destinations = admin.get_interface(&request.interface).await?.destinations;
         if destinations
             .iter()
-            .any(|it| it.name == request.destination && it.late_rejections != shown)
+            .any(|state| state.name == request.destination && state.late_rejections != shown)
         {
             let text = "The preview is out of date: the number of open rejections has changed.";
             return Ok(Outcome::of_many(text.to_owned(), false, Vec::new()));

@@ -70,11 +70,11 @@ pub(super) async fn unserved(
     from_original: bool,
 ) -> Result<Vec<String>, CallError> {
     let mut needed = BTreeMap::<&str, Vec<String>>::new();
-    for it in dead_letters {
+    for dead_letter in dead_letters {
         needed
-            .entry(&it.interface)
+            .entry(&dead_letter.interface)
             .or_default()
-            .extend_from_slice(&it.stages_left);
+            .extend_from_slice(&dead_letter.stages_left);
     }
     if from_original {
         for (name, all) in &mut needed {
@@ -89,8 +89,8 @@ pub(super) async fn unserved(
 }
 
 fn find(dead_letter: &DeadLetter, redrives: &[Redrive]) -> Option<Forecast> {
-    let is_its = |it: &&Redrive| {
-        it.sequence == dead_letter.sequence && it.destination == dead_letter.destination
+    let is_its = |redrive: &&Redrive| {
+        redrive.sequence == dead_letter.sequence && redrive.destination == dead_letter.destination
     };
     redrives.iter().find(is_its).map(|redrive| Forecast {
         in_place: redrive.in_place,

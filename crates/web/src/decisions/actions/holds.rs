@@ -35,7 +35,7 @@ pub(super) async fn prepare(
     let selected = holds.held.len();
     holds
         .held
-        .retain(|it| visitor.may(Role::Operator, &it.interface));
+        .retain(|held| visitor.may(Role::Operator, &held.interface));
     if holds.held.is_empty() {
         let text = "This needs the role operator on the interfaces of this problem.";
         return Err(Failure::new(StatusCode::FORBIDDEN, text));
@@ -46,8 +46,9 @@ pub(super) async fn prepare(
     match selected - plan.holds.len() {
         0 => {
             let command = selection.command(action);
-            preview.command =
-                command.map_or_else(String::new, |it| it + &option("plan-id", &plan.plan_id));
+            preview.command = command.map_or_else(String::new, |command| {
+                command + &option("plan-id", &plan.plan_id)
+            });
         }
         denied => preview.warnings.push(format!(
             "Left out: {} in interfaces on which you lack the role operator.",
@@ -69,14 +70,14 @@ fn preview_of(plan: &HoldPlan) -> Preview {
         HoldAction::Skip => "Skip",
     };
     let first = plan.holds.first();
-    let is_of_keys = first.is_some_and(|it| it.generation > 0);
+    let is_of_keys = first.is_some_and(|held| held.generation > 0);
     let noun = if is_of_keys {
         "held key"
     } else {
         "held message"
     };
     let title = format!("{verb} {}", counted(plan.holds.len() as u64, noun));
-    let destination = first.map(|it| it.destination.clone());
+    let destination = first.map(|held| held.destination.clone());
     let mut facts = vec![
         ("Destination", destination.unwrap_or_default()),
         ("Interfaces", number(plan.interfaces)),
@@ -87,25 +88,25 @@ fn preview_of(plan: &HoldPlan) -> Preview {
         facts.extend(
             labels
                 .zip(reason.rows(EXACT_REASONS_MAX))
-                .map(|(label, it)| {
+                .map(|(label, row)| {
                     (
                         label,
-                        format!("{} ({})", it.reason, counted(it.holds, "hold")),
+                        format!("{} ({})", row.reason, counted(row.holds, "hold")),
                     )
                 }),
         );
     }
     facts.retain(|(_, value)| !value.is_empty());
-    let rows = plan.holds.iter().take(ROWS_MAX).map(|it| Row {
-        interface: it.interface.clone(),
-        sequence: it.sequence,
+    let rows = plan.holds.iter().take(ROWS_MAX).map(|held| Row {
+        interface: held.interface.clone(),
+        sequence: held.sequence,
         cells: vec![
-            it.generation.max(it.turn.into()).to_string(),
-            number(it.behind),
+            held.generation.max(held.turn.into()).to_string(),
+            number(held.behind),
         ],
     });
     let mut warnings = Vec::new();
-    if plan.reasons.len() > 1 || plan.reasons.iter().any(|it| !it.exact.is_empty()) {
+    if plan.reasons.len() > 1 || plan.reasons.iter().any(|reason| !reason.exact.is_empty()) {
         let text = "These holds have different reasons. The page of holds can decide about each reason separately.";
         warnings.push(text.to_owned());
     }
@@ -135,7 +136,8 @@ fn preview_of(plan: &HoldPlan) -> Preview {
 fn outcome(decided: HoldOutcome) -> Outcome {
     let text = format!("The console {}.", decided.sentence());
     let failures = decided.failures.into_iter();
-    let failures = failures.map(|it| Row::failure(it.interface, it.sequence, it.error));
+    let failures =
+        failures.map(|failure| Row::failure(failure.interface, failure.sequence, failure.error));
     let may_have_changed = decided.resolved + decided.unknown > 0;
     let outcome = Outcome::of_many(text, may_have_changed, failures.collect())
         .with_failed((decided.failed + decided.unknown) as usize);

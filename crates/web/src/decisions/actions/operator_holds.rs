@@ -18,18 +18,18 @@ use crate::session::Visitor;
 const OTHERS_REMAIN: &str = "Any other hold or suspension remains.";
 
 /// The warning for another action at a destination that has an operator hold.
-pub(super) fn remains(there: &DestinationState) -> Option<String> {
-    there.operator_hold.as_ref().map(|_| {
+pub(super) fn remains(state: &DestinationState) -> Option<String> {
+    state.operator_hold.as_ref().map(|_| {
         format!(
             "{} has an operator hold, which this does not end. Nothing is sent to it until an operator ends that hold.",
-            there.name
+            state.name
         )
     })
 }
 
 /// When a destination gets a message that is retried.
-pub(super) const fn when_sent(there: &DestinationState) -> &'static str {
-    match there.operator_hold {
+pub(super) const fn when_sent(state: &DestinationState) -> &'static str {
+    match state.operator_hold {
         Some(_) => "when the operator hold ends",
         None => "now",
     }
@@ -37,9 +37,9 @@ pub(super) const fn when_sent(there: &DestinationState) -> &'static str {
 
 pub(super) async fn hold(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
     let interface = target.read_interface(visitor).await?;
-    let there = named(&interface, target)?;
+    let state = named(&interface, target)?;
     let name = interface.name.clone();
-    let destination = there.name.clone();
+    let destination = state.name.clone();
     let already = format!(
         "The delivery from {name} to {destination} is on hold already for this reason, or below feature level 5 for any."
     );
@@ -52,9 +52,9 @@ pub(super) async fn hold(visitor: &Visitor, target: &Target) -> Result<Action, F
         verb: "Hold delivery".to_owned(),
         is_reason_of_hold: true,
         effects: effects.map(str::to_owned).into(),
-        ..preview_at(&interface, there, "delivery hold", "")
+        ..preview_at(&interface, state, "delivery hold", "")
     };
-    preview.warnings.extend(others(&OperatorHold::all(there)));
+    preview.warnings.extend(others(&OperatorHold::all(state)));
     Ok(Action::with_reason(preview, |admin, reason| async move {
         match admin.hold_delivery(&name, &destination, &reason).await {
             Ok(held) if held.destinations.is_empty() => {
@@ -69,18 +69,18 @@ pub(super) async fn hold(visitor: &Visitor, target: &Target) -> Result<Action, F
 
 pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
     let interface = target.read_interface(visitor).await?;
-    let there = named(&interface, target)?;
+    let state = named(&interface, target)?;
     let name = interface.name.clone();
-    let destination = there.name.clone();
-    let turn = there.turn;
+    let destination = state.name.clone();
+    let turn = state.turn;
     let none = format!("The delivery from {name} to {destination} has no such operator hold.");
-    let mut holds = OperatorHold::all(there);
+    let mut holds = OperatorHold::all(state);
     holds.retain(|hold| !hold.is_of_repair);
     // An address without a reason also stands for the only hold.
     let is_only = target.hold.is_empty() && holds.len() == 1;
     let Some(place) = holds
         .iter()
-        .position(|it| is_only || it.reason == target.hold)
+        .position(|hold| is_only || hold.reason == target.hold)
     else {
         return Err(nothing_to_do(none));
     };
@@ -97,7 +97,7 @@ pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<Action, Fa
         title: format!("End the hold on the delivery from {name} to {destination}"),
         verb: "End hold".to_owned(),
         effects: [effect, OTHERS_REMAIN].map(str::to_owned).into(),
-        ..preview_at(&interface, there, "delivery resume", &options)
+        ..preview_at(&interface, state, "delivery resume", &options)
     };
     preview.warnings.extend(others(&holds));
     preview.facts.extend([
@@ -129,30 +129,30 @@ pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<Action, Fa
 fn others(holds: &[OperatorHold]) -> impl Iterator<Item = String> {
     holds
         .iter()
-        .map(|it| format!("The hold {} remains.", controls::with_reason(&it.reason)))
+        .map(|hold| format!("The hold {} remains.", controls::with_reason(&hold.reason)))
 }
 
 fn named<'a>(interface: &'a Interface, target: &Target) -> Result<&'a DestinationState, Failure> {
-    let there = target.destination_in(interface)?;
-    there.ok_or_else(|| Failure::invalid("The address names no destination."))
+    let state = target.destination_in(interface)?;
+    state.ok_or_else(|| Failure::invalid("The address names no destination."))
 }
 
 /// Begins the preview of an action on one destination.
 fn preview_at(
     interface: &Interface,
-    there: &DestinationState,
+    state: &DestinationState,
     command: &str,
     options: &str,
 ) -> Preview {
     let name = &interface.name;
     let instance = instance::of(interface);
-    let options = option("destination", &there.name) + &instance::option(&instance) + options;
-    let waiting = interface.watermark.saturating_sub(there.checkpoint);
+    let options = option("destination", &state.name) + &instance::option(&instance) + options;
+    let waiting = interface.watermark.saturating_sub(state.checkpoint);
     Preview {
         interface: name.clone(),
         instance,
         facts: vec![
-            ("Destination", there.name.clone()),
+            ("Destination", state.name.clone()),
             ("Waiting messages", number(waiting)),
         ],
         command: about(command, name, "", &options),
@@ -189,7 +189,7 @@ pub(super) async fn end_all(visitor: &Visitor, uri: &Uri) -> Result<Action, Fail
     };
     let selected = plan.interfaces.len();
     plan.interfaces
-        .retain(|it| visitor.may(Role::Operator, &it.interface));
+        .retain(|planned| visitor.may(Role::Operator, &planned.interface));
     if plan.interfaces.is_empty() {
         let text = "This needs the role operator on the interfaces of this problem.";
         return Err(Failure::new(StatusCode::FORBIDDEN, text));
@@ -226,7 +226,7 @@ fn preview_of(plan: &ControlPlan) -> Preview {
     if let Some(first) = plan
         .interfaces
         .iter()
-        .flat_map(|it| &it.destinations)
+        .flat_map(|planned| &planned.destinations)
         .next()
     {
         facts.extend([
@@ -235,10 +235,10 @@ fn preview_of(plan: &ControlPlan) -> Preview {
         ]);
     }
     facts.retain(|(_, value)| !value.is_empty());
-    let rows = plan.interfaces.iter().take(ROWS_MAX).map(|it| Row {
-        interface: it.interface.clone(),
+    let rows = plan.interfaces.iter().take(ROWS_MAX).map(|planned| Row {
+        interface: planned.interface.clone(),
         sequence: 0,
-        cells: it
+        cells: planned
             .destinations
             .iter()
             .map(|at| at.turn.to_string())
@@ -265,7 +265,7 @@ fn preview_of(plan: &ControlPlan) -> Preview {
 pub(super) fn outcome(ended: ControlOutcome) -> Outcome {
     let text = format!("The console {}.", ended.sentence());
     let failures = ended.failures.into_iter();
-    let failures = failures.map(|it| Row::failure(it.interface, 0, it.error));
+    let failures = failures.map(|failure| Row::failure(failure.interface, 0, failure.error));
     let outcome = Outcome::of_many(text, ended.changed > 0, failures.collect())
         .with_failed(ended.failed as usize);
     match ended.error {

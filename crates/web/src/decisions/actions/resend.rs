@@ -41,7 +41,7 @@ pub(super) async fn one(
     let kind = repair.kind;
     repair
         .destinations
-        .extend(destination.map(|it| it.name.clone()));
+        .extend(destination.map(|destination| destination.name.clone()));
     repair.repeat_later |= kind == RepairKind::Reprocess && admin.has_repairs().await?;
     let mut plan = Plan::named(
         &admin,
@@ -126,7 +126,7 @@ async fn repair_of(
     if kind == RepairKind::Resend {
         repair
             .destinations
-            .extend(Some(query.destination.clone()).filter(|it| !it.is_empty()));
+            .extend(Some(query.destination.clone()).filter(|name| !name.is_empty()));
         return Ok(repair);
     }
     repair.destinations.extend(
@@ -263,36 +263,36 @@ fn outcome(plan: &Plan) -> Outcome {
         .report()
         .steps
         .into_iter()
-        .partition(|it| it.error.is_empty());
-    let sent = done.iter().map(|it| it.messages).sum();
+        .partition(|step| step.error.is_empty());
+    let sent = done.iter().map(|step| step.messages).sum();
     let mut sentences = vec![match &done[..] {
         [only] => format!("Queued again: {}.", only.sentence()),
         _ => format!("Queued again: {}.", counted(sent, "message")),
     }];
-    if done.iter().any(|it| it.out_of_order > 0) {
+    if done.iter().any(|step| step.out_of_order > 0) {
         sentences.push(
             "The receiver has already been sent later messages with the same key.".to_owned(),
         );
     }
     sentences.extend(plan.findings());
-    let is_unknown = failed.iter().any(|it| it.unknown);
+    let is_unknown = failed.iter().any(|step| step.unknown);
     if is_unknown {
         sentences.push(
             "Keep the deliveries held. The page of repairs shows what is left, and continues it."
                 .to_owned(),
         );
     }
-    let failures = failed.into_iter().map(|it| {
+    let failures = failed.into_iter().map(|step| {
         Row::failure(
-            it.interface,
+            step.interface,
             0,
-            format!("For {}: {}", it.destinations.join(", "), it.error),
+            format!("For {}: {}", step.destinations.join(", "), step.error),
         )
     });
     let outcome = Outcome::of_many(sentences.join(" "), sent > 0, failures.collect());
     if is_unknown {
         outcome.partly_unknown()
     } else {
-        outcome.with_left_out(plan.left_out(|it| it != RepairReason::LaterCopy))
+        outcome.with_left_out(plan.left_out(|reason| reason != RepairReason::LaterCopy))
     }
 }

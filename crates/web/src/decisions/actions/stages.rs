@@ -29,10 +29,19 @@ pub(super) async fn prepare(
     let interface = target.read_interface(visitor).await?;
     let before = interface.config.clone().unwrap_or_default();
     let mut config = before.clone();
-    let names = form.stages.split([' ', ',']).filter(|it| !it.is_empty());
-    let kept = |name: &str| before.stages.iter().find(|it| it.name == name).cloned();
+    let names = form
+        .stages
+        .split([' ', ','])
+        .filter(|name| !name.is_empty());
+    let kept = |name: &str| {
+        before
+            .stages
+            .iter()
+            .find(|stage| stage.name == name)
+            .cloned()
+    };
     config.stages = names
-        .map(|it| kept(it).unwrap_or_else(|| StageConfig::named(it.to_owned())))
+        .map(|name| kept(name).unwrap_or_else(|| StageConfig::named(name.to_owned())))
         .collect();
     if config == before {
         return Err(nothing_to_do("The interface has these stages already."));
@@ -42,11 +51,11 @@ pub(super) async fn prepare(
     }
     let admin = visitor.admin();
     let name = &interface.name;
-    let [old, new] = [&before, &config].map(|it| {
-        if it.stages.is_empty() {
+    let [old, new] = [&before, &config].map(|config| {
+        if config.stages.is_empty() {
             "none".to_owned()
         } else {
-            stages::names(Some(it)).join(" → ")
+            stages::names(Some(config)).join(" → ")
         }
     });
     let preview = Preview {
@@ -77,6 +86,6 @@ pub(super) async fn prepare(
     }
     Ok(Action::new(preview, move |admin| async move {
         let result = admin.update_interface_from(&before, request).await;
-        Outcome::of(result.map(|it| format!("{} has the new stages.", it.name)))
+        Outcome::of(result.map(|interface| format!("{} has the new stages.", interface.name)))
     }))
 }

@@ -84,7 +84,7 @@ impl Target {
         interface: &'a Interface,
     ) -> Result<Option<&'a DestinationState>, Failure> {
         let mut all = interface.destinations.iter();
-        match all.find(|there| there.name == self.destination) {
+        match all.find(|state| state.name == self.destination) {
             None if !self.destination.is_empty() => Err(Failure::not_found(format!(
                 "Interface {} has no destination {}.",
                 self.interface, self.destination
@@ -99,7 +99,7 @@ impl Subject {
         let admin = masked(visitor);
         let interface = target.read_interface(visitor).await?;
         let destination = target.destination_in(&interface)?;
-        let head = destination.map_or(interface.watermark, |there| there.checkpoint) + 1;
+        let head = destination.map_or(interface.watermark, |state| state.checkpoint) + 1;
         let sequence = target.sequence.unwrap_or(head);
         let subject = |destination: &str, state| Self {
             interface: interface.name.clone(),
@@ -123,12 +123,12 @@ impl Subject {
             };
             return Ok(subject(&destination, state));
         }
-        if let Some(there) = destination
+        if let Some(destination) = destination
             && sequence == head
             && head <= interface.watermark
         {
-            let state = State::Head(there.clone(), interface.watermark - head);
-            return Ok(subject(&there.name, state));
+            let state = State::Head(destination.clone(), interface.watermark - head);
+            return Ok(subject(&destination.name, state));
         }
         if destination.is_none()
             && (interface.watermark + 1..=interface.last_sequence).contains(&sequence)
@@ -289,8 +289,8 @@ async fn key_hold(
     generation: Option<u64>,
 ) -> Result<Option<Held>, CallError> {
     let mut destinations = interface.destinations.iter();
-    let destination = destinations.find(|there| there.name == dead_letter.destination);
-    let held_keys = destination.map_or(interface.held_keys, |there| there.held_keys);
+    let destination = destinations.find(|state| state.name == dead_letter.destination);
+    let held_keys = destination.map_or(interface.held_keys, |state| state.held_keys);
     if held_keys == 0 || dead_letter.parked || dead_letter.turn != 0 {
         return Ok(None);
     }

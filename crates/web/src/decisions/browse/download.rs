@@ -58,8 +58,11 @@ async fn archive(
     for (interface, sequences) in selection.read(visitor, Role::Reader).await? {
         // A message may have been edited for the destination that the list is filtered by.
         let mut destinations = interface.destinations.iter();
-        let destination = destinations.find(|it| it.name == query.destination && !is_original);
-        let destination = destination.map(|it| it.name.clone()).unwrap_or_default();
+        let destination =
+            destinations.find(|destination| destination.name == query.destination && !is_original);
+        let destination = destination
+            .map(|destination| destination.name.clone())
+            .unwrap_or_default();
         for sequence in sequences {
             selected += 1;
             let request = ReadMessageRequest {

@@ -109,7 +109,10 @@ impl Query {
             ("cursor", &self.cursor),
             ("scan", &self.scan),
         ];
-        link(path, &parameters.map(|(name, it)| (name, it.as_str())))
+        link(
+            path,
+            &parameters.map(|(name, value)| (name, value.as_str())),
+        )
     }
 
     /// The same filters at another place of the list.
@@ -130,7 +133,7 @@ impl Query {
             &self.destination,
             &self.id,
         ];
-        filters.iter().any(|it| !it.is_empty())
+        filters.iter().any(|filter| !filter.is_empty())
     }
 
     pub(super) fn filter(&self, contents: &Contents) -> Result<Filter, Failure> {
@@ -150,10 +153,11 @@ impl Query {
             )));
         }
         if !self.outcome.is_empty() {
-            filter.outcome = browse::outcome(&self.outcome).map_err(|it| invalid("Outcome", it))?;
+            filter.outcome =
+                browse::outcome(&self.outcome).map_err(|error| invalid("Outcome", error))?;
         }
         if !contents.key.is_empty() {
-            filter.key = values::key(&contents.key).map_err(|it| invalid("Key", it))?;
+            filter.key = values::key(&contents.key).map_err(|error| invalid("Key", error))?;
         }
         if !contents.value.is_empty() {
             if contents.header.is_empty() {
@@ -167,7 +171,7 @@ impl Query {
         }
         if !contents.payload.is_empty() {
             let payload = browse::payload_filter(&contents.payload);
-            let mut payload = payload.map_err(|it| invalid("Payload", it))?;
+            let mut payload = payload.map_err(|error| invalid("Payload", error))?;
             payload.in_original = contents.part == "original";
             filter.payload = Some(payload);
         }

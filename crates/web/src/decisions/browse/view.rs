@@ -36,14 +36,21 @@ impl View {
         let list = listing.page().unwrap_or(&empty);
         let at = |cursor: &str| (!cursor.is_empty()).then(|| query.at(cursor).link(PATH));
         // Often the key is the patient, who has a column already.
-        let mut keyed = list.messages.iter().filter(|it| !it.key.is_empty());
-        let has_keys = keyed.any(|it| it.headers.values().all(|value| *value != it.key));
+        let mut keyed = list
+            .messages
+            .iter()
+            .filter(|message| !message.key.is_empty());
+        let has_keys =
+            keyed.any(|message| message.headers.values().all(|value| *value != message.key));
         let onward = format!("{}&more=true", query.link(PATH));
-        let results = list.messages.iter().flat_map(|it| &it.results);
-        let configured = self.interface.iter().flat_map(|it| &it.destinations);
+        let results = list.messages.iter().flat_map(|message| &message.results);
+        let configured = self
+            .interface
+            .iter()
+            .flat_map(|interface| &interface.destinations);
         let names = results
-            .map(|it| &it.destination)
-            .chain(configured.map(|it| &it.name));
+            .map(|result| &result.destination)
+            .chain(configured.map(|destination| &destination.name));
         let results = json!({
             "destinations": names.collect::<BTreeSet<_>>(),
             "list": list,
@@ -75,7 +82,7 @@ impl View {
         };
         let interface = self.interface.as_ref().map(|interface| {
             let config = interface.config.clone().unwrap_or_default();
-            let names = interface.destinations.iter().map(|it| it.name.as_str());
+            let names = interface.destinations.iter().map(|destination| destination.name.as_str());
             let destinations = options("", names, &self.query.destination);
             let names = config.indexed_headers.iter().map(String::as_str);
             let headers = options(CONTROL_ID, names, header);
@@ -83,12 +90,12 @@ impl View {
                 "" => ("", "Any"),
                 name => (name, name),
             });
-            let headers = headers.into_iter().map(|it| Column::new(it.to_owned()));
+            let headers = headers.into_iter().map(|name| Column::new(name.to_owned()));
             json!({
                 "destinations": destinations.collect::<Vec<_>>(),
-                "headers": headers.map(|it| (it.header, it.title)).collect::<Vec<_>>(),
+                "headers": headers.map(|column| (column.header, column.title)).collect::<Vec<_>>(),
                 "keeps_original": config.keep_original(),
-                "keeps_headers": config.kept_headers.is_some_and(|it| !it.names.is_empty()),
+                "keeps_headers": config.kept_headers.is_some_and(|headers| !headers.names.is_empty()),
             })
         });
         let outcomes = OUTCOMES.map(|(name, _)| match name {

@@ -38,10 +38,15 @@ impl Operator {
         let (level, incarnation) = self.reader.read(false, look).await?;
         let mut currents = Vec::with_capacity(changes.len());
         for some in changes.chunks(EXAMINED_AT_ONCE) {
-            let names: Vec<String> = some.iter().map(|it| name_of(it).to_owned()).collect();
+            let names: Vec<String> = some
+                .iter()
+                .map(|change| name_of(change).to_owned())
+                .collect();
             let look = move |view: LeaderView<'_>| {
                 let found = names.iter().map(|name| view.state.interface_named(name));
-                found.map(|it| it.map(Current::of)).collect::<Vec<_>>()
+                found
+                    .map(|interface| interface.map(Current::of))
+                    .collect::<Vec<_>>()
             };
             currents.extend(self.reader.read(true, look).await?);
         }
@@ -58,7 +63,7 @@ impl Operator {
             self.predict(prepared).await?
         } else {
             // The proposer gathers them into entries of a size that is applied quickly.
-            join_all(prepared.into_iter().map(|it| self.execute(it))).await
+            join_all(prepared.into_iter().map(|change| self.execute(change))).await
         };
         Ok(v1::ChangeInterfacesResponse {
             results: results.into_iter().map(result_to_proto).collect(),
@@ -141,7 +146,9 @@ impl Operator {
         while left.len() > 0 {
             let some: Vec<_> = left.by_ref().take(EXAMINED_AT_ONCE).collect();
             let look = move |view: LeaderView<'_>| {
-                let checked = some.into_iter().map(|it| it?.check(&view).map(|()| 0));
+                let checked = some
+                    .into_iter()
+                    .map(|change| change?.check(&view).map(|()| 0));
                 checked.collect::<Vec<_>>()
             };
             results.extend(self.reader.read(true, look).await?);
@@ -160,10 +167,11 @@ impl Prepared {
                 Some(_) => Err(Refusal::InterfaceExists(create.name.clone())),
                 None => Ok(()),
             },
-            Self::Update(Update { command, .. }) => find(command.interface)
-                .and_then(|there| there.check_update(command, state.level(), view.cluster_time())),
+            Self::Update(Update { command, .. }) => find(command.interface).and_then(|interface| {
+                interface.check_update(command, state.level(), view.cluster_time())
+            }),
             Self::Delete(delete) => {
-                find(delete.interface).and_then(|there| there.check_delete(delete))
+                find(delete.interface).and_then(|interface| interface.check_delete(delete))
             }
         };
         checked.map_err(|refusal| match self {

@@ -51,10 +51,12 @@ impl Consumer {
         let sequence = sequence_of("sequence", request.sequence)?;
         let level = self.reader.read(false, |view| view.state.level()).await?;
         let is_level_5 = level >= FeatureLevel::V5;
-        let reply = request.reply.filter(|it| is_level_5 && !it.body.is_empty());
+        let reply = request
+            .reply
+            .filter(|reply| is_level_5 && !reply.body.is_empty());
         let code = request.code.clone();
         let reply = reply
-            .map(|it| reply_of(v1::ReceiverReply { code, ..it }))
+            .map(|reply| reply_of(v1::ReceiverReply { code, ..reply }))
             .transpose()?;
         let name = destination_or_default(&request.destination);
         let (interface, destination) = self

@@ -70,7 +70,7 @@ impl Operator {
         // Once it is redriven it may be resolved at any moment.
         let look = move |_: &Interface, view: &LeaderView<'_>| {
             view.dead_letter(interface, key)
-                .and_then(|it| Again::of_dead_letter(&it))
+                .and_then(|dead_letter| Again::of_dead_letter(&dead_letter))
         };
         let again = self
             .reader
@@ -155,7 +155,10 @@ impl Operator {
             redrive.overtaken_by_key = overtaken.counts[index] + within[index];
             redrive.is_order_unknown = overtaken.unknown[index];
         }
-        let stages: BTreeSet<_> = found.iter().flat_map(|it| &it.stages).collect();
+        let stages: BTreeSet<_> = found
+            .iter()
+            .flat_map(|dead_letter| &dead_letter.stages)
+            .collect();
         Ok(v1::RedriveDeadLettersResponse {
             stages: stages.into_iter().cloned().collect(),
             redrives: found.into_iter().map(|found| found.redrive).collect(),
@@ -194,7 +197,7 @@ impl Operator {
         };
         // First, so that a failure to write the row cannot hide a change that was made.
         let response = disclosure
-            .disclose_dead_letters(response, search, |it| &it.dead_letters)
+            .disclose_dead_letters(response, search, |response| &response.dead_letters)
             .await?;
         if !request.dry_run && !keys.is_empty() {
             let discard = DiscardDeadLetters { interface, keys };

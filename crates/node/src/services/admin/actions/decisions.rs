@@ -38,10 +38,10 @@ impl Operator {
             decision: decision.await?,
         };
         if destination.is_none() && matches!(resolve.decision, Decision::Retry) {
-            let is_delayed = move |there: &Interface, view: &LeaderView<'_>| {
-                there
+            let is_delayed = move |interface: &Interface, view: &LeaderView<'_>| {
+                interface
                     .slot(sequence)
-                    .is_some_and(|slot| there.is_delayed(slot, view.cluster_time()))
+                    .is_some_and(|slot| interface.is_delayed(slot, view.cluster_time()))
             };
             if self
                 .reader
@@ -91,10 +91,13 @@ impl Operator {
             }
         };
         let held = key.clone();
-        let failed = move |there: &Interface, _: &LeaderView<'_>| {
+        let failed = move |interface: &Interface, _: &LeaderView<'_>| {
             (
-                there.holds(destination).get(&held).map(|it| it.failed),
-                there.config.hold_key,
+                interface
+                    .holds(destination)
+                    .get(&held)
+                    .map(|hold| hold.failed),
+                interface.config.hold_key,
             )
         };
         let (failed, holds_keys) = self
@@ -103,7 +106,7 @@ impl Operator {
             .await?;
         if destination.is_some()
             && !holds_keys
-            && request.edit.as_ref().is_some_and(|it| it.from_original)
+            && request.edit.as_ref().is_some_and(|edit| edit.from_original)
         {
             let text = "edit.from_original needs hold_key on the interface: if the original failed in a stage, the later \
                         messages of its key would overtake it";
@@ -138,8 +141,8 @@ impl Operator {
         destination: Option<DestinationNumber>,
         generation: u64,
     ) -> Result<MessageKey, Failure> {
-        let look = move |there: &Interface, _: &LeaderView<'_>| {
-            let mut holds = there.holds(destination).iter();
+        let look = move |interface: &Interface, _: &LeaderView<'_>| {
+            let mut holds = interface.holds(destination).iter();
             let found = holds.find(|(_, held)| held.generation == generation);
             found.map(|(key, _)| key.clone())
         };
@@ -198,9 +201,9 @@ impl Operator {
         }
         self.caller.require(Role::Reader, interface, "")?;
         // The configuration may change before the edit is applied; that is as if the edit had come first.
-        let config = self
-            .reader
-            .read_interface(interface, true, |there, _| Arc::clone(&there.config));
+        let config = self.reader.read_interface(interface, true, |interface, _| {
+            Arc::clone(&interface.config)
+        });
         edit_of(&*config.await?, edit)
     }
 
@@ -221,12 +224,12 @@ impl Operator {
             sequence,
             destination,
         };
-        let is_parked = move |there: &Interface, _: &LeaderView<'_>| {
-            let dead_letter = there.dead_letters.get(DeadLetterKey {
+        let is_parked = move |interface: &Interface, _: &LeaderView<'_>| {
+            let dead_letter = interface.dead_letters.get(DeadLetterKey {
                 sequence,
                 destination,
             });
-            dead_letter.is_some_and(|it| it.cause == FailCause::HeldKey)
+            dead_letter.is_some_and(|dead_letter| dead_letter.cause == FailCause::HeldKey)
         };
         let is_parked = self
             .reader
@@ -259,7 +262,7 @@ impl Operator {
                 let has_arrived_before = |events: Vec<EventRow>| {
                     events
                         .iter()
-                        .any(|it| it.may_have_arrived_before(&request.destination))
+                        .any(|event| event.may_have_arrived_before(&request.destination))
                 };
                 sent.await.unwrap_or(true) || events.await.map_or(true, has_arrived_before)
             }

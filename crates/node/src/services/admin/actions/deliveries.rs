@@ -99,10 +99,10 @@ impl Operator {
         let through = Sequence(request.through_sequence);
         let (interface, destination) = self.reader.place(name, &request.destination).await?;
         self.require_level_3("marking messages as received").await?;
-        let may_skip = move |there: &Interface, _: &LeaderView<'_>| {
-            there
-                .destination(destination)
-                .is_some_and(|state| through > state.checkpoint && there.is_held_after_fork(state))
+        let may_skip = move |interface: &Interface, _: &LeaderView<'_>| {
+            interface.destination(destination).is_some_and(|state| {
+                through > state.checkpoint && interface.is_held_after_fork(state)
+            })
         };
         if self.reader.read_interface(name, true, may_skip).await? {
             let text = format!(
@@ -118,9 +118,9 @@ impl Operator {
             through,
         };
         self.change(Command::MarkReceived(mark)).await?;
-        let look = move |there: &Interface, view: &LeaderView<'_>| {
-            let state = there.destination(destination)?;
-            Some(destination_to_proto(there, destination, state, view))
+        let look = move |interface: &Interface, view: &LeaderView<'_>| {
+            let state = interface.destination(destination)?;
+            Some(destination_to_proto(interface, destination, state, view))
         };
         let destination = self.reader.read_interface(name, true, look).await?;
         Ok(v1::MarkReceivedResponse { destination })

@@ -238,20 +238,20 @@ impl Producer {
         request: v1::FinishOrderRequest,
     ) -> Result<Option<u64>, Failure> {
         let (interface, found) = self.reader.find_order(&request.interface, order).await?;
-        let there = match found {
+        let open = match found {
             Found::Sequence(_) => return Ok(None),
-            Found::Open(there) => there,
+            Found::Open(open) => open,
             Found::Unknown => return Err(Failure::from(&Refusal::UnknownOrder(order))),
         };
         let given = request.items;
-        let items = there.items.len() as u64;
+        let items = open.items.len() as u64;
         if !self.reader.context.rules.is_whole(given, items) {
-            let there = items;
-            return Err(Failure::from(&Refusal::OrderItems { given, there }));
+            let item_count = items;
+            return Err(Failure::from(&Refusal::OrderItems { given, item_count }));
         }
         let mut message = v1::Order::default();
         let mut hash = Sha256::new();
-        let in_order = there.in_order();
+        let in_order = open.in_order();
         let payloads = match self.reader.order_parts(interface, order, &in_order).await {
             Ok(payloads) => payloads,
             // An earlier try of this very call may have finished it meanwhile.
@@ -285,7 +285,7 @@ impl Producer {
         let bytes = payload.len() as u64;
         let digests = in_order.iter().map(|(key, item)| (*key, item.digest));
         let calls = [
-            Call::Begin(there.row.key.clone()),
+            Call::Begin(open.row.key.clone()),
             Call::Add(
                 digests
                     .clone()
@@ -298,7 +298,7 @@ impl Producer {
                 headers: headers.clone(),
             },
         ];
-        let fingerprint = fingerprint::of(&sha256, &compared, there.row.key.as_ref(), digests);
+        let fingerprint = fingerprint::of(&sha256, &compared, open.row.key.as_ref(), digests);
         // The usual digest leaves out the key, so a correction of the key alone would pass for a repeat.
         let digest = if level >= FeatureLevel::V7 && versions.find(&calls[1..]).is_some() {
             digest(&fingerprint, &[])

@@ -68,8 +68,8 @@ impl Operator {
         }
         let read = self
             .reader
-            .read_interface(&request.interface, false, |there, view| {
-                (Snapshot::of(there, view), view.state.level())
+            .read_interface(&request.interface, false, |interface, view| {
+                (Snapshot::of(interface, view), view.state.level())
             });
         let (snapshot, level) = read.await?;
         if !request.dry_run {
@@ -316,13 +316,17 @@ impl Repair<'_> {
             );
             return Err(Failure::field("interface", text));
         }
-        let count = plan.origins.iter().map(|it| it.changes.len() as u64).sum();
+        let count = plan
+            .origins
+            .iter()
+            .map(|origin| origin.changes.len() as u64)
+            .sum();
         let backlog = self.snapshot.config.backlog;
         if self.snapshot.backlog + count > backlog && self.mends.is_none() {
             return Err(Failure::from(&Refusal::BlockTooLarge { count, backlog }));
         }
-        let is_ahead = |it: &&families::Target| {
-            it.state.ahead().is_some() || it.state.received_through().is_some()
+        let is_ahead = |target: &&families::Target| {
+            target.state.ahead().is_some() || target.state.received_through().is_some()
         };
         if let Some(target) = self.snapshot.targets.iter().find(is_ahead)
             && plan.moves_arrivals
@@ -341,9 +345,9 @@ impl Repair<'_> {
     async fn start(&mut self, plan: Plan, is_busy: bool) -> Result<bool, Failure> {
         let losing = plan.withdraws_from;
         let is_sending = |snapshot: &Snapshot| {
-            snapshot.targets.iter().any(|it| {
-                losing.contains(it.number)
-                    && (it.has_deliveries_in_flight || it.state.operator_hold().is_none())
+            snapshot.targets.iter().any(|target| {
+                losing.contains(target.number)
+                    && (target.has_deliveries_in_flight || target.state.operator_hold().is_none())
             })
         };
         if !is_busy
@@ -364,7 +368,7 @@ impl Repair<'_> {
                 .snapshot
                 .targets
                 .iter()
-                .any(|it| it.has_deliveries_in_flight);
+                .any(|target| target.has_deliveries_in_flight);
             if !plan.moves_arrivals || !is_in_flight || Instant::now() >= deadline {
                 return Ok(false);
             }
@@ -398,7 +402,7 @@ impl Repair<'_> {
     async fn propose(&mut self, part: RepairPart, block: Vec<OriginPlan>) -> Result<bool, Failure> {
         let possibly_sent = block
             .iter()
-            .flat_map(|it| &it.possibly_sent)
+            .flat_map(|planned| &planned.possibly_sent)
             .copied()
             .collect();
         let Some(changes) = self.with_contents(block).await? else {
@@ -448,10 +452,11 @@ impl Repair<'_> {
         });
         let mut changes: Vec<_> = block
             .into_iter()
-            .flat_map(|it| {
-                it.changes
+            .flat_map(|planned| {
+                planned
+                    .changes
                     .into_iter()
-                    .map(move |change| (it.origin, change))
+                    .map(move |change| (planned.origin, change))
             })
             .collect();
         self.operator
@@ -517,9 +522,9 @@ impl Repair<'_> {
 fn block_length(origins: &[OriginPlan]) -> usize {
     let mut changes = 0;
     let mut bytes = 0;
-    let fitting = origins.iter().take_while(|it| {
-        changes += it.changes.len();
-        bytes += it.original_bytes;
+    let fitting = origins.iter().take_while(|planned| {
+        changes += planned.changes.len();
+        bytes += planned.original_bytes;
         changes <= MESSAGES_AT_ONCE && bytes <= BYTES_AT_ONCE
     });
     fitting.count().max(origins.len().min(1))

@@ -53,7 +53,7 @@ impl Operator {
         let names: Vec<_> = request
             .destinations
             .iter()
-            .map(|it| destination_or_default(it))
+            .map(|name| destination_or_default(name))
             .collect();
         let (id, _) = self.reader.find(name, "").await?;
         let mut destinations = DestinationSet::NONE;
@@ -78,7 +78,11 @@ impl Operator {
             } else {
                 chosen.push(origin.last);
                 for (count, name) in response.already_delivered.iter_mut().zip(&names) {
-                    if origin.delivered_to.iter().any(|it| it == name) {
+                    if origin
+                        .delivered_to
+                        .iter()
+                        .any(|destination| destination == name)
+                    {
                         *count += 1;
                     }
                 }
@@ -89,7 +93,7 @@ impl Operator {
         let keyed = blocks
             .iter()
             .flatten()
-            .filter_map(|it| Some((it.key.as_ref()?, it.body.origin())));
+            .filter_map(|message| Some((message.key.as_ref()?, message.body.origin())));
         let again = earliest_origins(keyed)
             .into_iter()
             .map(|(key, origin)| Again {
@@ -106,7 +110,9 @@ impl Operator {
         let mut done = 0;
         if !request.dry_run {
             for block in blocks {
-                let next = block.first().map_or(Sequence::ZERO, |it| it.body.origin());
+                let next = block
+                    .first()
+                    .map_or(Sequence::ZERO, |message| message.body.origin());
                 let (first, count) = self
                     .propose_block(name, id, destinations, block)
                     .await
@@ -138,34 +144,38 @@ impl Operator {
     ) -> Result<(), Failure> {
         let messages = self.reader.listed_messages(id, sequences.to_vec()).await?;
         // Each sequence, with the copies that say what has become of it.
-        let mut families: BTreeMap<_, _> = sequences.iter().map(|it| (*it, Vec::new())).collect();
-        let is_named = |it: &&v1::MessageOutcome| names.contains(&&*it.destination);
+        let mut families: BTreeMap<_, _> = sequences
+            .iter()
+            .map(|sequence| (*sequence, Vec::new()))
+            .collect();
+        let is_named = |outcome: &&v1::MessageOutcome| names.contains(&&*outcome.destination);
         for message in &messages {
             let copies = message
                 .outcomes
                 .iter()
                 .filter(is_named)
-                .map(|it| Sequence(it.sequence));
+                .map(|outcome| Sequence(outcome.sequence));
             families.insert(Sequence(message.sequence), copies.collect());
         }
-        let look = move |there: &Interface, _: &LeaderView<'_>| {
+        let look = move |interface: &Interface, _: &LeaderView<'_>| {
             let checkpoints = destinations
                 .numbers()
-                .filter_map(|it| there.destination(it));
+                .filter_map(|number| interface.destination(number));
             let slowest = checkpoints
-                .map(|it| it.checkpoint)
+                .map(|destination| destination.checkpoint)
                 .min()
                 .unwrap_or_default();
             let has_dead_letter = |(sequence, copies): (Sequence, Vec<Sequence>)| {
-                there.check_sequence(sequence)?;
+                interface.check_sequence(sequence)?;
                 let mut all = copies
                     .into_iter()
                     .chain([sequence])
-                    .flat_map(|it| there.dead_letters_of(it));
-                let has_any = all.any(|it| {
-                    it.at()
+                    .flat_map(|sequence| interface.dead_letters_of(sequence));
+                let has_any = all.any(|dead_letter| {
+                    dead_letter
+                        .at()
                         .destination
-                        .is_none_or(|it| destinations.contains(it))
+                        .is_none_or(|number| destinations.contains(number))
                 });
                 if has_any || sequence <= slowest {
                     Ok(has_any)
@@ -182,7 +192,9 @@ impl Operator {
         let dead_letters = dead_letters.map_err(|refusal| Failure::from(&refusal))?;
         let mut messages = messages.iter();
         for (sequence, has_dead_letter) in sequences.iter().zip(dead_letters) {
-            let message = messages.next().filter(|it| it.sequence == sequence.0);
+            let message = messages
+                .next()
+                .filter(|message| message.sequence == sequence.0);
             let message = message.ok_or_else(|| Failure::from(&Refusal::Trimmed(*sequence)))?;
             let origin = origins.entry(message.origin).or_default();
             origin.last = *sequence;
@@ -191,10 +203,10 @@ impl Operator {
             let delivered = message
                 .outcomes
                 .iter()
-                .filter(|it| it.status() == MessageStatus::Delivered);
+                .filter(|outcome| outcome.status() == MessageStatus::Delivered);
             origin
                 .delivered_to
-                .extend(delivered.map(|it| it.destination.clone()));
+                .extend(delivered.map(|outcome| outcome.destination.clone()));
         }
         Ok(())
     }
@@ -210,8 +222,12 @@ impl Operator {
         let mut total = 0;
         for some in sequences.chunks(MESSAGES_AT_ONCE) {
             let some = some.to_vec();
-            let look = move |there: &Interface, _: &LeaderView<'_>| {
-                let unfinished = |at| there.slot(at).map(|slot| ResendMessage::of_slot(at, slot));
+            let look = move |interface: &Interface, _: &LeaderView<'_>| {
+                let unfinished = |at| {
+                    interface
+                        .slot(at)
+                        .map(|slot| ResendMessage::of_slot(at, slot))
+                };
                 some.into_iter()
                     .map(|at| (at, unfinished(at)))
                     .collect::<Vec<_>>()
@@ -221,7 +237,9 @@ impl Operator {
                 let mut sized = Vec::new();
                 for (at, unfinished) in known {
                     let message = match unfinished {
-                        None => store.record(id, at)?.map(|it| ResendMessage::of(at, &it)),
+                        None => store
+                            .record(id, at)?
+                            .map(|record| ResendMessage::of(at, &record)),
                         unfinished => unfinished,
                     };
                     let Some(message) = message else {
@@ -234,9 +252,9 @@ impl Operator {
             };
             let trimmed = |at| Failure::from(&Refusal::Trimmed(at));
             let sized = self.reader.read_store(read).await?.map_err(trimmed)?;
-            let look = move |there: &Interface, _: &LeaderView<'_>| match sized
+            let look = move |interface: &Interface, _: &LeaderView<'_>| match sized
                 .iter()
-                .find(|(it, _)| !there.has_body(it.body))
+                .find(|(message, _)| !interface.has_body(message.body))
             {
                 Some((gone, _)) => Err(gone.sequence),
                 None => Ok(sized),
@@ -278,8 +296,9 @@ impl Operator {
         block: Vec<ResendMessage>,
     ) -> Result<(Sequence, u64), Failure> {
         let read = move |store: &StateStore| {
-            let with_original =
-                |it: ResendMessage| Ok((store.original(interface, it.body.origin())?, it));
+            let with_original = |message: ResendMessage| {
+                Ok((store.original(interface, message.body.origin())?, message))
+            };
             block
                 .into_iter()
                 .map(with_original)
@@ -308,8 +327,14 @@ impl Operator {
         at: DeadLetterKey,
     ) -> Result<Edit, Failure> {
         self.require_level_5("redriving from the original").await?;
-        let look = move |there: &Interface, _: &LeaderView<'_>| {
-            (there.id, there.dead_letters.get(at).map(|it| it.body))
+        let look = move |interface: &Interface, _: &LeaderView<'_>| {
+            (
+                interface.id,
+                interface
+                    .dead_letters
+                    .get(at)
+                    .map(|dead_letter| dead_letter.body),
+            )
         };
         let (id, body) = self.reader.read_interface(name, true, look).await?;
         let body = body.ok_or_else(|| {
@@ -327,15 +352,16 @@ fn is_withdrawn(message: &v1::Message, destinations: &[&str]) -> bool {
     let mut outcomes = message
         .outcomes
         .iter()
-        .filter(|it| destinations.contains(&&*it.destination));
+        .filter(|outcome| destinations.contains(&&*outcome.destination));
     // The status of a message that was cancelled while it waited for its key does not say so.
-    let withdraws = |it: &v1::MessageEvent| match it.kind() {
+    let withdraws = |event: &v1::MessageEvent| match event.kind() {
         MessageEventKind::Cancelled => {
-            message.resend_of == 0 && (it.place.is_empty() || destinations.contains(&&*it.place))
+            message.resend_of == 0
+                && (event.place.is_empty() || destinations.contains(&&*event.place))
         }
         kind => kind == MessageEventKind::Corrected,
     };
-    outcomes.any(|it| it.corrected || it.status() == MessageStatus::Cancelled)
+    outcomes.any(|outcome| outcome.corrected || outcome.status() == MessageStatus::Cancelled)
         || message.events.iter().any(withdraws)
 }
 
@@ -348,6 +374,9 @@ pub(super) fn edit_of_original(original: Body) -> Edit {
 }
 
 pub(super) fn bytes_of(body: &Body) -> usize {
-    let headers = body.headers.iter().map(|it| it.name.len() + it.value.len());
+    let headers = body
+        .headers
+        .iter()
+        .map(|header| header.name.len() + header.value.len());
     body.payload.len() + headers.sum::<usize>()
 }

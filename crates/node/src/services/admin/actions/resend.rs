@@ -27,25 +27,28 @@ impl Operator {
         let name = destination_or_default(&request.destination);
         let (interface, destination) = self.reader.place(&request.interface, name).await?;
         let named = sequences.clone();
-        let look = move |there: &Interface, _: &LeaderView<'_>| {
-            let state = there.destination(destination).cloned().unwrap_or_default();
+        let look = move |interface: &Interface, _: &LeaderView<'_>| {
+            let state = interface
+                .destination(destination)
+                .cloned()
+                .unwrap_or_default();
             let checkpoint = state.checkpoint;
-            let finished = there.finished_through();
+            let finished = interface.finished_through();
             // Another destination may not be done with the last ones.
             let unfinished = named
                 .into_iter()
                 .filter(|at| (finished.next()..=checkpoint).contains(at));
             let unfinished = unfinished
-                .filter_map(|at| unfinished_of(there, at, state.number_at(at, destination)));
+                .filter_map(|at| unfinished_of(interface, at, state.number_at(at, destination)));
             let unfinished: Vec<ResendMessage> = unfinished.collect();
-            let range = (there.first_sequence, there.last_sequence);
+            let range = (interface.first_sequence, interface.last_sequence);
             (range, state, finished, unfinished)
         };
-        let there = self
+        let found = self
             .reader
             .read_interface(&request.interface, true, look)
             .await?;
-        let ((first, last), state, finished, unfinished): (_, Destination, _, _) = there;
+        let ((first, last), state, finished, unfinished): (_, Destination, _, _) = found;
         let checkpoint = state.checkpoint;
         if from < first {
             let text = format!("{field} is {from}; the interface's sequences begin at {first}");
@@ -83,7 +86,7 @@ impl Operator {
         }
         let keyed = messages
             .iter()
-            .filter_map(|it| Some((it.key.as_ref()?, it.body.origin())));
+            .filter_map(|message| Some((message.key.as_ref()?, message.body.origin())));
         let earliest = earliest_origins(keyed);
         // Earlier records may name it by another number.
         let destinations = if from > state.since {
@@ -185,10 +188,14 @@ impl Operator {
         interface: InterfaceId,
         messages: &[ResendMessage],
     ) -> Result<(), Failure> {
-        let origins = messages.iter().map(|it| (it.sequence, it.body.origin()));
+        let origins = messages
+            .iter()
+            .map(|message| (message.sequence, message.body.origin()));
         let origins: Vec<_> = origins.collect();
-        let edited = move |there: &Interface, _: &LeaderView<'_>| {
-            let edited = origins.into_iter().filter(|(_, of)| there.is_edited(*of));
+        let edited = move |interface: &Interface, _: &LeaderView<'_>| {
+            let edited = origins
+                .into_iter()
+                .filter(|(_, of)| interface.is_edited(*of));
             edited.map(|(sequence, _)| sequence).collect::<Vec<_>>()
         };
         let edited = self.reader.read_interface(name, true, edited).await?;

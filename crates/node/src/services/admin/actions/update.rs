@@ -56,11 +56,11 @@ impl Update {
             check_level(level, needed, setting)?;
         }
         let [before, after] =
-            [&*current.config, &config].map(|it| it.stages.iter().map(|stage| &stage.name));
+            [&*current.config, &config].map(|config| config.stages.iter().map(|stage| &stage.name));
         let changes_stages = before.ne(after);
         let mut destinations = current.config.destinations.iter();
         let removes_destinations =
-            destinations.any(|there| config.destination_number(&there.name).is_none());
+            destinations.any(|destination| config.destination_number(&destination.name).is_none());
         let discard = request.discard && removes_destinations;
         if discard {
             check_level_3(level, "removing a destination with its backlog")?;
@@ -107,8 +107,8 @@ impl Operator {
         let name = request.name.clone();
         let (current, level) = self
             .reader
-            .read_interface(&name, false, |there, view| {
-                (Current::of(there), view.state.level())
+            .read_interface(&name, false, |interface, view| {
+                (Current::of(interface), view.state.level())
             })
             .await?;
         self.propose_update(Update::of(request, &current, level)?)
@@ -140,27 +140,27 @@ fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::Interface
         .take()
         .or_else(|| current.kept_headers.clone());
     for destination in &mut given.destinations {
-        if let Some(there) = same_name(&current.destinations, destination) {
-            destination.fill_absent(there);
+        if let Some(existing) = same_name(&current.destinations, destination) {
+            destination.fill_absent(existing);
             if is_of_format_1 {
-                destination.on_failure = there.on_failure;
+                destination.on_failure = existing.on_failure;
             }
         }
     }
     // One that becomes the first has no stage to be chained to.
     for stage in given.stages.iter_mut().skip(1) {
-        if let Some(there) = same_name(&current.stages, stage) {
-            stage.fill_absent(there);
+        if let Some(existing) = same_name(&current.stages, stage) {
+            stage.fill_absent(existing);
         }
     }
     if !is_of_format_1 {
         return;
     }
     for stage in &mut given.stages {
-        if let Some(there) = same_name(&current.stages, stage) {
-            stage.deadline_ms = there.deadline_ms;
-            stage.pause_ms_max = there.pause_ms_max;
-            stage.work_ms_max = there.work_ms_max;
+        if let Some(existing) = same_name(&current.stages, stage) {
+            stage.deadline_ms = existing.deadline_ms;
+            stage.pause_ms_max = existing.pause_ms_max;
+            stage.work_ms_max = existing.work_ms_max;
         }
     }
     *given = v1::InterfaceConfig {
@@ -207,7 +207,7 @@ fn is_of_format_1(given: &v1::InterfaceConfig) -> bool {
         && given
             .destinations
             .iter()
-            .all(|there| there.on_failure.is_none())
+            .all(|destination| destination.on_failure.is_none())
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ impl<'a> Past<'a> {
 /// Names the sequence that was accepted, where the system has made this message from it: the time is that one's, unless
 /// this is a resend.
 fn accepted_as(sequence: Sequence, body: BodyId, details: Option<&Details>) -> String {
-    if body.origin() == sequence || details.is_some_and(|it| it.resend_of.is_some()) {
+    if body.origin() == sequence || details.is_some_and(|details| details.resend_of.is_some()) {
         String::new()
     } else {
         format!("as sequence {}", body.origin())
@@ -104,11 +104,11 @@ pub(crate) fn history(
             ..event(kind_of(row.kind), row.at.0, row.place, reason)
         };
         // Its row is written only when the destination is done with the message.
-        let is_later = |it: &&v1::MessageEvent| {
+        let is_later = |other: &&v1::MessageEvent| {
             event.kind() == MessageEventKind::DeliveryUnavailable
-                && it.at_ms >= event.at_ms
-                && (it.kind() != event.kind() || it.place != event.place)
-                && !is_of_stage(it.kind())
+                && other.at_ms >= event.at_ms
+                && (other.kind() != event.kind() || other.place != event.place)
+                && !is_of_stage(other.kind())
         };
         let later = events.iter().rev().take_while(is_later).count();
         events.insert(events.len() - later, event);
@@ -116,22 +116,25 @@ pub(crate) fn history(
     // An edit may have taken the message back to its first stage.
     let first_completed =
         past.accepted_at + u64::from(past.stage_times.first().copied().unwrap_or(0));
-    let edited = |it: &v1::MessageEvent| {
-        it.kind() == MessageEventKind::Edited
-            && !it.reason.is_empty()
-            && it.at_ms <= first_completed
+    let edited = |event: &v1::MessageEvent| {
+        event.kind() == MessageEventKind::Edited
+            && !event.reason.is_empty()
+            && event.at_ms <= first_completed
     };
     let mut from = after_last(&events, edited);
     for (number, after) in past.stage_times.iter().enumerate() {
         let at_ms = past.accepted_at + u64::from(*after);
         let name = stage(number);
-        from = from.max(after_last(&events, |it| {
-            is_of_stage(it.kind()) && it.place == name && !name.is_empty()
+        from = from.max(after_last(&events, |event| {
+            is_of_stage(event.kind()) && event.place == name && !name.is_empty()
         }));
-        let is_before = |it: &&v1::MessageEvent| {
-            let is_of_later_stage = is_of_stage(it.kind())
-                && stages.iter().skip(number + 1).any(|name| *name == it.place);
-            it.at_ms <= at_ms && !is_of_delivery(it.kind()) && !is_of_later_stage
+        let is_before = |event: &&v1::MessageEvent| {
+            let is_of_later_stage = is_of_stage(event.kind())
+                && stages
+                    .iter()
+                    .skip(number + 1)
+                    .any(|name| *name == event.place);
+            event.at_ms <= at_ms && !is_of_delivery(event.kind()) && !is_of_later_stage
         };
         from += events[from..].iter().take_while(is_before).count();
         events.insert(
@@ -141,11 +144,11 @@ pub(crate) fn history(
         from += 1;
     }
     if let Some((at_ms, kind)) = past.finished {
-        let from = from.max(after_last(&events, |it| {
-            is_of_stage(it.kind()) || is_of_delivery(it.kind())
+        let from = from.max(after_last(&events, |event| {
+            is_of_stage(event.kind()) || is_of_delivery(event.kind())
         }));
-        let is_before = |it: &&v1::MessageEvent| {
-            it.at_ms < at_ms || it.at_ms == at_ms && !follows_the_end(it.kind())
+        let is_before = |event: &&v1::MessageEvent| {
+            event.at_ms < at_ms || event.at_ms == at_ms && !follows_the_end(event.kind())
         };
         let at = from + events[from..].iter().take_while(is_before).count();
         events.insert(at, event(kind, at_ms, String::new(), String::new()));

@@ -52,7 +52,7 @@ pub(crate) fn interface_to_proto(interface: &Interface, view: &LeaderView<'_>) -
         stages_from_sequence: interface
             .stage_lists
             .changed_at()
-            .map_or(0, |it| it.max(interface.first_sequence).0),
+            .map_or(0, |sequence| sequence.max(interface.first_sequence).0),
         removed_stages: removed_stages(interface).collect(),
     }
 }
@@ -88,8 +88,8 @@ fn quarantine_to_proto(interface: &Interface) -> Option<v1::Quarantine> {
     Some(v1::Quarantine {
         invariant: invariant.to_owned(),
         sentence: invariants::sentence(invariant).to_owned(),
-        log_index: quarantine.map_or(0, |there| there.log_index),
-        at_ms: quarantine.map_or(0, |there| there.at.0),
+        log_index: quarantine.map_or(0, |quarantine| quarantine.log_index),
+        at_ms: quarantine.map_or(0, |quarantine| quarantine.at.0),
     })
 }
 
@@ -187,7 +187,9 @@ pub(super) const fn branch_to_proto(branch: &Branch) -> v1::Branch {
 /// The position for which a destination is held, if its receiver is ahead.
 pub(crate) fn ahead_to_proto(destination: &Destination) -> Option<v1::ReceiverAhead> {
     let ahead = destination.ahead()?;
-    let kept_through = ahead.branch.map(|it| it.last_sequence.min(ahead.sequence));
+    let kept_through = ahead
+        .branch
+        .map(|branch| branch.last_sequence.min(ahead.sequence));
     Some(v1::ReceiverAhead {
         incarnation: ahead.incarnation.0,
         sequence: ahead.sequence.0,
@@ -236,7 +238,11 @@ fn removed_stages(interface: &Interface) -> impl Iterator<Item = v1::RemovedStag
             first_sequence: first.0,
             last_sequence: last.0,
             dead_letters: found.dead_letters,
-            dead_letter_sequences: found.first_dead_letters.iter().map(|it| it.0).collect(),
+            dead_letter_sequences: found
+                .first_dead_letters
+                .iter()
+                .map(|sequence| sequence.0)
+                .collect(),
         }
     })
 }
@@ -244,6 +250,6 @@ fn removed_stages(interface: &Interface) -> impl Iterator<Item = v1::RemovedStag
 pub(crate) fn stage_names(config: &InterfaceConfig, stages: &[StageNumber]) -> Vec<String> {
     stages
         .iter()
-        .map(|it| config.stage_name(*it).to_owned())
+        .map(|number| config.stage_name(*number).to_owned())
         .collect()
 }

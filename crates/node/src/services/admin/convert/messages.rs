@@ -93,8 +93,8 @@ fn describe_origin(message: &mut v1::Message, body: BodyId, details: Option<&Det
     let resend_of = details.and_then(|details| details.resend_of);
     message.resend_of = resend_of.unwrap_or_default().0;
     message.made_at_ms = details.map_or(0, |details| details.made_at.0);
-    message.is_reprocessed =
-        resend_of.is_some() && details.is_some_and(|it| it.only_for != DestinationSet::NONE);
+    message.is_reprocessed = resend_of.is_some()
+        && details.is_some_and(|details| details.only_for != DestinationSet::NONE);
 }
 
 pub(crate) const fn status_of(status: Status) -> MessageStatus {
@@ -116,7 +116,7 @@ pub(crate) fn describe_record(
 ) {
     let details = record.details.as_deref();
     let is_cancelled = details.is_some_and(|details| details.cancelled_for != DestinationSet::NONE);
-    let is_parked = dead_letter.is_some_and(|it| it.parked);
+    let is_parked = dead_letter.is_some_and(|dead_letter| dead_letter.parked);
     message.message_id = bytes_of(record.message_id.0);
     message.set_status(match record.status {
         _ if was_delivered => MessageStatus::Delivered,

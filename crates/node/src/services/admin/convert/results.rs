@@ -46,15 +46,17 @@ pub(crate) fn is_rejection_code(code: &str) -> bool {
 impl Recipient {
     /// The destinations that existed for a sequence.
     pub(crate) fn all(interface: &Interface, sequence: Sequence) -> Vec<Self> {
-        let of = |(now, there): (DestinationNumber, &Destination)| {
-            let is_head = sequence == there.checkpoint.next() && sequence <= interface.watermark;
-            let mut late = there.extension.replies.late.iter();
+        let of = |(now, destination): (DestinationNumber, &Destination)| {
+            let is_head =
+                sequence == destination.checkpoint.next() && sequence <= interface.watermark;
+            let mut late = destination.extension.replies.late.iter();
             Some(Self {
                 name: interface.destination_name(now).to_owned(),
-                number: there.number_at(sequence, now)?,
-                is_done: sequence <= there.checkpoint,
-                head: is_head.then(|| (there.head_attempts(), there.reason.clone())),
-                needs_operator: is_head && there.is_held() || late.any(|(at, _)| *at == sequence),
+                number: destination.number_at(sequence, now)?,
+                is_done: sequence <= destination.checkpoint,
+                head: is_head.then(|| (destination.head_attempts(), destination.reason.clone())),
+                needs_operator: is_head && destination.is_held()
+                    || late.any(|(at, _)| *at == sequence),
             })
         };
         let numbers = (0..=u8::MAX).map(DestinationNumber);
@@ -66,7 +68,7 @@ impl Recipient {
 
     /// False if a message with these events cannot have a stored reply from it.
     pub(crate) fn may_have_replied(&self, events: &[EventRow]) -> bool {
-        self.head.is_some() || events.iter().any(|it| it.place == self.name)
+        self.head.is_some() || events.iter().any(|event| event.place == self.name)
     }
 
     /// Its result; `None` if the message is not meant for it.
@@ -78,25 +80,25 @@ impl Recipient {
     ) -> Option<v1::DeliveryResult> {
         let number = self.number;
         let (meant, status, details, undelivered, settlement) = match message {
-            Kept::Slot(it) => {
-                let details = it.details.as_deref();
-                let settlement = details.and_then(|it| it.settlement(number));
+            Kept::Slot(slot) => {
+                let details = slot.details.as_deref();
+                let settlement = details.and_then(|details| details.settlement(number));
                 (
-                    it.destinations,
-                    it.status,
+                    slot.destinations,
+                    slot.status,
                     details,
-                    it.undelivered(number),
+                    slot.undelivered(number),
                     settlement,
                 )
             }
-            Kept::Record(it) => {
-                let details = it.details.as_deref();
+            Kept::Record(record) => {
+                let details = record.details.as_deref();
                 (
-                    it.destinations,
-                    it.status,
+                    record.destinations,
+                    record.status,
                     details,
-                    it.undelivered(number),
-                    it.settlement(number),
+                    record.undelivered(number),
+                    record.settlement(number),
                 )
             }
         };
@@ -107,8 +109,8 @@ impl Recipient {
             destination: self.name.clone(),
             needs_operator: self.needs_operator,
             reply_bytes: reply
-                .filter(|it| !it.body.is_empty())
-                .map_or(0, |it| it.body_bytes),
+                .filter(|reply| !reply.body.is_empty())
+                .map_or(0, |reply| reply.body_bytes),
             ..v1::DeliveryResult::default()
         };
         result.set_reply(v1::ReplyKind::None);
@@ -140,7 +142,7 @@ impl Recipient {
             note.describe(&mut result);
         }
         if let Some(reply) =
-            reply.filter(|it| result.code.is_empty() && kind_of(it.kind) == result.reply())
+            reply.filter(|reply| result.code.is_empty() && kind_of(reply.kind) == result.reply())
         {
             result.code.clone_from(&reply.code);
         }
@@ -181,8 +183,8 @@ impl Recipient {
     fn describe_unrecorded(&self, result: &mut v1::DeliveryResult, events: &[EventRow]) {
         result.set_reply(v1::ReplyKind::Unknown);
         result.set_decided_by(v1::Decider::Unknown);
-        let mut own = events.iter().filter(|it| it.place == self.name);
-        if let Some(event) = own.find(|it| it.kind == EventKind::DeliveryRejected) {
+        let mut own = events.iter().filter(|event| event.place == self.name);
+        if let Some(event) = own.find(|event| event.kind == EventKind::DeliveryRejected) {
             result.decided_at_ms = event.at.0;
             // Such a record has only this text to say who decided.
             if event.reason == GIVEN_UP {
@@ -195,15 +197,15 @@ impl Recipient {
     /// The reason of the last attempt that failed; with `is_refusal`, of the last one that the receiver refused.
     fn last_reason(&self, events: &[EventRow], by: v1::Decider, is_refusal: bool) -> String {
         use EventKind::{DeliveryHeld, DeliveryRejected, DeliveryRetried, DeliveryUnavailable};
-        let attempts = events.iter().filter(|it| match it.kind {
-            _ if it.place != self.name => false,
+        let attempts = events.iter().filter(|event| match event.kind {
+            _ if event.place != self.name => false,
             DeliveryRejected => by != v1::Decider::Operator,
             DeliveryRetried | DeliveryHeld => true,
             kind => kind == DeliveryUnavailable && !is_refusal,
         });
         // The rows of attempts without a reply are written last.
-        let last = attempts.max_by_key(|it| (it.at, it.kind != DeliveryUnavailable));
-        last.map(|it| it.reason.clone()).unwrap_or_default()
+        let last = attempts.max_by_key(|event| (event.at, event.kind != DeliveryUnavailable));
+        last.map(|event| event.reason.clone()).unwrap_or_default()
     }
 }
 
@@ -211,10 +213,10 @@ impl<'a> Note<'a> {
     /// A destination's last note, or its last rejection if there is one.
     pub(crate) fn of(events: &'a [EventRow], destination: &str) -> Option<Self> {
         let is_note =
-            |it: &&EventRow| matches!(it.kind, EventKind::Noted | EventKind::RejectedLate);
+            |event: &&EventRow| matches!(event.kind, EventKind::Noted | EventKind::RejectedLate);
         let notes = events
             .iter()
-            .filter(|it| it.place == destination)
+            .filter(|event| event.place == destination)
             .filter(is_note);
         let notes = notes.map(|event| {
             let (code, text) = split_note(event.code(), &event.reason);
@@ -225,7 +227,7 @@ impl<'a> Note<'a> {
                 is_rejection,
             }
         });
-        notes.max_by_key(|it| (it.is_rejection, it.code != COMMIT))
+        notes.max_by_key(|note| (note.is_rejection, note.code != COMMIT))
     }
 
     /// The attempts at a message, with this note as their last reply where it changes that.
@@ -272,8 +274,8 @@ fn describe_unsent(
         Cancelled, Expired, Filtered, GivenUp as GaveUp, Lost, Parked, Redriven, Rejected,
         Reprocessed, Retried, TimedOut,
     };
-    let given_up = details.and_then(|it| it.given_up);
-    let has = |kind| events.iter().any(|it| it.kind == kind);
+    let given_up = details.and_then(|details| details.given_up);
+    let has = |kind| events.iter().any(|event| event.kind == kind);
     let (by, kinds): (_, &[EventKind]) = match (result.state(), status) {
         (DeliveryState::Cancelled, _) => (v1::Decider::Operator, &[Cancelled]),
         // A repair has withdrawn or moved it.
@@ -290,7 +292,7 @@ fn describe_unsent(
         _ => (v1::Decider::Stage, &[Rejected]),
     };
     result.set_decided_by(by);
-    if let Some(event) = events.iter().rfind(|it| kinds.contains(&it.kind)) {
+    if let Some(event) = events.iter().rfind(|event| kinds.contains(&event.kind)) {
         (result.decided_at_ms, result.text) = (event.at.0, event.reason.clone());
     }
     if let Some(given_up) = given_up
@@ -300,8 +302,8 @@ fn describe_unsent(
             GivenUp::ByTime => v1::Decider::TimeLimit,
             GivenUp::ByOperator | GivenUp::Discarded => v1::Decider::Operator,
         });
-        let event = events.iter().rfind(|it| it.kind == GaveUp);
-        result.decided_at_ms = event.map_or(result.decided_at_ms, |it| it.at.0);
+        let event = events.iter().rfind(|event| event.kind == GaveUp);
+        result.decided_at_ms = event.map_or(result.decided_at_ms, |event| event.at.0);
     }
 }
 

@@ -64,7 +64,8 @@ impl Reader {
                 && (actor.is_empty() || row.actor.to_lowercase().contains(&actor))
         };
         let filters = [&request.actor, &request.action, &request.interface_prefix];
-        let takes_all = caller.may(Role::Viewer, "") && filters.iter().all(|it| it.is_empty());
+        let takes_all =
+            caller.may(Role::Viewer, "") && filters.iter().all(|filter| filter.is_empty());
         let seen = Scope::seen_by(caller, "");
         let mut rows = Vec::new();
         let mut examined = 0;
@@ -88,10 +89,10 @@ impl Reader {
                 let scope = scope_of(&row.interface, &row.action, &row.detail).map(str::to_owned);
                 let is_in_scope = caller.may(Role::Viewer, &row.interface);
                 // Whoever answers for some interfaces learns of a list that may have had them, but not what else it had.
-                let overlaps = scope.as_ref().is_some_and(|it| seen.overlaps(it));
+                let overlaps = scope.as_ref().is_some_and(|scope| seen.overlaps(scope));
                 if !is_in_scope || row.action == SEARCH && !caller.may(Role::Reader, &row.interface)
                 {
-                    row.detail = match scope.filter(|it| !it.is_empty()) {
+                    row.detail = match scope.filter(|scope| !scope.is_empty()) {
                         Some(prefix) => with_scope(&prefix, WITHHELD),
                         None => WITHHELD.to_owned(),
                     };
@@ -141,7 +142,7 @@ impl Unread {
             through: request
                 .before_number
                 .checked_sub(1)
-                .map_or(last, |it| it.min(last)),
+                .map_or(last, |number| number.min(last)),
             newest_first: request.newest_first,
         }
     }
@@ -199,7 +200,7 @@ fn check_cursor(state: &State, request: &v1::ListAuditRowsRequest) -> Result<(),
         return Ok(());
     }
     let given = (Incarnation(request.after_incarnation), request.after_number);
-    let shared = |restore: Option<&RestorePoint>| restore.map_or(0, |it| it.audit_number);
+    let shared = |restore: Option<&RestorePoint>| restore.map_or(0, |restore| restore.audit_number);
     let text = |incarnation, number: u64| match incarnation {
         Incarnation::FIRST => number.to_string(),
         _ => format!("{incarnation}:{number}"),

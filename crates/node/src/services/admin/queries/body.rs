@@ -41,8 +41,9 @@ impl Reader {
             return self.read_reply(request, sequence).await;
         }
         let (id, destination) = self.find(name, &request.destination).await?;
-        let look =
-            move |there: &Interface, _: &LeaderView<'_>| Known::of(there, sequence, destination);
+        let look = move |interface: &Interface, _: &LeaderView<'_>| {
+            Known::of(interface, sequence, destination)
+        };
         let known = self.read_interface(name, true, look).await??;
         let hours = known.keep_payload_hours;
         let read = move |store: &StateStore| {
@@ -55,7 +56,8 @@ impl Reader {
         let mut read = self.read_store(read).await?;
         if let Some(body) = read.as_ref().map(|(location, _)| location.body) {
             // The cache may still have a body that is no longer kept.
-            let is_kept = self.read_interface(name, true, move |there, _| there.has_body(body));
+            let is_kept =
+                self.read_interface(name, true, move |interface, _| interface.has_body(body));
             if !is_kept.await? {
                 read = None;
             }
@@ -110,18 +112,21 @@ impl Reader {
     ) -> Result<v1::ReadMessageResponse, Failure> {
         let name = &request.interface;
         let (id, number) = self.place(name, &request.destination).await?;
-        let look = move |there: &Interface, _: &LeaderView<'_>| {
-            there.check_sequence(sequence)?;
-            Ok(there
+        let look = move |interface: &Interface, _: &LeaderView<'_>| {
+            interface.check_sequence(sequence)?;
+            Ok(interface
                 .destination(number)
-                .and_then(|it| it.number_at(sequence, number)))
+                .and_then(|destination| destination.number_at(sequence, number)))
         };
         let number = self.read_interface(name, true, look).await?;
         let number = number.map_err(|refusal: Refusal| Failure::from(&refusal))?;
-        let read =
-            move |store: &StateStore| number.map(|it| store.reply(id, sequence, it)).transpose();
+        let read = move |store: &StateStore| {
+            number
+                .map(|number| store.reply(id, sequence, number))
+                .transpose()
+        };
         let reply = self.read_store(read).await?.flatten();
-        let mut reply = reply.filter(|it| !it.body.is_empty()).ok_or_else(|| {
+        let mut reply = reply.filter(|reply| !reply.body.is_empty()).ok_or_else(|| {
             let to = quoted(destination_or_default(&request.destination));
             let text = format!("no reply of destination {to} to sequence {sequence} is kept; a plain acceptance never is");
             Failure::new(Reason::Trimmed, text)
@@ -155,7 +160,9 @@ impl Known {
     ) -> Result<Self, Failure> {
         let assigned = interface.check_sequence(sequence);
         assigned.map_err(|refusal| Failure::from(&refusal))?;
-        let mut dead_letters = interface.dead_letters_of(sequence).map(|it| it.at());
+        let mut dead_letters = interface
+            .dead_letters_of(sequence)
+            .map(|dead_letter| dead_letter.at());
         // A destination's dead letter may be edited, so it stands for all only once the message is finished.
         let takes_any = destination.is_none() && interface.slot(sequence).is_none();
         // One that is being redriven in place says nothing of the message as it is now.
@@ -164,9 +171,9 @@ impl Known {
                 && (takes_any || at.destination.is_none() || at.destination == destination)
         });
         let head_of = destination.and_then(|number| interface.destination(number));
-        let head_of = head_of.filter(|there| there.checkpoint.next() == sequence);
+        let head_of = head_of.filter(|destination| destination.checkpoint.next() == sequence);
         let unfinished = interface.slot(sequence).map(|slot| {
-            let edited = head_of.and_then(|there| there.edited);
+            let edited = head_of.and_then(|destination| destination.edited);
             let contents = edited.unwrap_or_else(|| slot.contents());
             Location {
                 body: contents.body,

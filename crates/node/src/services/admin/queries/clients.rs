@@ -55,7 +55,10 @@ impl Reader {
             }
             if let Some(session) = context.overview.sessions.get(id) {
                 client.identity = session.identity.as_deref().unwrap_or_default().to_owned();
-                client.address = session.address.map(|it| it.to_string()).unwrap_or_default();
+                client.address = session
+                    .address
+                    .map(|address| address.to_string())
+                    .unwrap_or_default();
                 client.since_ms = session.since_ms;
             }
             size.add(&client);

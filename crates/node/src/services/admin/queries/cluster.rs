@@ -39,7 +39,10 @@ impl Reader {
                 .typed_problems
                 .push(v1::ClusterProblemKind::Superseded.problem(failure.text));
         }
-        let texts = status.typed_problems.iter().map(|it| it.text.clone());
+        let texts = status
+            .typed_problems
+            .iter()
+            .map(|problem| problem.text.clone());
         status.problems = texts.collect();
         Ok(status)
     }

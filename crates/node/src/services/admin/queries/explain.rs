@@ -56,8 +56,11 @@ impl Reader {
             }
         }
         // The longest first, since one may contain another.
-        quoted.sort_by_key(|it| std::cmp::Reverse(it.len()));
-        for reason in quoted.iter().filter(|it| hides_reasons && !it.is_empty()) {
+        quoted.sort_by_key(|reason| std::cmp::Reverse(reason.len()));
+        for reason in quoted
+            .iter()
+            .filter(|reason| hides_reasons && !reason.is_empty())
+        {
             for sentence in &mut response.sentences {
                 for (open, close) in [("(", ")"), (": ", ")"), (": ", ";")] {
                     let left = format!("{open}{}{close}", hidden(reason));
@@ -65,7 +68,10 @@ impl Reader {
                 }
             }
         }
-        let dead_letters = response.interface.as_ref().map_or(0, |it| it.dead_letters);
+        let dead_letters = response
+            .interface
+            .as_ref()
+            .map_or(0, |interface| interface.dead_letters);
         if let Some(halted) = self
             .context
             .admission
@@ -169,11 +175,14 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
     let outages = interface
         .stages
         .values()
-        .filter_map(|it| it.outage.as_ref());
-    let quoted = interface.destinations.iter().map(|it| it.reason.clone());
-    let quoted = quoted.chain(outages.map(|it| it.reason.clone()));
+        .filter_map(|stage| stage.outage.as_ref());
+    let quoted = interface
+        .destinations
+        .iter()
+        .map(|destination| destination.reason.clone());
+    let quoted = quoted.chain(outages.map(|outage| outage.reason.clone()));
     Seen {
-        quoted: quoted.chain(failed.map(|it| it.reason)).collect(),
+        quoted: quoted.chain(failed.map(|failed| failed.reason)).collect(),
         id: interface.id,
         response,
         tried,
@@ -504,7 +513,7 @@ fn operator_hold(
         .extension
         .operator_holds
         .iter()
-        .map(|it| it.reason.as_str());
+        .map(|hold| hold.reason.as_str());
     let watermark = interface.watermark.0;
     let checkpoint = destination.checkpoint.0;
     if interface.repair_hold(destination).is_some() {
@@ -525,7 +534,7 @@ fn operator_hold(
         span(view.age_ms(hold.since)),
         in_brackets(
             &reasons
-                .filter(|it| !it.is_empty())
+                .filter(|reason| !reason.is_empty())
                 .collect::<Vec<_>>()
                 .join("; ")
         ),

@@ -294,11 +294,11 @@ fn held_head(interface: &Interface, view: &LeaderView<'_>) -> Option<v1::Held> {
     Some(v1::Held {
         interface: interface.name.to_string(),
         sequence: sequence.0,
-        since_ms: dead_letter.map_or(0, |it| it.failed_at.0),
+        since_ms: dead_letter.map_or(0, |dead_letter| dead_letter.failed_at.0),
         ends_in_ms,
         reason: match wait {
             Wait::DeadLetters => "the interface's dead letters are at their cap".to_owned(),
-            _ => dead_letter.map_or_else(String::new, |it| it.reason.clone()),
+            _ => dead_letter.map_or_else(String::new, |dead_letter| dead_letter.reason.clone()),
         },
         behind: interface.last_sequence.0 - sequence.0,
         turn: slot.turn.0,
@@ -376,7 +376,7 @@ fn held_key(
         sequence: held.failed.0,
         key: key_to_proto(Some(key)),
         since_ms: held.since.0,
-        reason: failed.map_or_else(String::new, |it| it.reason),
+        reason: failed.map_or_else(String::new, |dead_letter| dead_letter.reason),
         behind: interface.parked_count(scope, key) as u64,
         generation: held.generation,
         instance: instance_of(interface),

@@ -62,7 +62,8 @@ impl Reader {
     ) -> Result<v1::GetMessageResponse, Failure> {
         let name = &request.interface;
         let wanted = Wanted::of(request.sequence, &request.message_id)?;
-        let look = move |there: &Interface, view: &LeaderView<'_>| known(there, wanted, view);
+        let look =
+            move |interface: &Interface, view: &LeaderView<'_>| known(interface, wanted, view);
         let found = self.read_interface(name, request.stale_ok, look).await?;
         let known = found.ok_or_else(|| wanted.unknown(name))?;
         Ok(v1::GetMessageResponse {
@@ -78,10 +79,10 @@ impl Reader {
         name: &str,
         sequences: Vec<Sequence>,
     ) -> Result<Vec<v1::Message>, Failure> {
-        let look = move |there: &Interface, view: &LeaderView<'_>| {
+        let look = move |interface: &Interface, view: &LeaderView<'_>| {
             let wanted = sequences.into_iter().map(Wanted::Sequence);
             wanted
-                .filter_map(|it| known(there, it, view))
+                .filter_map(|wanted| known(interface, wanted, view))
                 .collect::<Vec<_>>()
         };
         let known = self.read_interface(name, true, look).await?;
@@ -95,7 +96,8 @@ impl Reader {
         sequences: Vec<Sequence>,
     ) -> Result<Vec<v1::Message>, Failure> {
         let look = move |view: LeaderView<'_>| {
-            let known = |it| known(view.state.interface(id)?, Wanted::Sequence(it), &view);
+            let known =
+                |sequence| known(view.state.interface(id)?, Wanted::Sequence(sequence), &view);
             sequences.into_iter().filter_map(known).collect::<Vec<_>>()
         };
         let known = self.read(true, look).await?;
@@ -108,7 +110,7 @@ impl Reader {
         known: Vec<Known>,
         purpose: Purpose,
     ) -> Result<Vec<v1::Message>, Failure> {
-        let Some(id) = known.first().map(|it| it.interface) else {
+        let Some(id) = known.first().map(|message| message.interface) else {
             return Ok(Vec::new());
         };
         let read = move |store: &StateStore| {
@@ -153,7 +155,7 @@ impl Reader {
         match Wanted::of(sequence, message_id)? {
             Wanted::Sequence(sequence) => Ok(sequence),
             Wanted::Id(id) => {
-                let look = move |there: &Interface, _: &LeaderView<'_>| there.newest_of(id);
+                let look = move |interface: &Interface, _: &LeaderView<'_>| interface.newest_of(id);
                 let found = self.read_interface(name, false, look).await?;
                 found.ok_or_else(|| Wanted::Id(id).unknown(name))
             }
@@ -227,9 +229,11 @@ fn known(interface: &Interface, wanted: Wanted, view: &LeaderView<'_>) -> Option
         destination_to_proto(interface, DestinationNumber(number), destination, view)
     });
     message.waiting = waiting.collect();
-    let there = (0u8..).zip(&interface.destinations);
-    let there = there.filter(|(_, destination)| destination.since < sequence);
-    let mut dead_letters = interface.dead_letters_of(sequence).map(|it| it.at());
+    let numbered = (0u8..).zip(&interface.destinations);
+    let numbered = numbered.filter(|(_, destination)| destination.since < sequence);
+    let mut dead_letters = interface
+        .dead_letters_of(sequence)
+        .map(|dead_letter| dead_letter.at());
     // One that is being redriven in place says nothing of the message as it is now.
     let dead_letter =
         dead_letters.find(|at| interface.dead_letters.redriven_as(*at) != Some(sequence));
@@ -242,7 +246,9 @@ fn known(interface: &Interface, wanted: Wanted, view: &LeaderView<'_>) -> Option
         message,
         slot: slot.cloned(),
         dead_letter,
-        destinations: there.map(|(number, _)| DestinationNumber(number)).collect(),
+        destinations: numbered
+            .map(|(number, _)| DestinationNumber(number))
+            .collect(),
         recipients: Recipient::all(interface, sequence),
         applied_index: view.applied_index,
     })
@@ -280,12 +286,14 @@ impl Stored {
         let slot = known.slot.as_ref();
         let body = dead_letter
             .as_ref()
-            .map(|it| it.body)
-            .or(slot.map(|it| it.body));
-        let body = body.or(record.as_ref().map(|it| it.body_of(sequence)));
+            .map(|dead_letter| dead_letter.body)
+            .or(slot.map(|slot| slot.body));
+        let body = body.or(record.as_ref().map(|record| record.body_of(sequence)));
         let needs_kept = match purpose {
             Purpose::Rows => !known.config.kept_headers.is_empty(),
-            _ => record.as_ref().is_some_and(|it| it.header_rows != 0),
+            _ => record
+                .as_ref()
+                .is_some_and(|record| record.header_rows != 0),
         };
         let mut kept_headers = if let Some(body) = body
             && needs_kept
@@ -295,11 +303,11 @@ impl Stored {
             Vec::new()
         };
         if purpose == Purpose::Rows {
-            kept_headers.retain(|it| known.config.kept_headers.contains(&it.name));
+            kept_headers.retain(|header| known.config.kept_headers.contains(&header.name));
         }
-        let reply_of = |it: &Recipient| {
-            if purpose == Purpose::One || it.may_have_replied(&events) {
-                store.reply(interface, sequence, it.number)
+        let reply_of = |recipient: &Recipient| {
+            if purpose == Purpose::One || recipient.may_have_replied(&events) {
+                store.reply(interface, sequence, recipient.number)
             } else {
                 Ok(None)
             }
@@ -363,7 +371,8 @@ async fn describe(
     let kept = known.slot.as_ref().map(Kept::Slot);
     if let Some(kept) = kept.or(stored.record.as_ref().map(Kept::Record)) {
         let recipients = known.recipients.iter().zip(&stored.replies);
-        let results = recipients.filter_map(|(it, reply)| it.result(kept, &rows, reply.as_ref()));
+        let results = recipients
+            .filter_map(|(recipient, reply)| recipient.result(kept, &rows, reply.as_ref()));
         message.results = results.collect();
     }
     let stages_of = |body, details: Option<&_>| {

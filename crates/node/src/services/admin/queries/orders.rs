@@ -32,7 +32,7 @@ impl Reader {
     ) -> Result<v1::ListItemsResponse, Failure> {
         let order = order_of(&request.order_id)?;
         let (interface, found) = self.find_order(&request.interface, order).await?;
-        let there = match found {
+        let open = match found {
             Found::Sequence(sequence) => {
                 let state = v1::OrderState {
                     sequence,
@@ -43,21 +43,21 @@ impl Reader {
                     ..v1::ListItemsResponse::default()
                 });
             }
-            Found::Open(there) => there,
+            Found::Open(open) => open,
             Found::Unknown => return Err(Failure::from(&Refusal::UnknownOrder(order))),
         };
         let after = usize::try_from(request.after).unwrap_or(usize::MAX);
         let mut response = v1::ListItemsResponse {
             state: Some(v1::OrderState {
                 sequence: 0,
-                items: there.items.len() as u64,
-                bytes: there.bytes,
+                items: open.items.len() as u64,
+                bytes: open.bytes,
             }),
             ..v1::ListItemsResponse::default()
         };
         let mut listed = Vec::new();
         let mut bytes = 0;
-        for (key, item) in there.in_order().into_iter().skip(after) {
+        for (key, item) in open.in_order().into_iter().skip(after) {
             let size = item.payload_bytes as usize;
             if request.with_payloads && bytes > 0 && bytes + size > ITEMS_BYTES {
                 response.more = true;

@@ -57,9 +57,11 @@ impl Reader {
         interface: InterfaceId,
         messages: &mut [v1::Message],
     ) -> Result<(), Failure> {
-        let related = messages.iter().filter(|it| may_have_relatives(it));
+        let related = messages
+            .iter()
+            .filter(|message| may_have_relatives(message));
         let related: Vec<_> = related
-            .map(|it| (Sequence(it.origin), Sequence(it.sequence)))
+            .map(|message| (Sequence(message.origin), Sequence(message.sequence)))
             .collect();
         let families = if related.is_empty() {
             BTreeMap::new()
@@ -67,8 +69,10 @@ impl Reader {
             let read = move |store: &StateStore| families(store, interface, &related);
             self.read_store(read).await?
         };
-        let relatives = families.values().flat_map(|it| it.members.keys().copied());
-        let own = messages.iter().map(|it| Sequence(it.sequence));
+        let relatives = families
+            .values()
+            .flat_map(|family| family.members.keys().copied());
+        let own = messages.iter().map(|message| Sequence(message.sequence));
         let sequences: BTreeSet<_> = own.chain(relatives).collect();
         let standings = self
             .standings(interface, sequences.into_iter().collect::<Vec<_>>())
@@ -162,27 +166,30 @@ fn families(
 
 fn seen(interface: &Interface, sequence: Sequence) -> Seen {
     let all = (0..=u8::MAX).map(DestinationNumber);
-    let places = all.zip(&interface.destinations).filter_map(|(now, there)| {
+    let places = all.zip(&interface.destinations).filter_map(|(now, state)| {
         let is_parked = [None, Some(now)].into_iter().any(|destination| {
             let at = DeadLetterKey {
                 sequence,
                 destination,
             };
-            interface.dead_letters.get(at).is_some_and(|it| it.parked)
+            interface
+                .dead_letters
+                .get(at)
+                .is_some_and(|dead_letter| dead_letter.parked)
         });
         let place = Place {
             name: interface.destination_name(now).to_owned(),
-            number_then: there.number_at(sequence, now)?,
+            number_then: state.number_at(sequence, now)?,
             is_parked,
         };
-        Some((place, there))
+        Some((place, state))
     });
     let Some(slot) = interface.slot(sequence) else {
         return Seen::Finished(places.map(|(place, _)| place).collect());
     };
     let meant = places.filter(|(place, _)| slot.destinations.contains(place.number_then));
-    let statuses = meant.map(|(place, there)| {
-        let status = of_slot(sequence, slot, place.number_then, there);
+    let statuses = meant.map(|(place, destination)| {
+        let status = of_slot(sequence, slot, place.number_then, destination);
         (place.name, status)
     });
     Seen::Unfinished(Standing {
@@ -214,7 +221,7 @@ fn of_record(record: &Record, places: Vec<Place>) -> Standing {
         let status = if was_delivered_to(record, number) {
             MessageStatus::Delivered
         } else if record.status == Status::Cancelled
-            || details.is_some_and(|it| it.cancelled_for.contains(number))
+            || details.is_some_and(|details| details.cancelled_for.contains(number))
         {
             MessageStatus::Cancelled
         } else if place.is_parked {
@@ -250,8 +257,9 @@ fn outcomes(
         // A copy that runs through the stages again may be sent to fewer destinations.
         found.retain(|_, (_, is_routed)| *is_routed);
         for (name, status) in &standing.statuses {
-            let is_delivered =
-                |(it, _): &(v1::MessageOutcome, bool)| it.status() == MessageStatus::Delivered;
+            let is_delivered = |(outcome, _): &(v1::MessageOutcome, bool)| {
+                outcome.status() == MessageStatus::Delivered
+            };
             let is_own_delivery = at == sequence && *status == MessageStatus::Delivered;
             if is_own_delivery || !found.get(name.as_str()).is_some_and(is_delivered) {
                 let outcome = v1::MessageOutcome {

@@ -61,13 +61,13 @@ impl Reader {
         again: Vec<Again>,
         tail: Sequence,
     ) -> Result<Overtaken, Failure> {
-        let earliest = earliest_origins(again.iter().map(|it| (&it.key, it.origin)));
+        let earliest = earliest_origins(again.iter().map(|again| (&again.key, again.origin)));
         let name = interface.to_string();
         let Some(first) = earliest.values().copied().min() else {
             return Ok(Overtaken::default());
         };
         let forgotten = self
-            .read_again(&name, interface, |there| there.forgotten_through)
+            .read_again(&name, interface, |interface| interface.forgotten_through)
             .await?;
         let limit = (LOOKED_AT / earliest.len()).max(LOOKED_AT_EACH);
         let find = move |store: &StateStore| {
@@ -131,17 +131,17 @@ impl Reader {
         interface: InterfaceId,
         sequences: Vec<Sequence>,
     ) -> Result<Vec<(MessageKey, Before)>, Failure> {
-        let look = move |there: &Interface| {
+        let look = move |interface: &Interface| {
             let (unfinished, finished): (Vec<_>, Vec<_>) = sequences
                 .into_iter()
-                .partition(|at| there.slot(*at).is_some());
+                .partition(|at| interface.slot(*at).is_some());
             let slots = unfinished
                 .into_iter()
-                .filter_map(|at| of_slot(there.slot(at)?, at <= there.watermark));
+                .filter_map(|at| of_slot(interface.slot(at)?, at <= interface.watermark));
             (
                 slots.collect::<Vec<_>>(),
                 finished,
-                there.destinations.len(),
+                interface.destinations.len(),
             )
         };
         let name = interface.to_string();
@@ -215,12 +215,12 @@ fn count(again: &[Again], before: &BTreeMap<MessageKey, Vec<Before>>) -> Vec<u64
             .entry((&message.key, numbers.collect()))
             .or_insert_with_key(|(key, numbers)| {
                 let of_key = before.get(*key).into_iter().flatten();
-                let shared = of_key.filter(|there| {
+                let shared = of_key.filter(|message| {
                     numbers
                         .iter()
-                        .any(|number| there.destinations.contains(*number))
+                        .any(|number| message.destinations.contains(*number))
                 });
-                let mut origins: Vec<_> = shared.map(|there| there.origin).collect();
+                let mut origins: Vec<_> = shared.map(|message| message.origin).collect();
                 origins.sort_unstable();
                 origins.dedup();
                 origins

@@ -92,7 +92,9 @@ fn ownership_of(query: &OwnershipQuery, view: &LeaderView<'_>) -> v1::Ownership 
         interface_id: bytes_of(interface.id.0),
         config_version: interface.config_version,
         forwarding: interface.forwarding,
-        accepting: view.admission.is_some_and(|it| it.accepts(interface.id)),
+        accepting: view
+            .admission
+            .is_some_and(|admission| admission.accepts(interface.id)),
         dedup_messages: view.state.dedup_messages(interface),
         known: query.message_ids.iter().map(is_known).collect(),
     }

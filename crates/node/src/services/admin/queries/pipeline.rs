@@ -61,28 +61,34 @@ impl Reader {
 impl Counting {
     fn new(interface: &Interface, view: &LeaderView<'_>, row: Row) -> Self {
         let proto = interface_to_proto(interface, view);
-        let removed = proto.removed_stages.iter().map(|it| &it.name);
+        let removed = proto.removed_stages.iter().map(|stage| &stage.name);
         let names = interface
             .config
             .stages
             .iter()
-            .map(|it| &it.name)
+            .map(|stage| &stage.name)
             .chain(removed);
         let stages = names.map(|name| v1::StagePipeline {
             name: name.clone(),
             workers: view.workers_for(name, &interface.name) as u32,
-            suspended: proto.suspensions.iter().any(|it| it.stage == *name),
+            suspended: proto
+                .suspensions
+                .iter()
+                .any(|suspension| suspension.stage == *name),
             ..v1::StagePipeline::default()
         });
         let watermark = interface.watermark.0;
-        let destinations = proto.destinations.iter().map(|it| v1::DestinationPipeline {
-            name: it.name.clone(),
-            waiting: watermark.saturating_sub(it.checkpoint + it.in_flight),
-            in_flight: it.in_flight,
-            delivered: it.delivered,
-            skipped: it.skipped,
-            consumer: it.holder.clone(),
-        });
+        let destinations = proto
+            .destinations
+            .iter()
+            .map(|destination| v1::DestinationPipeline {
+                name: destination.name.clone(),
+                waiting: watermark.saturating_sub(destination.checkpoint + destination.in_flight),
+                in_flight: destination.in_flight,
+                delivered: destination.delivered,
+                skipped: destination.skipped,
+                consumer: destination.holder.clone(),
+            });
         let head = interface.slot(interface.watermark.next());
         let head_stage = head.map_or("", |slot| interface.stage_name(slot.stage));
         let response = v1::GetPipelineResponse {
@@ -119,7 +125,7 @@ impl Counting {
         // One without a slot was delivered since the count began.
         let slot = interface.slot(sequence);
         let name = slot.map_or("", |slot| interface.stage_name(slot.stage));
-        let stage = response.stages.iter_mut().find(|it| it.name == name);
+        let stage = response.stages.iter_mut().find(|stage| stage.name == name);
         let message = MessageRef {
             interface: interface.id,
             sequence,

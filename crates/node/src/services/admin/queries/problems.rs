@@ -81,7 +81,7 @@ impl Reader {
         }
         let current = |(id, status): (InterfaceId, v1::InterfaceStatus), view: &LeaderView<'_>| {
             let interface = view.state.interface(id);
-            let interface = interface.map(|it| interface_to_proto(it, view));
+            let interface = interface.map(|interface| interface_to_proto(interface, view));
             v1::InterfaceStatus {
                 interface,
                 ..status
@@ -112,7 +112,9 @@ impl Reader {
             let complete = |(mut problem, dead_letter): Located| -> Result<_, StoreError> {
                 if let Some((interface, key)) = dead_letter {
                     let dead_letter = store.stored_dead_letter(interface, key)?;
-                    problem.reason = dead_letter.map(|it| it.reason).unwrap_or_default();
+                    problem.reason = dead_letter
+                        .map(|dead_letter| dead_letter.reason)
+                        .unwrap_or_default();
                 }
                 Ok(problem)
             };
@@ -172,7 +174,7 @@ fn locate(listed: Listed, view: &LeaderView<'_>) -> Located {
             problem.dead_letter_group = group.to_string();
             problem.cause = cause_of(cause).into();
             let interface = view.state.interface(id);
-            interface.and_then(|it| it.dead_letter_example(group))
+            interface.and_then(|interface| interface.dead_letter_example(group))
         }
     };
     (problem, key.map(|key| (id, key)))

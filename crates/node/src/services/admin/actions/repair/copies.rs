@@ -194,7 +194,7 @@ impl Planner<'_> {
         family: &Family,
         standings: &[Standing<'_>],
     ) -> Vec<RepairCopy> {
-        let mut selected = family.selected().map(|it| it.message.sequence);
+        let mut selected = family.selected().map(|member| member.message.sequence);
         let Some(sequence) = selected.next_back() else {
             return Vec::new();
         };
@@ -216,7 +216,7 @@ impl Planner<'_> {
         let mut warnings = Vec::new();
         for standing in standings
             .iter()
-            .filter(|it| self.named.contains(it.target.number))
+            .filter(|standing| self.named.contains(standing.target.number))
         {
             let was_meant =
                 !standing.was_passed() || self.request.selection() == RepairSelection::Differing;
@@ -294,14 +294,15 @@ pub(super) fn copy_for(standing: &Standing<'_>, source: &Member) -> RepairCopy {
 fn merged(copies: Vec<RepairCopy>, standings: &[Standing<'_>]) -> Result<RepairCopy, RepairReason> {
     let approved: DestinationSet = copies
         .iter()
-        .flat_map(|it| it.destinations.numbers())
+        .flat_map(|copy| copy.destinations.numbers())
         .collect();
-    let copy = copies.into_iter().max_by_key(|it| it.source.sequence);
+    let copy = copies.into_iter().max_by_key(|copy| copy.source.sequence);
     let mut copy = copy.ok_or(RepairReason::NoDestination)?;
     copy.destinations = DestinationSet::NONE;
     let mut needed = approved;
-    while let Some(standing) = standings.iter().find(|it| {
-        needed.contains(it.target.number) && !copy.destinations.contains(it.target.number)
+    while let Some(standing) = standings.iter().find(|standing| {
+        needed.contains(standing.target.number)
+            && !copy.destinations.contains(standing.target.number)
     }) {
         if let Some(reason) = standing.decision()
             && !approved.contains(standing.target.number)

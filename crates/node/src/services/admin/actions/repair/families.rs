@@ -130,7 +130,7 @@ impl Snapshot {
 
 impl Family {
     pub(super) fn selected(&self) -> impl DoubleEndedIterator<Item = &Member> {
-        self.members.iter().filter(|it| it.is_selected)
+        self.members.iter().filter(|member| member.is_selected)
     }
 
     /// True if the stages once gave it a key, and gave its newest version none.
@@ -233,13 +233,23 @@ impl Families {
         {
             let wanted: Vec<_> = some
                 .iter()
-                .map(|it| (it.members[0].message.body, it.starting_bodies(request)))
+                .map(|family| {
+                    (
+                        family.members[0].message.body,
+                        family.starting_bodies(request),
+                    )
+                })
                 .collect();
             let bodies = wanted.clone();
-            let look = move |there: &Interface| {
+            let look = move |interface: &Interface| {
                 bodies
                     .iter()
-                    .map(|(it, _)| (there.has_body(*it), there.edit_count(it.origin())))
+                    .map(|(body, _)| {
+                        (
+                            interface.has_body(*body),
+                            interface.edit_count(body.origin()),
+                        )
+                    })
                     .collect::<Vec<_>>()
             };
             let kept = reader.read_again(&snapshot.name, id, look).await?;
@@ -342,9 +352,9 @@ impl Families {
             let mut expired = Vec::new();
             let new = std::mem::take(&mut open).into_iter();
             let new: Vec<_> = new
-                .filter(|it| {
-                    (are_selected || *it <= snapshot.basis.last_sequence)
-                        && self.examined.insert(*it)
+                .filter(|sequence| {
+                    (are_selected || *sequence <= snapshot.basis.last_sequence)
+                        && self.examined.insert(*sequence)
                 })
                 .collect();
             if self.examined.len() > examined_max(snapshot) {
@@ -421,26 +431,30 @@ async fn members(
     sequences: Vec<Sequence>,
 ) -> Result<Vec<Option<Member>>, Failure> {
     let id = snapshot.id;
-    let look = move |there: &Interface| {
+    let look = move |interface: &Interface| {
         sequences
             .into_iter()
             .map(|sequence| {
-                let scopes = there.all_destinations().numbers().map(Some).chain([None]);
+                let scopes = interface
+                    .all_destinations()
+                    .numbers()
+                    .map(Some)
+                    .chain([None]);
                 let waiting: Vec<_> = scopes
                     .filter_map(|destination| {
-                        there.waiting_copy(DeadLetterKey {
+                        interface.waiting_copy(DeadLetterKey {
                             sequence,
                             destination,
                         })
                     })
                     .collect();
-                let was_parked_ready = there
+                let was_parked_ready = interface
                     .dead_letters
                     .get(DeadLetterKey::of(sequence))
-                    .is_some_and(|it| it.cause == FailCause::HeldKey);
+                    .is_some_and(|dead_letter| dead_letter.cause == FailCause::HeldKey);
                 (
                     sequence,
-                    there.slot(sequence).cloned(),
+                    interface.slot(sequence).cloned(),
                     waiting,
                     was_parked_ready,
                 )
@@ -452,21 +466,21 @@ async fn members(
         let members = seen
             .into_iter()
             .map(|(sequence, slot, waiting, was_parked_ready)| {
-                let (message, status, destinations, rejected, details) = if let Some(it) = slot {
+                let (message, status, destinations, rejected, details) = if let Some(slot) = slot {
                     (
-                        ResendMessage::of_slot(sequence, &it),
-                        it.status,
-                        it.destinations,
-                        it.rejected,
-                        it.details,
+                        ResendMessage::of_slot(sequence, &slot),
+                        slot.status,
+                        slot.destinations,
+                        slot.rejected,
+                        slot.details,
                     )
-                } else if let Some(it) = store.record(id, sequence)? {
+                } else if let Some(record) = store.record(id, sequence)? {
                     (
-                        ResendMessage::of(sequence, &it),
-                        it.status,
-                        it.destinations,
-                        it.rejected,
-                        it.details,
+                        ResendMessage::of(sequence, &record),
+                        record.status,
+                        record.destinations,
+                        record.rejected,
+                        record.details,
                     )
                 } else {
                     return Ok(None);
@@ -476,8 +490,11 @@ async fn members(
                     destinations,
                     status == Status::Ready || was_parked_ready,
                 );
-                let waiting = waiting.into_iter().map(|it: WaitingCopy| {
-                    (it, it.at.destination.map_or(reachable, DestinationSet::of))
+                let waiting = waiting.into_iter().map(|copy: WaitingCopy| {
+                    (
+                        copy,
+                        copy.at.destination.map_or(reachable, DestinationSet::of),
+                    )
                 });
                 Ok(Some(Member {
                     message,

@@ -111,7 +111,7 @@ impl Plan {
         let unfinished = snapshot.repairs.unfinished.as_deref();
         for (origin, family) in &families.by_origin {
             tokio::task::coop::consume_budget().await;
-            match unfinished.filter(|it| *origin <= it.progress.through_origin) {
+            match unfinished.filter(|unfinished| *origin <= unfinished.progress.through_origin) {
                 Some(unfinished) => planner.recall(family, unfinished.began_after),
                 None => planner.add(*origin, family),
             }
@@ -140,8 +140,8 @@ fn named_destinations(snapshot: &Snapshot, request: &v1::RepairMessagesRequest) 
     snapshot
         .targets
         .iter()
-        .filter(|it| names.is_empty() || names.contains(&it.name))
-        .map(|it| it.number)
+        .filter(|target| names.is_empty() || names.contains(&target.name))
+        .map(|target| target.number)
         .collect()
 }
 
@@ -182,9 +182,9 @@ impl Planner<'_> {
     /// origins still move behind its copies.
     fn recall(&mut self, family: &Family, began_after: Sequence) {
         if family.selected().next().is_some() {
-            for copy in family.members.iter().filter(|it| {
-                it.message.sequence > began_after && it.details.resend_of.is_some()
-                    || it.details.planned_as() > Some(began_after)
+            for copy in family.members.iter().filter(|member| {
+                member.message.sequence > began_after && member.details.resend_of.is_some()
+                    || member.details.planned_as() > Some(began_after)
             }) {
                 self.affect(family, copy.destinations.union(copy.details.only_for));
             }
@@ -444,7 +444,7 @@ pub(super) fn note(
 ) {
     let index = findings
         .iter()
-        .position(|it| it.reason() == reason)
+        .position(|finding| finding.reason() == reason)
         .unwrap_or_else(|| {
             findings.push(v1::RepairFinding {
                 reason: reason.into(),

@@ -143,13 +143,13 @@ pub(super) fn check(request: &v1::RepairMessagesRequest) -> Result<(), Failure> 
             ),
         )
     } else {
-        request.destinations.iter().try_for_each(|it| {
-            check_bytes("destinations", it, ordo_core::limits::NAME_BYTES_MAX)
+        request.destinations.iter().try_for_each(|name| {
+            check_bytes("destinations", name, ordo_core::limits::NAME_BYTES_MAX)
         })?;
         request
             .sequences
             .iter()
-            .try_for_each(|it| sequence_of("sequences", *it).map(drop))
+            .try_for_each(|sequence| sequence_of("sequences", *sequence).map(drop))
     }
 }
 

@@ -68,8 +68,8 @@ impl<'a> Standing<'a> {
     /// Computes the standing by replaying the family's members in order of sequence.
     pub(super) fn of(snapshot: &Snapshot, family: &'a Family, target: &'a Target) -> Self {
         let first = &family.members[0];
-        let is_reprocessed = |it: &Member| {
-            it.details.resend_of.is_some() && it.details.only_for != DestinationSet::NONE
+        let is_reprocessed = |member: &Member| {
+            member.details.resend_of.is_some() && member.details.only_for != DestinationSet::NONE
         };
         let mut standing = Self {
             target,
@@ -100,7 +100,7 @@ impl<'a> Standing<'a> {
                 member
                     .events
                     .iter()
-                    .filter(|it| it.kind == EventKind::Reprocessed)
+                    .filter(|event| event.kind == EventKind::Reprocessed)
                     .filter_map(EventRow::copy),
             );
             let waiting = member
@@ -111,7 +111,7 @@ impl<'a> Standing<'a> {
             let is_meant = target
                 .state
                 .number_at(sequence, target.number)
-                .is_some_and(|it| meant_for.contains(it));
+                .is_some_and(|number| meant_for.contains(number));
             // The redrive of a failed copy continues that copy's history at this destination, even if the stages have
             // since routed it elsewhere.
             let is_redrive = standing.copies.last().is_some_and(|last| {
@@ -132,18 +132,18 @@ impl<'a> Standing<'a> {
             let is_resend = standing
                 .delivered
                 .iter()
-                .any(|it| it.message.body == member.message.body);
+                .any(|delivered| delivered.message.body == member.message.body);
             // A restart from the original also writes an `Edited` event, but with a reason. An event without a reason
             // is an operator's edit.
             let is_edited = member.details.edit().is_some()
-                || match events.iter().rfind(|it| it.kind == EventKind::Edited) {
+                || match events.iter().rfind(|event| event.kind == EventKind::Edited) {
                     Some(edit) => edit.reason.is_empty(),
                     None if is_resend => edited_versions.contains(&member.message.body),
                     None => standing.is_edited && !restarted.contains(&sequence),
                 };
             edited_versions.extend((is_edited && !is_resend).then_some(member.message.body));
             let state = waiting
-                .map(|(it, _)| State::Waiting(it.place))
+                .map(|(copy, _)| State::Waiting(copy.place))
                 .or_else(|| settled_state(member, target, &events));
             let is_of_repair =
                 member.details.resend_of.is_some() && member.details.planned_as().is_some();
@@ -257,10 +257,14 @@ impl<'a> Standing<'a> {
     pub(super) fn may_have_been_sent(&self, copy: &WaitingCopy) -> bool {
         let state = &self.target.state;
         let sequence = copy.at.sequence;
-        let member = self.members().find(|it| it.message.sequence == sequence);
+        let member = self
+            .members()
+            .find(|member| member.message.sequence == sequence);
         let came_during_hold = member
             .zip(state.operator_hold())
-            .is_some_and(|(it, hold)| it.details.made_at.max(it.message.accepted_at) > hold.since);
+            .is_some_and(|(member, hold)| {
+                member.details.made_at.max(member.message.accepted_at) > hold.since
+            });
         let is_refused = sequence == state.checkpoint.next() && state.refused.is_some();
         sequence <= self.target.sent_through && !came_during_hold && !is_refused
             || self.may_have_arrived_before()
@@ -270,8 +274,8 @@ impl<'a> Standing<'a> {
         !self.was_delivered()
             && self
                 .members()
-                .flat_map(|it| &it.events)
-                .any(|it| it.may_have_arrived_before(&self.target.name))
+                .flat_map(|member| &member.events)
+                .any(|event| event.may_have_arrived_before(&self.target.name))
     }
 
     /// True if the stages sent nothing of it to the destination.
@@ -303,8 +307,8 @@ impl<'a> Standing<'a> {
         self.family
             .members
             .iter()
-            .flat_map(|it| &it.events)
-            .any(|it| it.kind == EventKind::Corrected)
+            .flat_map(|member| &member.events)
+            .any(|event| event.kind == EventKind::Corrected)
     }
 
     /// The newest version, if the destination has it and can be sent the same bytes again.
@@ -336,7 +340,7 @@ impl<'a> Standing<'a> {
         member
             .events
             .iter()
-            .any(|it| it.kind == kind && it.place == self.target.name)
+            .any(|event| event.kind == kind && event.place == self.target.name)
     }
 
     /// Decides whether a repair sends a selected origin to the destination, or returns the reason to leave it out.
@@ -353,8 +357,11 @@ impl<'a> Standing<'a> {
             return self.judge_missing();
         }
         let is_named = request.selection() == RepairSelection::Named;
-        let is_newest = |it: &Member| it.message.body == self.newest.message.body;
-        let mut selected = self.members().filter(|it| it.is_selected).peekable();
+        let is_newest = |member: &Member| member.message.body == self.newest.message.body;
+        let mut selected = self
+            .members()
+            .filter(|member| member.is_selected)
+            .peekable();
         if !is_named && selected.peek().is_none() && request.kind() != RepairKind::HandBack {
             return Err(RepairReason::OtherOutcome);
         }
@@ -510,8 +517,8 @@ impl<'a> Standing<'a> {
         } else {
             let number = state.number_at(sequence, self.target.number);
             number
-                .and_then(|it| self.newest.details.settlement(it))
-                .map_or(Attempts::default(), |it| it.attempts)
+                .and_then(|number| self.newest.details.settlement(number))
+                .map_or(Attempts::default(), |settlement| settlement.attempts)
         };
         match selection {
             RepairSelection::Unspecified
@@ -531,25 +538,25 @@ impl<'a> Standing<'a> {
 
 /// Returns the state of a copy that the destination does not await, or `None` if a later copy has taken its place.
 fn settled_state(member: &Member, target: &Target, events: &[&EventRow]) -> Option<State> {
-    let has = |kind| events.iter().any(|it| it.kind == kind);
+    let has = |kind| events.iter().any(|event| event.kind == kind);
     let sequence = member.message.sequence;
     let number = target
         .state
         .number_at(sequence, target.number)
-        .filter(|it| member.destinations.contains(*it));
+        .filter(|number| member.destinations.contains(*number));
     let is_delivered = member.status == Status::Ready
-        && number.is_some_and(|it| {
+        && number.is_some_and(|number| {
             !member
                 .rejected
                 .union(member.details.parked_for)
                 .union(member.details.cancelled_for)
-                .contains(it)
+                .contains(number)
         });
     if is_delivered {
         let replies = &target.state.extension.replies;
-        let last = events.iter().rfind(|it| {
-            it.place == target.name
-                && matches!(it.kind, EventKind::RejectedLate | EventKind::Dismissed)
+        let last = events.iter().rfind(|event| {
+            event.place == target.name
+                && matches!(event.kind, EventKind::RejectedLate | EventKind::Dismissed)
         });
         let is_open = |event: &EventRow| {
             replies.late_unlisted > 0 && Some(event.at) > target.all_dismissed_at

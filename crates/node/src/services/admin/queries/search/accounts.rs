@@ -35,7 +35,7 @@ impl Reader {
     ) -> Result<v1::AccountForMessagesResponse, Failure> {
         let after = Sequence(request.after_sequence.min(u64::MAX - 1));
         loop {
-            let look = move |there: &Interface, _: &LeaderView<'_>| Part::of(there, after);
+            let look = move |interface: &Interface, _: &LeaderView<'_>| Part::of(interface, after);
             let part = self.read_interface(&request.interface, request.stale_ok, look);
             let part = part.await?;
             if part.account.from_sequence > part.finished.0 {
@@ -44,7 +44,7 @@ impl Reader {
             let read = move |store: &StateStore| part.with_records(store);
             let account = self.read_store(read).await?;
             // What was forgotten meanwhile is not missing.
-            let look = |there: &Interface, _: &LeaderView<'_>| there.forgotten_through;
+            let look = |interface: &Interface, _: &LeaderView<'_>| interface.forgotten_through;
             let forgotten = self.read_interface(&request.interface, true, look).await?;
             if forgotten.0 < account.from_sequence {
                 return Ok(account);
@@ -124,7 +124,7 @@ async fn is_any_forgotten(walk: &Walk, gaps: Gaps) -> Result<bool, Failure> {
     let look = move |view: LeaderView<'_>| {
         gaps.iter().any(|(id, sequence)| {
             let interface = view.state.interface(*id);
-            interface.is_none_or(|there| *sequence <= there.forgotten_through)
+            interface.is_none_or(|interface| *sequence <= interface.forgotten_through)
         })
     };
     walk.reader.read(true, look).await
@@ -165,15 +165,15 @@ impl Part {
         let through = Sequence(from.0.saturating_add(ACCOUNTED_AT_ONCE - 1)).min(last);
         let finished = interface.finished_through().min(through);
         let mut destinations = Vec::new();
-        for (number, there) in (0..).map(DestinationNumber).zip(&interface.destinations) {
+        for (number, destination) in (0..).map(DestinationNumber).zip(&interface.destinations) {
             let mut account = DestinationAccount {
                 destination: interface.destination_name(number).to_owned(),
-                since_sequence: there.since.0,
+                since_sequence: destination.since.0,
                 ..DestinationAccount::default()
             };
             for sequence in (from.max(finished.next()).0..=through.0).map(Sequence) {
                 if let Some(slot) = interface.slot(sequence) {
-                    let released = (there.checkpoint, interface.watermark);
+                    let released = (destination.checkpoint, interface.watermark);
                     count_slot(&mut account, (sequence, number), slot, released);
                 }
             }

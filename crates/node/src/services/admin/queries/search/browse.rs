@@ -128,14 +128,14 @@ impl Browser {
         let known = merge
             .found
             .iter()
-            .take_while(|(it, _)| head.is_none_or(|head| *it < head));
+            .take_while(|(rank, _)| head.is_none_or(|head| *rank < head));
         let page: Vec<_> = known.take(limit).map(|(rank, at)| (rank, *at)).collect();
         let mut rows = describe(reader, &merge, &page).await?;
         let mut response = v1::BrowseMessagesResponse::default();
         // Before the size is taken, on which the cursor depends.
         for (.., message) in rows
             .iter_mut()
-            .filter(|it| !shown.contains(&it.2.interface))
+            .filter(|row| !shown.contains(&row.2.interface))
         {
             message.withhold();
             response.withheld = true;
@@ -173,7 +173,7 @@ impl Browser {
             }
             message
                 .headers
-                .retain(|it| response.columns.contains(&it.name));
+                .retain(|header| response.columns.contains(&header.name));
             response.messages.push(message);
         }
 
@@ -183,7 +183,10 @@ impl Browser {
         if request.count {
             let criteria = &merge.plan.criteria;
             let listed = response.messages.len() as u64;
-            let is_ordered = merge.streams.iter().all(|it| it.source.disorder_ms == 0);
+            let is_ordered = merge
+                .streams
+                .iter()
+                .all(|stream| stream.source.disorder_ms == 0);
             (response.matches, response.matches_exact) = if criteria.count() == 0 && is_ordered {
                 (response.messages_total, true)
             } else if is_whole || criteria.payload.is_some() {
@@ -253,13 +256,16 @@ async fn describe(
             reads.push(reader.listed_messages(id, sequences));
         }
         for ((at, _), read) in some.iter().zip(try_join_all(reads).await?) {
-            messages.extend(read.into_iter().map(|it| ((*at, it.sequence), it)));
+            messages.extend(
+                read.into_iter()
+                    .map(|message| ((*at, message.sequence), message)),
+            );
         }
     }
     let mut rows = Vec::new();
     for (rank, at) in page {
         let message = messages.remove(&(*at, rank.1.sequence));
-        rows.extend(message.map(|it| ((*rank).clone(), *at, it)));
+        rows.extend(message.map(|message| ((*rank).clone(), *at, message)));
     }
     Ok(rows)
 }

@@ -87,10 +87,13 @@ impl Counting {
         }
         for sequence in (finished + 1..=through).map(Sequence) {
             let slot = interface.slot(sequence)?;
-            let has_failed = (0..).zip(&interface.destinations).any(|(number, there)| {
-                slot.undelivered(DestinationNumber(number)) == Some(Undelivered::Failed)
-                    || there.refused.is_some() && sequence == there.checkpoint.next()
-            });
+            let has_failed = (0..)
+                .zip(&interface.destinations)
+                .any(|(number, destination)| {
+                    slot.undelivered(DestinationNumber(number)) == Some(Undelivered::Failed)
+                        || destination.refused.is_some()
+                            && sequence == destination.checkpoint.next()
+                });
             self.add(
                 slot.listed_at(sequence),
                 slot.origin() != sequence,
@@ -104,7 +107,11 @@ impl Counting {
         let from_ms = self.boundaries_ms[0];
         let before_ms = self.boundaries_ms[self.boundaries_ms.len() - 1];
         for (id, range, disorder_ms) in std::mem::take(&mut self.unread) {
-            let time_of = |at: &u64| store.record(id, Sequence(*at)).map(|it| it?.listed_at());
+            let time_of = |at: &u64| {
+                store
+                    .record(id, Sequence(*at))
+                    .map(|record| record?.listed_at())
+            };
             let sequences: Vec<_> = range.clone().map(Sequence).collect();
             if sequences.len() >= PROBED_MIN
                 && (time_of(range.end())?
@@ -118,7 +125,7 @@ impl Counting {
             for (_, record) in store.records(id, &sequences)? {
                 let has_failed = record
                     .undelivered_anywhere()
-                    .any(|it| it == Undelivered::Failed);
+                    .any(|why| why == Undelivered::Failed);
                 self.add(record.listed_at(), record.derived, has_failed);
             }
         }
@@ -129,7 +136,7 @@ impl Counting {
     fn add(&mut self, at: Option<WallTime>, is_copy: bool, has_failed: bool) {
         let period = at.and_then(|at| {
             self.boundaries_ms
-                .partition_point(|it| *it <= at.0)
+                .partition_point(|boundary| *boundary <= at.0)
                 .checked_sub(1)
         });
         if let Some(count) = period.and_then(|period| self.response.counts.get_mut(period)) {

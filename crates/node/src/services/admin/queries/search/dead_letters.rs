@@ -73,7 +73,7 @@ impl<T> Selection<T> {
 
     /// Adds the rows that fit the filter to those found. Returns false if the search is over.
     fn add(&mut self, interface: &Interface, rows: Rows) -> bool {
-        for (key, dead_letter) in rows.all.into_iter().flat_map(|it| it.found) {
+        for (key, dead_letter) in rows.all.into_iter().flat_map(|rows| rows.found) {
             if self.filter.leaves_out(interface, key, &dead_letter) {
                 continue;
             }
@@ -123,8 +123,8 @@ impl Reader {
         let mut page = self.select(name, interface, after, selection).await?;
         let fits = ResponseSize::page().count(&page.found);
         // Those of one sequence stay together.
-        if let Some(last) = page.found[..fits].last().map(|it| it.sequence) {
-            let end = page.found.partition_point(|it| it.sequence <= last);
+        if let Some(last) = page.found[..fits].last().map(|found| found.sequence) {
+            let end = page.found.partition_point(|found| found.sequence <= last);
             page.more |= end < page.found.len();
             page.found.truncate(end);
         }
@@ -141,7 +141,9 @@ impl Reader {
         name: &str,
         filter: Option<v1::DeadLetterFilter>,
     ) -> Result<(InterfaceId, Filter), Failure> {
-        let look = |there: &Interface, _: &LeaderView<'_>| (there.id, Arc::clone(&there.config));
+        let look = |interface: &Interface, _: &LeaderView<'_>| {
+            (interface.id, Arc::clone(&interface.config))
+        };
         let (id, config) = self.read_interface(name, false, look).await?;
         let filter = Filter::of(name, &config, &filter.unwrap_or_default())?;
         Ok((id, filter))
@@ -158,7 +160,8 @@ impl Reader {
     ) -> Result<Selection<T>, Failure> {
         let mut next = Some(after);
         while let Some(after) = next {
-            let collect = move |there: &Interface| (selection.candidates(there, after), selection);
+            let collect =
+                move |interface: &Interface| (selection.candidates(interface, after), selection);
             let (candidates, goes_on);
             (candidates, selection) = self.read_again(name, id, collect).await?;
             next = candidates.through;
@@ -166,7 +169,7 @@ impl Reader {
                 continue;
             }
             let rows = self.read_rows(vec![candidates], usize::MAX).await?;
-            let add = move |there: &Interface| (selection.add(there, rows), selection);
+            let add = move |interface: &Interface| (selection.add(interface, rows), selection);
             (goes_on, selection) = self.read_again(name, id, add).await?;
             if !goes_on {
                 next = None;

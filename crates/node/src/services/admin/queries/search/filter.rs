@@ -115,7 +115,9 @@ impl Filter {
             let groups = interface.dead_letter_groups();
             if self.as_counted && groups.len() > DEAD_LETTER_GROUPS_LISTED {
                 // A survey counts the smaller groups together, in another problem.
-                groups.take(DEAD_LETTER_GROUPS_LISTED).any(|it| it.id == id)
+                groups
+                    .take(DEAD_LETTER_GROUPS_LISTED)
+                    .any(|group| group.id == id)
             } else {
                 interface.dead_letter_group(id).is_some()
             }

@@ -52,31 +52,31 @@ impl Reader {
         let id = query.id;
         let origin = query.origin;
         let from_ms = accepted.start;
-        let look = move |there: &Interface, _: &LeaderView<'_>| {
-            let finished = there.finished_through();
-            let disorder_ms = there.time_disorder_ms();
+        let look = move |interface: &Interface, _: &LeaderView<'_>| {
+            let finished = interface.finished_through();
+            let disorder_ms = interface.time_disorder_ms();
             let from_ms = from_ms.saturating_sub(disorder_ms);
             let first_original = |mut range: Range<u64>| {
-                Ok::<_, Infallible>(range.find_map(|at| Some((at, time_of_slot(there, at)?))))
+                Ok::<_, Infallible>(range.find_map(|at| Some((at, time_of_slot(interface, at)?))))
             };
-            let unfinished = finished.next().0..there.last_sequence.next().0;
+            let unfinished = finished.next().0..interface.last_sequence.next().0;
             let Ok(border) = bisect(unfinished, u64::MAX, first_original, |_, ms| ms >= from_ms);
             Searched {
-                id: there.id,
-                config: Arc::clone(&there.config),
-                last: there.last_sequence,
-                forgotten: there.forgotten_through,
+                id: interface.id,
+                config: Arc::clone(&interface.config),
+                last: interface.last_sequence,
+                forgotten: interface.forgotten_through,
                 finished,
                 disorder_ms,
                 first_unfinished: Sequence(border.copies_from),
-                outlived: there
+                outlived: interface
                     .outlived_after(after)
                     .next()
-                    .and(Expired::of(there, from_ms)),
+                    .and(Expired::of(interface, from_ms)),
                 known: match id {
                     Some(id) => {
                         // They differ only if the message was corrected.
-                        let both = [there.sequence_of(id), there.newest_of(id)];
+                        let both = [interface.sequence_of(id), interface.newest_of(id)];
                         both.into_iter()
                             .flatten()
                             .collect::<BTreeSet<_>>()
@@ -87,24 +87,24 @@ impl Reader {
                 },
             }
         };
-        let mut there = self.read_interface(name, request.stale_ok, look).await?;
+        let mut in_memory = self.read_interface(name, request.stale_ok, look).await?;
         if let Some(header) = &request.header
-            && query.lacks_index(&there.config)
+            && query.lacks_index(&in_memory.config)
         {
-            return Err(not_indexed(header, name, &there.config));
+            return Err(not_indexed(header, name, &in_memory.config));
         }
         let query = Arc::new(query);
-        self.add_outlived(name, &mut there, &query, after, limit + 1)
+        self.add_outlived(name, &mut in_memory, &query, after, limit + 1)
             .await?;
-        let last = there.last;
+        let last = in_memory.last;
         let is_by_time = query.is_by_time();
-        let disorder_ms = there.disorder_ms;
+        let disorder_ms = in_memory.disorder_ms;
         let from_ms = from_ms.saturating_sub(disorder_ms);
         let find = move |store: &StateStore| {
             if is_by_time {
-                there.by_time(store, from_ms, after, limit + 1)
+                in_memory.by_time(store, from_ms, after, limit + 1)
             } else {
-                there.by_term(store, &query, after, limit + 1)
+                in_memory.by_term(store, &query, after, limit + 1)
             }
         };
         let mut found = self.read_store(find).await?;
@@ -114,8 +114,10 @@ impl Reader {
         let mut messages = self.messages(name, found).await?;
         // All that came later is of a later time, unless this time is from a clock that was fast.
         let later = accepted.end.saturating_add(disorder_ms)..=self.context.proposer.wall_ms();
-        let newest = messages.iter().rfind(|it| it.origin == it.sequence);
-        let is_past = newest.is_some_and(|it| later.contains(&accepted_ms(it)));
+        let newest = messages
+            .iter()
+            .rfind(|message| message.origin == message.sequence);
+        let is_past = newest.is_some_and(|message| later.contains(&accepted_ms(message)));
         let mut more = more && !(is_by_time && is_past);
         messages.retain(|message| accepted.contains(&accepted_ms(message)));
         if ResponseSize::page().truncate(&mut messages)

@@ -28,7 +28,7 @@ impl Expired {
         let from_ms = from_ms.saturating_sub(interface.time_disorder_ms());
         let slot = interface.slot(first_kept);
         let is_earlier = slot
-            .and_then(|it| it.listed_at(first_kept))
+            .and_then(|slot| slot.listed_at(first_kept))
             .is_some_and(|at| at.0 < from_ms);
         (!is_earlier).then_some(Self {
             interface: interface.id,
@@ -44,7 +44,7 @@ impl Expired {
         }
         let record = store.record(self.interface, self.first_kept)?;
         Ok(record
-            .and_then(|it| it.listed_at())
+            .and_then(|record| record.listed_at())
             .is_none_or(|at| at.0 >= self.from_ms))
     }
 }
@@ -85,7 +85,7 @@ pub(super) async fn expired_since(
     let visit: Visitor<(u64, Vec<Named>)> = |(from_ms, all), interface, visit| {
         if visit.position.after == Sequence::ZERO {
             let expired = Expired::of(interface, *from_ms);
-            all.extend(expired.map(|it| (Arc::clone(&interface.name), it)));
+            all.extend(expired.map(|expired| (Arc::clone(&interface.name), expired)));
         }
         None
     };
@@ -97,10 +97,14 @@ pub(super) async fn expired_since(
     };
     let is_entered = |name: &Arc<str>| {
         let until = until.as_ref();
-        until.is_none_or(|it| (name, Sequence::ZERO) < (&it.name, it.after))
+        until.is_none_or(|until| (name, Sequence::ZERO) < (&until.name, until.after))
     };
     let mut all = Vec::new();
-    while walk.next.as_ref().is_some_and(|it| is_entered(&it.name)) {
+    while walk
+        .next
+        .as_ref()
+        .is_some_and(|next| is_entered(&next.name))
+    {
         let (_, some) = walk.slice((from_ms, Vec::new()), visit).await?;
         all.extend(some.into_iter().filter(|(name, _)| is_entered(name)));
     }

@@ -141,7 +141,12 @@ async fn by_terms(
             }
             for (sequence, matched) in probe.found {
                 if found.len() == limit {
-                    continue_after(walk, found.last().map(|(position, it)| (position, it.by)));
+                    continue_after(
+                        walk,
+                        found
+                            .last()
+                            .map(|(position, matched)| (position, matched.by)),
+                    );
                     return Ok(found);
                 }
                 found.push((probe.position.after(sequence), matched));
@@ -174,7 +179,7 @@ impl Slice {
         if self.is_second_pass {
             let sequence = query
                 .sequence
-                .filter(|it| after < *it && has_record(interface, *it))?;
+                .filter(|sequence| after < *sequence && has_record(interface, *sequence))?;
             probe.found.insert(sequence, Match::by(MatchedBy::Sequence));
         } else {
             probe.hours = interface.index_hours();
@@ -184,8 +189,8 @@ impl Slice {
                 .chain(query.id.and_then(|id| interface.sequence_of(id)));
             probe.found.extend(
                 known
-                    .filter(|it| *it > after)
-                    .map(|it| (it, Match::by(MatchedBy::MessageId))),
+                    .filter(|sequence| *sequence > after)
+                    .map(|sequence| (sequence, Match::by(MatchedBy::MessageId))),
             );
             if probe.is_readable || query.id.is_some() {
                 probe.add_outlived(interface, visit);
@@ -237,7 +242,7 @@ impl Slice {
         }
         Ok(lookups
             .iter()
-            .map(|it| it.hours.len() * it.terms.len())
+            .map(|lookup| lookup.hours.len() * lookup.terms.len())
             .sum())
     }
 }

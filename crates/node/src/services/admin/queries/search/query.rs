@@ -52,7 +52,10 @@ impl Query {
         if request.text.is_empty() {
             let key = message_key_of(&request.key)?;
             let id = id_of(&request.message_id)?;
-            let header = request.header.clone().map(|it| (Some(it.name), it.value));
+            let header = request
+                .header
+                .clone()
+                .map(|header| (Some(header.name), header.value));
             return Ok(Self::new(id, key, header, accepted));
         }
         let word = request.text.trim();
@@ -69,7 +72,10 @@ impl Query {
     pub(super) fn of_find(request: &v1::FindMessagesRequest) -> Result<Self, Failure> {
         let id = id_of(&request.message_id)?;
         let key = message_key_of(&request.key)?;
-        let header = request.header.clone().map(|it| (Some(it.name), it.value));
+        let header = request
+            .header
+            .clone()
+            .map(|header| (Some(header.name), header.value));
         let origin = (request.origin > 0).then_some(Sequence(request.origin));
         check_one_of([
             ("message_id", id.is_some()),

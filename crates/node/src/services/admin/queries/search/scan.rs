@@ -51,7 +51,7 @@ impl Candidates {
         let summaries = interface
             .dead_letters
             .iter_from(Sequence(last.0.saturating_add(1)));
-        for summary in summaries.take_while(|it| filter.reaches(it.sequence)) {
+        for summary in summaries.take_while(|summary| filter.reaches(summary.sequence)) {
             // A caller continues after a sequence, so all dead letters of one stay together.
             if examined > 0 && summary.sequence != last && is_enough(examined, keys.len()) {
                 through = Some(last);
@@ -106,7 +106,9 @@ impl Rows {
                 for at in of_sequence {
                     count += 1;
                     let dead_letter = row(candidates.interface, *at)?;
-                    if let Some(dead_letter) = dead_letter.filter(|it| candidates.filter.fits(it)) {
+                    if let Some(dead_letter) =
+                        dead_letter.filter(|dead_letter| candidates.filter.fits(dead_letter))
+                    {
                         candidates.found.push((*at, dead_letter));
                         found += 1;
                     }
@@ -222,7 +224,7 @@ pub(super) async fn check(walk: &Walk, filter: &v1::DeadLetterFilter) -> Result<
     };
     let config = walk
         .reader
-        .read_interface(name, true, |there, _| Arc::clone(&there.config));
+        .read_interface(name, true, |interface, _| Arc::clone(&interface.config));
     let config = config.await?;
     Filter::of(name, &config, filter).map(drop)
 }

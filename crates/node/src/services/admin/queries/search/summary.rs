@@ -70,10 +70,13 @@ pub(crate) async fn summarize(
     check(walk, filter).await?;
     // The id of the whole group would select more than was counted.
     let by_reason = by_reason || filter.group.contains(reason_id::SEPARATOR);
-    let begun = walk.next.as_ref().filter(|it| it.after > Sequence::ZERO);
+    let begun = walk
+        .next
+        .as_ref()
+        .filter(|position| position.after > Sequence::ZERO);
     let mut sums = Sums {
         by_reason,
-        continued: begun.map(|it| Arc::clone(&it.name)),
+        continued: begun.map(|position| Arc::clone(&position.name)),
         ..Sums::default()
     };
     let mut rows = 0;
@@ -109,8 +112,11 @@ pub(crate) async fn summarize(
     }
     let groups = with_examples(walk, largest(sums.groups, GROUPS_MAX)).await?;
     let interfaces: Vec<_> = sums.interfaces.into_values().collect();
-    let total: u64 = interfaces.iter().map(|it| it.dead_letters).sum();
-    let grouped: u64 = groups.iter().map(|it| it.dead_letters).sum();
+    let total: u64 = interfaces
+        .iter()
+        .map(|interface| interface.dead_letters)
+        .sum();
+    let grouped: u64 = groups.iter().map(|group| group.dead_letters).sum();
     Ok(v1::SummarizeDeadLettersResponse {
         groups,
         other: total.saturating_sub(grouped),

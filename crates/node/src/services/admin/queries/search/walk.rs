@@ -130,8 +130,8 @@ impl Walk {
         let only = self.only.clone();
         let look = move |view: LeaderView<'_>| {
             let interfaces = scope.interfaces_from(view.state, &from.name);
-            let interfaces =
-                interfaces.take_while(|it| only.as_ref().is_none_or(|only| it.name == *only));
+            let interfaces = interfaces
+                .take_while(|interface| only.as_ref().is_none_or(|only| interface.name == *only));
             let mut work = SLICE_WORK;
             for (passed, interface) in (from.passed..).zip(interfaces) {
                 let position = Position {
@@ -200,7 +200,13 @@ fn read_cursor(cursor: &str) -> Option<(bool, u64, Position)> {
     }
     let mut parts = cursor.splitn(5, '.');
     // No count or sequence is that high, and so none can overflow.
-    let mut number = || parts.next()?.parse().ok().filter(|it: &u64| *it < 1 << 63);
+    let mut number = || {
+        parts
+            .next()?
+            .parse()
+            .ok()
+            .filter(|number: &u64| *number < 1 << 63)
+    };
     let pass = number()?;
     let total = number()?;
     let passed = number()?;

@@ -44,13 +44,15 @@ impl Blocks {
         let criteria = reading.criteria;
         let wants_delivered = criteria.outcome == Some(Outcome::Delivered);
         let term = match criteria.destination_in(&source.config, &source.destinations) {
-            Some((number, there)) => {
+            Some((number, destination)) => {
                 // Terms have the numbers of their time, as records do.
-                let earlier = there.extension.earlier_numbers.iter();
-                let changes = earlier.flat_map(|it| [it.after, it.through]);
-                let borders = changes.chain([there.since]).map(|it| it.0 + 1);
+                let earlier = destination.extension.earlier_numbers.iter();
+                let changes = earlier.flat_map(|earlier| [earlier.after, earlier.through]);
+                let borders = changes
+                    .chain([destination.since])
+                    .map(|sequence| sequence.0 + 1);
                 part = around(part, first, borders);
-                match there.number_at(Sequence(first), number) {
+                match destination.number_at(Sequence(first), number) {
                     Some(then) if wants_delivered => IndexKey::none_delivered(Some(then)),
                     Some(then) => IndexKey::none_meant_for(then),
                     None => return Ok(Run::Skipped(part)),
@@ -81,7 +83,9 @@ impl Blocks {
         let has_term = |block: u64| self.has_term[(block - self.read.start) as usize];
         let ahead = direction.opposite().through(&self.read, at);
         let alike = direction.ordered(ahead.clone());
-        let last = alike.take_while(|it| has_term(*it) == has_term(at)).last();
+        let last = alike
+            .take_while(|other| has_term(*other) == has_term(at))
+            .last();
         let run = direction.through(&ahead, last.unwrap_or(at));
         let run = overlap(&part, &(start_of(run.start)..start_of(run.end)));
         Ok(if has_term(at) {

@@ -60,17 +60,17 @@ impl Criteria {
             }
         };
         let key = message_key_of(&request.key)?;
-        let header = request.header.clone().map(|it| Header {
-            name: it.name,
-            value: it.value,
+        let header = request.header.clone().map(|header| Header {
+            name: header.name,
+            value: header.value,
         });
         let header_term = header
             .as_ref()
-            .map(|it| IndexKey::header(&it.name, &it.value));
+            .map(|header| IndexKey::header(&header.name, &header.value));
         Ok(Self {
             accepted: range_of(request.accepted_from_ms, request.accepted_before_ms),
             outcome,
-            destination: Some(request.destination.clone()).filter(|it| !it.is_empty()),
+            destination: Some(request.destination.clone()).filter(|name| !name.is_empty()),
             contents_term: header_term.or(key.as_ref().map(IndexKey::key)),
             key,
             header,
@@ -120,7 +120,7 @@ impl Criteria {
             .any(|(number, _, name)| {
                 let attempts = record
                     .settlement(number)
-                    .map(|it| it.attempts)
+                    .map(|settlement| settlement.attempts)
                     .unwrap_or_default();
                 let note = if record.destinations.contains(number) {
                     Note::of(events, name)
@@ -156,7 +156,7 @@ impl Criteria {
 
     pub(super) fn lacks_index(&self, config: &InterfaceConfig) -> bool {
         let header = self.header.as_ref();
-        header.is_some_and(|it| !config.indexed_headers.contains(&it.name))
+        header.is_some_and(|header| !config.indexed_headers.contains(&header.name))
     }
 
     pub(super) fn lacks_destination(&self, config: &InterfaceConfig) -> bool {
@@ -181,23 +181,26 @@ impl Criteria {
         sequence: Sequence,
         slot: &Slot,
     ) -> bool {
-        let fits = |(number, there, _): (DestinationNumber, &Destination, &str)| {
+        let fits = |(number, destination, _): (DestinationNumber, &Destination, &str)| {
             if self.is_by_reply() {
                 // An error that is followed by another attempt is no rejection yet.
-                let is_repeated = sequence > there.checkpoint && !there.is_held();
-                let attempts = slot.attempts_at(sequence, number, there);
-                return attempts.is_some_and(|it| self.admits_attempts(it))
+                let is_repeated = sequence > destination.checkpoint && !destination.is_held();
+                let attempts = slot.attempts_at(sequence, number, destination);
+                return attempts.is_some_and(|attempts| self.admits_attempts(attempts))
                     && !(is_repeated && self.outcome == Some(Outcome::Rejected));
             }
             let outcome = match slot.undelivered(number) {
                 Some(why) => Outcome::Undelivered(why),
-                None if sequence <= there.checkpoint => Outcome::Delivered,
+                None if sequence <= destination.checkpoint => Outcome::Delivered,
                 None => Outcome::Waiting,
             };
             // A refusal that holds its destination has failed, and waits.
-            let is_refused = there.refused.is_some() && sequence == there.checkpoint.next();
-            let is_wanted =
-                |it| it == outcome || is_refused && it == Outcome::Undelivered(Undelivered::Failed);
+            let is_refused =
+                destination.refused.is_some() && sequence == destination.checkpoint.next();
+            let is_wanted = |wanted| {
+                wanted == outcome
+                    || is_refused && wanted == Outcome::Undelivered(Undelivered::Failed)
+            };
             slot.destinations.contains(number) && self.outcome.is_none_or(is_wanted)
         };
         self.admits_key(slot.key(), true)
@@ -215,21 +218,26 @@ impl Criteria {
     ) -> bool {
         let mut numbers = self
             .destinations(config, destinations, sequence)
-            .map(|it| it.0);
+            .map(|destination| destination.0);
         let is_outcome = match self.outcome {
             Some(Outcome::Waiting) => false,
             Some(Outcome::Unacknowledged | Outcome::Rejected) => true,
             outcome if self.destination.is_some() => numbers.any(|number| {
                 let own = record.undelivered(number);
                 let own = own.map_or(Outcome::Delivered, Outcome::Undelivered);
-                record.destinations.contains(number) && outcome.is_none_or(|it| it == own)
+                record.destinations.contains(number) && outcome.is_none_or(|wanted| wanted == own)
             }),
             // These include what destinations did that have been removed since.
             Some(Outcome::Delivered) => was_delivered(record, numbers.collect()),
-            Some(Outcome::Undelivered(why)) => record.undelivered_anywhere().any(|it| it == why),
+            Some(Outcome::Undelivered(why)) => {
+                record.undelivered_anywhere().any(|cause| cause == why)
+            }
             None => true,
         };
-        let key = record.details.as_deref().and_then(|it| it.key.as_ref());
+        let key = record
+            .details
+            .as_deref()
+            .and_then(|details| details.key.as_ref());
         is_outcome && self.admits_key(key, has_term)
     }
 
@@ -245,11 +253,14 @@ impl Criteria {
         sequence: Sequence,
     ) -> impl Iterator<Item = (DestinationNumber, &'a Destination, &'a str)> {
         let all = (0..=u8::MAX).zip(destinations).zip(&config.destinations);
-        all.filter_map(move |((number, there), named)| {
-            let is_wanted = self.destination.as_ref().is_none_or(|it| *it == named.name);
-            let then = there.number_at(sequence, DestinationNumber(number));
+        all.filter_map(move |((number, destination), named)| {
+            let is_wanted = self
+                .destination
+                .as_ref()
+                .is_none_or(|name| *name == named.name);
+            let then = destination.number_at(sequence, DestinationNumber(number));
             if is_wanted {
-                Some((then?, there, &*named.name))
+                Some((then?, destination, &*named.name))
             } else {
                 None
             }

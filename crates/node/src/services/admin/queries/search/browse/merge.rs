@@ -116,7 +116,9 @@ impl Merge {
         };
         let merge = walk.reader.read_store(read).await?;
         merge
-            .run(&walk.reader, |it, store| it.pass(store, Self::find_range))
+            .run(&walk.reader, |merge, store| {
+                merge.pass(store, Self::find_range)
+            })
             .await
     }
 
@@ -137,7 +139,7 @@ impl Merge {
         until: Option<Place>,
     ) -> Result<Self, Failure> {
         (self.until, self.left) = (until, (0..self.streams.len()).rev().collect());
-        self.run(reader, |it, store| it.pass(store, Self::find_passed))
+        self.run(reader, |merge, store| merge.pass(store, Self::find_passed))
             .await
     }
 
@@ -145,10 +147,11 @@ impl Merge {
     pub(super) async fn count(mut self, reader: &Reader) -> Result<(Self, bool), Failure> {
         (self.work, self.left) = (LIMITS.count_work, (0..self.streams.len()).rev().collect());
         let merge = self
-            .run(reader, |it, store| it.pass(store, Self::count_window))
+            .run(reader, |merge, store| merge.pass(store, Self::count_window))
             .await?;
-        let is_counted = |it: &Stream| {
-            it.counting
+        let is_counted = |stream: &Stream| {
+            stream
+                .counting
                 .as_ref()
                 .is_some_and(|scan| scan.rest.is_empty())
         };
@@ -301,7 +304,9 @@ fn visit(
     if visit.position.after == Sequence::ZERO {
         sources.push(Source::of(interface, &plan.criteria, visit)?);
     }
-    let source = sources.last_mut().filter(|it| it.id == interface.id)?;
+    let source = sources
+        .last_mut()
+        .filter(|source| source.id == interface.id)?;
     source.add_outlived(interface, &plan.criteria, visit)
 }
 

@@ -67,13 +67,13 @@ impl Pattern {
     pub(super) fn matches(&self, payload: &[u8]) -> Result<bool, SearchGapKind> {
         let message = || Message::read(payload).map_err(|_| SearchGapKind::NotHl7);
         let finder = self.ascii.as_ref();
-        let has_ascii = finder.map(|it| it.find(&payload.to_ascii_lowercase()).is_some());
+        let has_ascii = finder.map(|finder| finder.find(&payload.to_ascii_lowercase()).is_some());
         match (&self.field, has_ascii) {
             (Some(_), Some(false)) => message().map(|_| false),
             (Some(path), _) => self.is_in_field(&message()?, path),
             (None, Some(has_ascii)) => Ok(has_ascii),
             (None, None) => {
-                let charset = message().map_or(Charset::ASCII, |it| it.msh().charset());
+                let charset = message().map_or(Charset::ASCII, |message| message.msh().charset());
                 // A few bytes that are not UTF-8 must not hide a text that is.
                 let found = self.examine(payload, charset, |text| self.fits(text));
                 if found != Ok(true) && self.fits(&String::from_utf8_lossy(payload)) {
@@ -97,7 +97,7 @@ impl Pattern {
         let is_guess = || {
             str::from_utf8(bytes).is_err()
                 && charset.decode(bytes).is_none()
-                && self.value.chars().any(|it| it > '\u{ff}')
+                && self.value.chars().any(|character| character > '\u{ff}')
         };
         let is_match = fits(&text);
         if !is_match && is_guess() {
@@ -161,12 +161,13 @@ impl FieldPath {
         let number = |text: &str| {
             text.parse::<u16>()
                 .ok()
-                .filter(|it| *it > 0)
+                .filter(|number| *number > 0)
                 .map(usize::from)
         };
         let numbers: Vec<_> = numbers.splitn(3, '.').map(number).collect::<Option<_>>()?;
         let segment = segment.to_ascii_uppercase();
-        let is_name = segment.len() == 3 && segment.bytes().all(|it| it.is_ascii_alphanumeric());
+        let is_name =
+            segment.len() == 3 && segment.bytes().all(|byte| byte.is_ascii_alphanumeric());
         (is_name && (segment != "MSH" || numbers[0] > 2)).then_some(Self { segment, numbers })
     }
 }
@@ -181,7 +182,9 @@ fn unescaped(text: &str, escape: char, delimiters: [(char, u8); 5]) -> String {
     let mut plain = String::with_capacity(text.len());
     // Every second piece is between two escape characters.
     for (at, piece) in text.split(escape).enumerate() {
-        let delimiter = delimiters.iter().find(|it| piece.chars().eq([it.0]));
+        let delimiter = delimiters
+            .iter()
+            .find(|delimiter| piece.chars().eq([delimiter.0]));
         match (at % 2, delimiter) {
             (0, _) => plain.push_str(piece),
             (_, Some((_, byte))) => plain.push(char::from(*byte)),

@@ -98,7 +98,8 @@ impl Direction {
             Self::Older => 'o',
             Self::Newer => 'n',
         };
-        let text = |it: &Place| format!("{mark}.{}.{}.{}", it.time_ms, it.sequence, it.name);
+        let text =
+            |place: &Place| format!("{mark}.{}.{}.{}", place.time_ms, place.sequence, place.name);
         border.map(text).unwrap_or_default()
     }
 }
@@ -121,7 +122,7 @@ pub(super) fn read_cursor(
                 .next()?
                 .parse()
                 .ok()
-                .filter(|it: &u64| *it < u64::MAX - 1)
+                .filter(|sequence: &u64| *sequence < u64::MAX - 1)
         };
         let time_ms = number()?;
         let sequence = number()?;

@@ -96,7 +96,7 @@ impl Scan {
                 source.outcomes_indexed_from(reading.store, has_replies)?
             }
             (None, Some(_), Some(after)) => {
-                source.outcomes_indexed_from(reading.store, |it| it.finished > after)?
+                source.outcomes_indexed_from(reading.store, |record| record.finished > after)?
             }
             _ => u64::MAX,
         };
@@ -127,9 +127,9 @@ impl Scan {
         };
         if let Some(pattern) = &criteria.payload {
             let mut bytes = 0;
-            let fits = |it: &&Candidate| {
+            let fits = |candidate: &&Candidate| {
                 let is_full = bytes >= WINDOW_BYTES;
-                bytes += it.payload_bytes as usize;
+                bytes += candidate.payload_bytes as usize;
                 !is_full
             };
             let count = candidates.iter().take_while(fits).count();
@@ -147,7 +147,10 @@ impl Scan {
         self.rest = direction.after(&self.rest, &covered);
         self.window = LIMITS.window.min(2 * self.window);
         self.work += 1;
-        Ok(candidates.into_iter().map(|it| it.sequence).collect())
+        Ok(candidates
+            .into_iter()
+            .map(|candidate| candidate.sequence)
+            .collect())
     }
 
     /// The first window of messages that all have records. `term` is one that each match among them has.
@@ -227,8 +230,8 @@ impl Scan {
             let found =
                 store.messages_with(source.id, term, Sequence(start - 1), self.window + 1)?;
             self.work += LOOKUP_WORK + found.len();
-            let found = found.into_iter().map(|it| it.0);
-            let found: Vec<_> = found.filter(|it| *it < part.end).collect();
+            let found = found.into_iter().map(|sequence| sequence.0);
+            let found: Vec<_> = found.filter(|sequence| *sequence < part.end).collect();
             if self.direction == Direction::Newer || found.len() <= self.window {
                 self.span =
                     self.span
@@ -277,12 +280,12 @@ impl Scan {
         let candidates: Vec<_> = match with_term {
             Some(sequences) => sequences
                 .iter()
-                .filter_map(|it| slots.get(it))
+                .filter_map(|sequence| slots.get(sequence))
                 .copied()
                 .collect(),
             None => direction
                 .ordered(slots.range(seen))
-                .map(|(_, it)| *it)
+                .map(|(_, slot)| *slot)
                 .collect(),
         };
         self.work += candidates.len();
@@ -314,13 +317,13 @@ impl Scan {
         let are_far = length(&covered) / FAR_APART > sequences.len() as u64;
         self.work += sequences.len() * if are_far { LOOKUP_WORK } else { 1 };
         let sequences: Vec<_> = sequences.into_iter().map(Sequence).collect();
-        let there = (&*source.config, &source.destinations[..]);
+        let layout = (&*source.config, &source.destinations[..]);
         let mut candidates = Vec::new();
         for (sequence, record) in self
             .direction
             .ordered(store.records(source.id, &sequences)?.into_iter())
         {
-            if !criteria.admits_record(there, sequence, &record, has_term)
+            if !criteria.admits_record(layout, sequence, &record, has_term)
                 || !source.is_in_time(criteria, record.listed_at())
             {
                 continue;
@@ -328,7 +331,7 @@ impl Scan {
             if criteria.is_by_reply() {
                 self.work += LOOKUP_WORK;
                 if !criteria.admits_replies(
-                    there,
+                    layout,
                     sequence,
                     &record,
                     &store.events(source.id, sequence)?,
@@ -337,7 +340,7 @@ impl Scan {
                         SearchGapKind::RepliesNotRecorded,
                         sequence.0..sequence.0 + 1,
                     );
-                    let is_unknown = criteria.lacks_replies(there, sequence, &record);
+                    let is_unknown = criteria.lacks_replies(layout, sequence, &record);
                     self.gaps.extend(is_unknown.then_some(gap));
                     continue;
                 }
@@ -371,7 +374,13 @@ impl Scan {
         pattern: &Pattern,
         candidates: Vec<Candidate>,
     ) -> Result<Vec<Candidate>, StoreError> {
-        let body_of = |it: &Candidate| source.edited.get(&it.sequence).copied().unwrap_or(it.body);
+        let body_of = |candidate: &Candidate| {
+            source
+                .edited
+                .get(&candidate.sequence)
+                .copied()
+                .unwrap_or(candidate.body)
+        };
         let bodies: Vec<_> = candidates.iter().map(body_of).collect();
         let mut results = vec![Err(SearchGapKind::PayloadsNotKept); bodies.len()];
         store.each_payload(source.id, &bodies, |at, payload| {

@@ -105,7 +105,9 @@ impl Source {
             interface
                 .destinations
                 .iter()
-                .filter_map(|it| Some((it.checkpoint.0 + 1, it.edited?.body)))
+                .filter_map(|destination| {
+                    Some((destination.checkpoint.0 + 1, destination.edited?.body))
+                })
                 .collect()
         } else {
             Default::default()
@@ -171,7 +173,7 @@ impl Source {
                     return last;
                 }
                 self.outlived
-                    .extend(Some(sequence.0).filter(|it| *it < self.examined_from));
+                    .extend(Some(sequence.0).filter(|sequence| *sequence < self.examined_from));
             }
             // One that is being redriven in place says nothing of the message as it is now.
             if dead_letter.body.edits() > 0
@@ -210,14 +212,15 @@ impl Source {
                     self.note_time(interface, first.saturating_add(count * step));
                 }
                 let until = self.end.min(at.saturating_add(LIMITS.slots_at_once));
-                let found =
-                    (at..until).find_map(|it| Some((it, Some(time_of_slot(interface, it)?))));
+                let found = (at..until).find_map(|sequence| {
+                    Some((sequence, Some(time_of_slot(interface, sequence)?)))
+                });
                 self.originals.insert(at, found.unwrap_or((until, None)));
             }
             Need::Original(_) => {}
             Need::Slots(range, direction, wanted) => {
                 let range = overlap(&range, &unfinished);
-                let there = (&*interface.config, &interface.destinations[..]);
+                let layout = (&*interface.config, &interface.destinations[..]);
                 let mut covered = 0..0;
                 let mut found = BTreeMap::new();
                 for sequence in direction
@@ -227,7 +230,7 @@ impl Source {
                     covered = direction.through(&range, sequence);
                     if let Some(slot) = interface.slot(Sequence(sequence))
                         && self.is_in_time(criteria, slot.listed_at(Sequence(sequence)))
-                        && criteria.admits_slot(there, Sequence(sequence), slot)
+                        && criteria.admits_slot(layout, Sequence(sequence), slot)
                     {
                         let candidate = Candidate {
                             sequence,
@@ -264,14 +267,18 @@ impl Source {
     /// From the first sequence that is kept to the last one.
     fn sequences(&self) -> Range<u64> {
         let first = self.outlived.first();
-        first.map_or(self.recorded_from, |it| self.recorded_from.min(*it))..self.end
+        first.map_or(self.recorded_from, |sequence| {
+            self.recorded_from.min(*sequence)
+        })..self.end
     }
 
     /// The messages that are kept of a range that is before `examined_from`.
     pub(super) fn outlived_in(&self, range: &Range<u64>) -> &[u64] {
-        let from = self.outlived.partition_point(|it| *it < range.start);
+        let from = self
+            .outlived
+            .partition_point(|sequence| *sequence < range.start);
         let later = &self.outlived[from..];
-        &later[..later.partition_point(|it| *it < range.end)]
+        &later[..later.partition_point(|sequence| *sequence < range.end)]
     }
 
     /// The number of messages that are kept of a range.
@@ -377,7 +384,9 @@ impl Source {
             }
         }
         Ok((
-            sequences.last().map_or(self.unfinished_from, |it| it.0 + 1),
+            sequences
+                .last()
+                .map_or(self.unfinished_from, |sequence| sequence.0 + 1),
             None,
         ))
     }
