@@ -3,7 +3,7 @@
 use crate::checker::Watch;
 use crate::run::Notes;
 use ordo_backup::{
-    CLOCK_SKEW_MS_MAX, ClusterDirectory, Identities, Inventory, Manifest, Plan, Segment,
+    CLOCK_SKEW_MS_MAX, ClusterDirectory, Identities, Inventory, Manifest, RestorePlan, Segment,
     SnapshotInfo, Until,
 };
 use ordo_storage::{Entry, EntryPayload, decode_record};
@@ -145,7 +145,7 @@ async fn read_segment(
         recipients: Vec::new(),
         files: Vec::new(),
     };
-    let plan = Plan {
+    let plan = RestorePlan {
         manifest,
         segments: vec![segment],
         until: Until::End,

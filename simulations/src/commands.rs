@@ -51,7 +51,7 @@ table! {
     DismissUnmatched | DismissOverdue => NoActor("the checks of the gateway need the problems that they would end"),
     HashState => NoActor("the checker compares the replicas itself"),
     ForgetIds => NoActor("no message id expires within a run"),
-    QuarantineInterface | RepairInterface => NoActor("they follow a broken invariant, which fails a run"),
+    QuarantineInterface | LiftQuarantine => NoActor("they follow a broken invariant, which fails a run"),
     SkipDelivery | ResumeDelivery => NoActor("the operator makes the same decisions with Resolve"),
     DiscardDeadLetters => NoActor("the operator discards one at a time, through the same function of apply"),
     RefuseIngest => NoActor("no producer that numbers its messages sends an invalid one"),

@@ -4,7 +4,7 @@ use crate::checker::Watch;
 use crate::network;
 use crate::run::Notes;
 use crate::workload::Clients;
-use ordo_oracle::disaster::{Drill, DrillError, Event, Loss, Mark, Plan, check};
+use ordo_oracle::disaster::{Drill, DrillError, DrillPlan, Event, Loss, Mark, check};
 use std::cell::Cell;
 use std::future::pending;
 use std::rc::Rc;
@@ -58,7 +58,7 @@ impl DrillHost {
     pub fn begin(
         sim: &mut Sim<'_>,
         nodes: Vec<String>,
-        plan: Plan,
+        plan: DrillPlan,
         watch: Watch,
         notes: &Notes,
     ) -> Self {
@@ -110,7 +110,7 @@ impl Clients for DrillHost {
 
 struct Runner {
     nodes: Vec<String>,
-    plan: Plan,
+    plan: DrillPlan,
     watch: Watch,
     notes: Notes,
     queue: UnboundedReceiver<Step>,

@@ -13,7 +13,7 @@ use crate::run::Notes;
 use crate::workload::Clients;
 use lab::Lab;
 use ordo_client::Cluster;
-use plan::Plan;
+use plan::HospitalPlan;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::cell::{Cell, RefCell};
@@ -53,7 +53,7 @@ pub enum Phase {
 }
 
 pub struct Hospital {
-    pub plan: Plan,
+    pub plan: HospitalPlan,
     pub lab: Lab,
     pub phase: Cell<Phase>,
     /// Each has a gateway stop in good order, and start again.
@@ -78,7 +78,7 @@ impl Clients for Rc<Hospital> {
 impl Hospital {
     pub fn open(sim: &mut Sim<'_>, nodes: &[String], seed: u64, notes: &Notes) -> Rc<Self> {
         let mut rng = StdRng::seed_from_u64(seed);
-        let plan = Plan::draw(&mut rng);
+        let plan = HospitalPlan::draw(&mut rng);
         notes.line(format_args!("{plan:?}"));
         let hospital = Rc::new(Self {
             plan,

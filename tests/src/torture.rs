@@ -16,7 +16,7 @@ mod status;
 pub use actions::Action;
 pub use harms::Harm;
 pub use kill::{Killed, kill};
-pub use operate::{Plan, operate};
+pub use operate::{TorturePlan, operate};
 
 use crate::PATIENCE;
 use anyhow::{Context, Result};

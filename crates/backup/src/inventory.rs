@@ -32,7 +32,7 @@ pub enum Until {
 
 /// What a restore reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct RestorePlan {
     /// The backup to start from.
     pub manifest: Manifest,
     /// The segments that continue it without a gap, in order.
@@ -89,7 +89,7 @@ impl Inventory {
     /// # Errors
     /// If there is no such backup, if a later manifest is unreadable, if the archive has a gap before `until`, or if it
     /// ends before an index. A time after the end of the archive is no error, since an idle cluster writes no entries.
-    pub fn plan(&self, backup: Option<&str>, until: Until) -> Result<Plan> {
+    pub fn plan(&self, backup: Option<&str>, until: Until) -> Result<RestorePlan> {
         let manifest = match backup {
             Some(id) => self.named(id, until)?,
             None => self.newest(until)?,
@@ -128,7 +128,7 @@ impl Inventory {
             );
             return Err(self.out_of_range(until, &what));
         }
-        Ok(Plan {
+        Ok(RestorePlan {
             manifest: manifest.clone(),
             segments,
             until,

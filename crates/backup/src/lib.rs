@@ -31,7 +31,7 @@ pub use check::{Checked, Checker, Expected, Oldest};
 pub use directory::{Backups, ClusterDirectory, Gap, Unreadable};
 pub use error::{Error, Result, SourceError};
 pub use history::Fork;
-pub use inventory::{Inventory, Plan, Span, Until};
+pub use inventory::{Inventory, RestorePlan, Span, Until};
 pub use keys::{GeneratedKey, Identities, Recipients, generate_key};
 pub use limits::{CLOCK_SKEW_MS_MAX, SEGMENT_BYTES_MAX};
 pub use location::Location;

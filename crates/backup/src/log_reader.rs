@@ -6,7 +6,7 @@ use tokio::task::JoinHandle;
 
 use crate::directory::{ClusterDirectory, LOG};
 use crate::error::{Error, Result};
-use crate::inventory::{Plan, Until};
+use crate::inventory::{RestorePlan, Until};
 use crate::keys::Identities;
 use crate::limits::{PREFETCH_BYTES, READS_MAX};
 use crate::segment::{self, Entry, Segment};
@@ -25,7 +25,11 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    pub(crate) fn new(directory: ClusterDirectory, identities: Identities, plan: &Plan) -> Self {
+    pub(crate) fn new(
+        directory: ClusterDirectory,
+        identities: Identities,
+        plan: &RestorePlan,
+    ) -> Self {
         Self {
             directory,
             identities,

@@ -13,7 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use crate::cipher::Decrypter;
 use crate::directory::{BACKUPS, ClusterDirectory, FILES, json_name};
 use crate::error::{Error, Result, check_length};
-use crate::inventory::Plan;
+use crate::inventory::RestorePlan;
 use crate::keys::Identities;
 use crate::limits::DOWNLOADS_MAX;
 use crate::log_reader::{LogReader, fetch};
@@ -72,7 +72,7 @@ impl Reader {
     }
 
     /// The entries that follow the plan's backup.
-    pub fn log(&self, plan: &Plan) -> LogReader {
+    pub fn log(&self, plan: &RestorePlan) -> LogReader {
         LogReader::new(self.directory.clone(), self.identities.clone(), plan)
     }
 

@@ -77,7 +77,7 @@ impl CommandContext<'_> {
             Command::ForgetFinished(command) => self.forget_finished(command),
             Command::ForgetIds(command) => self.forget_ids(command),
             Command::QuarantineInterface(command) => self.quarantine_interface(command.clone()),
-            Command::RepairInterface(command) => self.repair_interface(command),
+            Command::LiftQuarantine(command) => self.lift_quarantine(command),
             Command::SkipDelivery(command) => self.skip_delivery(command),
             Command::ResumeDelivery(command) => self.resume_delivery(command),
             Command::NoteDelivery(command) => self.note_delivery(command.clone()),

@@ -27,8 +27,8 @@ pub use delivery::{
     TrackReplies,
 };
 pub use interface::{
-    Continue, CreateInterface, DeleteInterface, ForgetFinished, QuarantineInterface,
-    RepairInterface, UpdateInterface,
+    Continue, CreateInterface, DeleteInterface, ForgetFinished, LiftQuarantine,
+    QuarantineInterface, UpdateInterface,
 };
 pub use migration::{
     EndDeliveryHold, HoldDelivery, InterfaceStart, SetFirstSequence, SetForwarding,
@@ -112,7 +112,7 @@ pub enum Command {
     ForgetFinished(ForgetFinished),
     ForgetIds(ForgetIds),
     QuarantineInterface(QuarantineInterface),
-    RepairInterface(RepairInterface),
+    LiftQuarantine(LiftQuarantine),
     SkipDelivery(SkipDelivery),
     ResumeDelivery(ResumeDelivery),
     NoteDelivery(NoteDelivery),
@@ -178,7 +178,7 @@ impl Command {
             Self::ForgetFinished(command) => command.interface,
             Self::ForgetIds(command) => command.interface,
             Self::QuarantineInterface(command) => command.interface,
-            Self::RepairInterface(command) => command.interface,
+            Self::LiftQuarantine(command) => command.interface,
             Self::SkipDelivery(command) => command.interface,
             Self::ResumeDelivery(command) => command.interface,
             Self::NoteDelivery(command) => command.interface,

@@ -7,10 +7,10 @@ use ordo_core::{
     AbandonOrder, AccessChange, AddItems, BeginOrder, BodyId, ChangeAccess, ClusterTime, Command,
     Continue, DeadLetterKey, DestinationNumber, DestinationSet, Digest, DiscardDeadLetters,
     DismissRejections, Edit, Entry, ExpireOrder, FeatureLevel, FinishOrder, Ingest, InterfaceId,
-    MessageId, MessageKey, Mutation, NewItem, Operate, Outcome, Production, QuarantineInterface,
-    RecordAction, RedriveDeadLetters, RepairChange, RepairCopy, RepairInterface, RepairMessages,
-    RepairPart, Reply, Reprocess, Resend, ResendMessage, Row, Sequence, State, WallTime,
-    invariants,
+    LiftQuarantine, MessageId, MessageKey, Mutation, NewItem, Operate, Outcome, Production,
+    QuarantineInterface, RecordAction, RedriveDeadLetters, RepairChange, RepairCopy,
+    RepairMessages, RepairPart, Reply, Reprocess, Resend, ResendMessage, Row, Sequence, State,
+    WallTime, invariants,
 };
 use ordo_test_support::commands::{completed_for, message, report};
 use ordo_test_support::state_machine::scenario::{Scenario, Words, digest_of};
@@ -389,10 +389,7 @@ fn dead_letters(measured: &mut Measured) {
     });
     measured.0.insert(kind(&quarantine));
     assert!(large.complete(vec![quarantine]) <= WORK_MAX);
-    measured.command(
-        large,
-        Command::RepairInterface(RepairInterface { interface }),
-    );
+    measured.command(large, Command::LiftQuarantine(LiftQuarantine { interface }));
 }
 
 /// An order with as many items as it may have, and the commands that touch no message.
@@ -511,7 +508,7 @@ macro_rules! kinds {
 kinds!(
     ManageRepair HashState CountUnmatched DismissUnmatched TrackReplies DismissOverdue ForgetIds
     Ingest RefuseIngest Report Loss Grant GrantEnd Answer CreateInterface UpdateInterface DiscardDeadLetter RedriveDeadLetter
-    ForgetFinished QuarantineInterface RepairInterface SkipDelivery ResumeDelivery NoteDelivery SetProducerSequence ProbeStage
+    ForgetFinished QuarantineInterface LiftQuarantine SkipDelivery ResumeDelivery NoteDelivery SetProducerSequence ProbeStage
     ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder
     AbandonOrder ExpireOrder DiscardDeadLetters Operate RecordAction RaiseLevel Continue ChangeAccess
     Restore ReleaseInterfaces MarkReceived HoldDelivery EndDeliveryHold SetFirstSequence SetForwarding Reprocess

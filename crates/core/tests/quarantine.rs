@@ -3,9 +3,9 @@
 
 use ordo_core::{
     AnswerKind, Command, DeadLetterKey, DestinationConfig, Effect, Entry, ForgetFinished,
-    Interface, InterfaceConfig, InterfaceId, Key, MessageId, Outcome, Production,
-    QuarantineInterface, RedriveDeadLetter, Refusal, RepairInterface, Reply, Row, Rules, Sequence,
-    Slot, StageConfig, StageNumber, State, Status, Turn, invariants,
+    Interface, InterfaceConfig, InterfaceId, Key, LiftQuarantine, MessageId, Outcome, Production,
+    QuarantineInterface, RedriveDeadLetter, Refusal, Reply, Row, Rules, Sequence, Slot,
+    StageConfig, StageNumber, State, Status, Turn, invariants,
 };
 use ordo_test_support::commands::{self, completed_for, create, grant};
 use ordo_test_support::state_machine::scenario::id_of;
@@ -107,7 +107,7 @@ fn redrive(name: &str, sequence: u64) -> Command {
 }
 
 fn repair(name: &str) -> Command {
-    Command::RepairInterface(RepairInterface {
+    Command::LiftQuarantine(LiftQuarantine {
         interface: interface_id(name),
     })
 }

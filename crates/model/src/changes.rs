@@ -94,7 +94,7 @@ impl Options {
 /// Changes that are yet to be made. Each update names the configuration version that it is based on, so it fails if
 /// someone else has changed the interface since.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct ChangePlan {
     steps: Vec<Step>,
     /// The interfaces that need no change, and the changes that are known to fail.
     settled: Report,
@@ -125,7 +125,7 @@ struct Step {
     warnings: Vec<String>,
 }
 
-impl Plan {
+impl ChangePlan {
     /// Plans what makes the `current` interfaces those that a file declares.
     ///
     /// # Errors

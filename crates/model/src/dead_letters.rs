@@ -2,7 +2,7 @@
 
 mod plan;
 
-pub use plan::{Action, Effect, InterfaceOutcome, Outcome, Plan};
+pub use plan::{Action, DeadLetterPlan, Effect, InterfaceOutcome, Outcome};
 
 use std::cmp::Reverse;
 

@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 use crate::browse::Filter;
 use crate::calls::{self, is_futile};
 use crate::query::require_interfaces;
-use crate::resend::{Plan, Repair, Selected};
+use crate::resend::{Repair, RepairPlan, Selected};
 use crate::{instance, word};
 
 /// Interfaces that are changed at once.
@@ -309,7 +309,7 @@ impl OpenRepairs {
         scope: &Filter,
         others: Vec<String>,
         plan_id: Option<String>,
-    ) -> Result<Plan, CallError> {
+    ) -> Result<RepairPlan, CallError> {
         let selected = self
             .differing()
             .map(|repair| {
@@ -333,7 +333,7 @@ impl OpenRepairs {
             plan_id,
             ..RepairKind::Reprocess.into()
         };
-        Plan::of_listed(
+        RepairPlan::of_listed(
             admin,
             scope,
             selected,

@@ -120,7 +120,7 @@ pub struct Selected {
 
 /// What will be sent again.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct RepairPlan {
     /// What was asked for.
     pub repair: Repair,
     /// Identifies what the receivers get, and the time range of the selected messages.
@@ -175,7 +175,7 @@ pub async fn outdated(
         sequences,
         ..Selected::default()
     };
-    Plan::for_warnings(
+    RepairPlan::for_warnings(
         admin,
         vec![selected],
         Repair {
@@ -217,7 +217,7 @@ pub async fn newest_version(
     Ok((!has_expired).then(|| newest.filter(|newest| *newest > 0).unwrap_or(sequence)))
 }
 
-impl Plan {
+impl RepairPlan {
     /// Plans only to warn a caller that sends by the calls without an id. A failure becomes one of the warnings.
     pub async fn for_warnings(admin: &Admin, selected: Vec<Selected>, repair: Repair) -> Self {
         let mut plan = Self {

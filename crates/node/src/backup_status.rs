@@ -251,8 +251,8 @@ impl BackupStatus {
     }
 
     /// Returns true if a backup is due because a check has found damage.
-    pub(crate) fn needs_repair(&self) -> bool {
-        self.lock().needs_repair()
+    pub(crate) fn needs_replacement(&self) -> bool {
+        self.lock().needs_replacement()
     }
 
     /// Returns true if this node would take the next backup, and no node is taking one. Followers come before the leader,
@@ -261,7 +261,7 @@ impl BackupStatus {
         let state = self.lock();
         let last = state.report.last_backup.map(|backup| backup.node_id);
         // Nodes of earlier versions do not know of damage, of histories, or of a wanted backup.
-        let is_repair = state.needs_repair();
+        let is_replacement = state.needs_replacement();
         let wanted =
             state.report.backup_wanted_index > state.report.last_backup.map(|backup| backup.index);
         let needs_history = state.report.history > 1 || wanted;
@@ -270,7 +270,7 @@ impl BackupStatus {
             report.is_connected
                 && !report.is_backing_off
                 && !is_apart
-                && (report.can_check || !is_repair)
+                && (report.can_check || !is_replacement)
                 && (report.history > 0 || !needs_history)
         });
         let best = able
@@ -395,7 +395,7 @@ impl State {
             .is_none_or(|ms| ms >= config.interval_ms)
             || self.report.gap.map(|gap| gap.last_index) > backed_up
             || self.report.backup_wanted_index > backed_up
-            || self.needs_repair()
+            || self.needs_replacement()
     }
 
     /// Adds a sample if the committed index has grown, and drops those that are archived.

@@ -36,7 +36,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The load of a drill.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct DrillPlan {
     /// Seed for all random choices.
     pub seed: u64,
     /// Number of interfaces, named `drill/0` and so on. Each has one sender and one receiver. Four cover every kind:
@@ -59,7 +59,7 @@ pub struct Mark(Vec<(Name, u64)>);
 /// Running senders, workers and receivers. Dropping it stops them.
 #[derive(Debug)]
 pub struct Drill {
-    plan: Plan,
+    plan: DrillPlan,
     admin: Admin,
     journal: Journal,
     interfaces: Vec<Name>,
@@ -77,7 +77,7 @@ impl Drill {
     ///
     /// # Errors
     /// The interfaces cannot be created, or the client library rejects the plan.
-    pub async fn start(cluster: &Cluster, plan: Plan) -> Result<Self, DrillError> {
+    pub async fn start(cluster: &Cluster, plan: DrillPlan) -> Result<Self, DrillError> {
         let journal = Journal::default();
         let work_held = watch::Sender::new(false);
         let restarts = watch::Sender::new(());
@@ -252,7 +252,7 @@ fn config() -> proto::InterfaceConfig {
 }
 
 async fn within<T>(
-    plan: &Plan,
+    plan: &DrillPlan,
     step: &'static str,
     future: impl Future<Output = T>,
 ) -> Result<T, DrillError> {
@@ -265,7 +265,7 @@ async fn within<T>(
 
 /// Repeats `attempt` until it succeeds.
 async fn retry<T, E: ToString, F: Future<Output = Result<T, E>>>(
-    plan: &Plan,
+    plan: &DrillPlan,
     step: &'static str,
     attempt: impl Fn() -> F,
 ) -> Result<T, DrillError> {

@@ -119,7 +119,7 @@ pub fn assess(
     after
 }
 
-/// A change needs a healthy quorum afterward. The exception is a repair, which removes an unhealthy voter or promotes a
+/// A change needs a healthy quorum afterward. The exception is a change that removes an unhealthy voter or promotes a
 /// healthy learner: it needs only a quorum that stores entries. Otherwise a cluster whose nodes are all low on disk
 /// space could not replace any of them.
 fn obstacle(
@@ -145,7 +145,7 @@ fn obstacle(
         return Some(Obstacle::TooFewVoters);
     }
     let is_healthy = after.healthy.len() >= after.quorum();
-    let is_repair = match (change, entry(leader, node_id)) {
+    let restores_health = match (change, entry(leader, node_id)) {
         (Change::Stop(_), _) | (_, None) => {
             return (!is_healthy).then_some(Obstacle::TooFewHealthy);
         }
@@ -159,7 +159,7 @@ fn obstacle(
         }
         (Change::Promote(_), Some(_)) => after.healthy.contains(&node_id),
     };
-    if !(commits(Some(change)) && (is_healthy || is_repair)) {
+    if !(commits(Some(change)) && (is_healthy || restores_health)) {
         return Some(Obstacle::TooFewHealthy);
     }
     (!commits(None)).then_some(Obstacle::NoQuorumNow)

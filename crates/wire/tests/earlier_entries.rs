@@ -266,7 +266,7 @@ fn what_people_decided() {
             (INTERFACE, DESTINATION, turn)
         );
     }
-    let repair = command!(RepairInterface, "repair interface");
+    let repair = command!(LiftQuarantine, "repair interface");
     assert_eq!(repair.interface, INTERFACE);
 }
 

@@ -9,10 +9,10 @@ use ordo_core::{
     Decision, DeleteInterface, DestinationConfig, DestinationNumber, Digest, DiscardDeadLetter,
     DismissRejections, Edit, EndDeliveryHold, Entry, Epoch, ExpireDeadline, ExpireOrder,
     FinishOrder, ForgetFinished, Grant, GrantEnd, Header, HoldDelivery, Incarnation, Ingest,
-    InterfaceConfig, InterfaceId, InterfaceStart, Loss, ManageRepair, MarkReceived, MessageId,
-    MessageKey, NewItem, NoteDelivery, OnFailure, Operate, Outcome, ProbeStage, ProducerSession,
-    QuarantineInterface, ReceiverReply, RecordAction, RedriveDeadLetter, RedriveDeadLetters,
-    RefuseIngest, ReleaseInterfaces, RepairBasis, RepairChange, RepairCopy, RepairInterface,
+    InterfaceConfig, InterfaceId, InterfaceStart, LiftQuarantine, Loss, ManageRepair, MarkReceived,
+    MessageId, MessageKey, NewItem, NoteDelivery, OnFailure, Operate, Outcome, ProbeStage,
+    ProducerSession, QuarantineInterface, ReceiverReply, RecordAction, RedriveDeadLetter,
+    RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairBasis, RepairChange, RepairCopy,
     RepairMessages, RepairPart, RepairStep, Report, Reprocess, Resend, ResendMessage, Resolve,
     ResolveKey, Restore, ResumeDelivery, RunPosition, Sequence, SetFirstSequence, SetForwarding,
     SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageConfig, StageNumber,
@@ -391,7 +391,7 @@ fn changes() -> impl Strategy<Value = Command> {
                 invariant,
             })
         }),
-        interface().prop_map(|interface| Command::RepairInterface(RepairInterface { interface })),
+        interface().prop_map(|interface| Command::LiftQuarantine(LiftQuarantine { interface })),
         delivery_command(),
     ]
 }

@@ -29,7 +29,7 @@ pub(super) enum Route {
 }
 
 #[derive(Debug)]
-pub struct Plan {
+pub struct HospitalPlan {
     /// No fault is injected.
     pub is_calm: bool,
     /// Links to the laboratory are cut, which leaves connections half open.
@@ -54,7 +54,7 @@ fn one_of<T: Copy>(rng: &mut StdRng, values: &[T]) -> T {
     values[rng.random_range(0..values.len())]
 }
 
-impl Plan {
+impl HospitalPlan {
     pub(super) fn draw(rng: &mut StdRng) -> Self {
         use Manner::{Always, AsRequested, CommitsFirst, Never};
         let manner = one_of(

@@ -52,13 +52,13 @@ impl World<'_, Workload> {
         for _ in 0..ROUNDS {
             self.recover()?;
             self.partial_fault()?;
-            self.repair();
+            self.end_faults();
         }
         Some(())
     }
 
     /// Ends all faults, and starts the nodes that are down.
-    pub(super) fn repair(&mut self) {
+    pub(super) fn end_faults(&mut self) {
         self.heal();
         (0..self.hosts.len()).for_each(|at| self.switch_on(at));
     }

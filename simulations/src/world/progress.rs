@@ -48,7 +48,7 @@ impl World<'_, Workload> {
             1 => self.hinder_clients()?,
             _ => self.change_members()?,
         }
-        self.repair();
+        self.end_faults();
         Some(())
     }
 
@@ -140,7 +140,7 @@ impl World<'_, Workload> {
             self.require("a_standstill_is_not_ok", !self.operator.saw_ok())?;
             self.pass(3_000)?;
         }
-        self.repair();
+        self.end_faults();
         self.delivers("everything_heals")?;
         let skipped = self.workload.canary.skipped.get();
         self.require("lost_packets_fail_no_message", skipped == 0)
@@ -175,7 +175,7 @@ impl World<'_, Workload> {
                 self.operate(Job::Ask(change, node_id))?;
                 self.delivers("a_change_keeps_the_quorum")?;
             }
-            self.repair();
+            self.end_faults();
             self.recover()?;
         }
         Some(())

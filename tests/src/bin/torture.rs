@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 enum Command {
     /// Operate a secured cluster with backups, a gateway and a web server while their surroundings change, and check that
     /// what Ordo reports is true.
-    Operate(torture::Plan),
+    Operate(torture::TorturePlan),
     /// Kill one, two or three of three nodes under load, restart them, and check every guarantee.
     Kill {
         /// Number of cycles, in each of which one, two or three nodes are killed.

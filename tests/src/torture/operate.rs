@@ -42,7 +42,7 @@ const LOG_LINES: usize = 8;
 
 /// What a run does.
 #[derive(Clone, Debug, clap::Args)]
-pub struct Plan {
+pub struct TorturePlan {
     /// Seed for the order and the details of harms and actions. With an odd one, backups are taken every 20 s.
     #[arg(long, default_value_t = 2)]
     pub seed: u64,
@@ -81,7 +81,7 @@ struct Run<'a> {
 /// # Errors
 /// When a check fails. The error has the seed, the steps, the output of `ordo status` and the end of each log, and the
 /// site's directory is kept.
-pub async fn operate(plan: &Plan) -> Result<()> {
+pub async fn operate(plan: &TorturePlan) -> Result<()> {
     let program = std::path::absolute(plan.program.clone().unwrap_or_else(crate::ordo))?;
     let mut site = Site::start(&program, plan.seed % 2 == 1)?;
     // Some of the shared helpers panic when they have waited in vain.
@@ -99,7 +99,7 @@ pub async fn operate(plan: &Plan) -> Result<()> {
     )
 }
 
-async fn run(site: &mut Site, plan: &Plan) -> Result<()> {
+async fn run(site: &mut Site, plan: &TorturePlan) -> Result<()> {
     let began = Instant::now();
     let mut orders = Orders::new().await?;
     site.open(orders.lab.address()).await?;
@@ -314,7 +314,7 @@ async fn evidence(site: &Site) -> Result<String> {
     Ok(text)
 }
 
-impl Plan {
+impl TorturePlan {
     fn command(&self, program: &std::path::Path) -> String {
         fn flags<T: ValueEnum>(flag: &str, values: &[T]) -> String {
             let values = values.iter().filter_map(T::to_possible_value);

@@ -14,7 +14,7 @@ use crate::support::shell::Shell;
 use ordo_client::Message;
 use ordo_client::proto::BackupStatus;
 use ordo_oracle::Digest;
-use ordo_oracle::disaster::{Drill, Findings, Loss, Plan, check};
+use ordo_oracle::disaster::{Drill, DrillPlan, Findings, Loss, check};
 use ordo_tests::file_damage::files;
 use ordo_tests::{Nodes, PATIENCE, eventually, eventually_within};
 use rand::rngs::StdRng;
@@ -180,7 +180,7 @@ impl Shell {
         .await;
     }
 
-    async fn start_drill(&self, plan: Plan) -> Drill {
+    async fn start_drill(&self, plan: DrillPlan) -> Drill {
         let cluster = self.nodes.cluster().unwrap();
         let drill = Drill::start(&cluster, plan).await.unwrap();
         drill.goes_on(10).await.unwrap();
@@ -189,8 +189,8 @@ impl Shell {
 }
 
 /// A few hundred messages per second, on one interface of each kind.
-fn light_load() -> Plan {
-    Plan {
+fn light_load() -> DrillPlan {
+    DrillPlan {
         seed: 1,
         interfaces: 4,
         workers: 2,

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use ordo_model::changes::{Options, Plan};
+use ordo_model::changes::{ChangePlan, Options};
 use ordo_model::declarations::{self, Declarations, Format};
 use ordo_wire::units::counted;
 
@@ -93,7 +93,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let admin = global.admin()?;
     let current = admin.all_interfaces(&options.prefix).await?;
     let options = options.for_cluster(&admin, &current).await?;
-    let plan = Plan::declared(declared, current, &options)
+    let plan = ChangePlan::declared(declared, current, &options)
         .map_err(|error| UsageError(error.to_string()))?;
     args.plan.check(&plan.id())?;
     let report = bulk::carry_out(&admin, &plan, args.dry_run).await?;

@@ -14,7 +14,7 @@ use ordo_client::proto::{
 };
 use ordo_client::{Admin, CallError, Reason, proto};
 use ordo_model::dead_letters::{Action, from_original};
-use ordo_model::resend::Plan;
+use ordo_model::resend::RepairPlan;
 use serde_json::json;
 
 use self::filter::{Filter, Interfaces, Name, OF_MANY, Selection, all};
@@ -270,7 +270,7 @@ pub async fn run(global: &Global, mut command: Command) -> Result<()> {
                 return in_order.run(&admin, output, selected, Some(edit)).await;
             }
             let forecast =
-                Plan::of_plain_redrive(&admin, vec![selected], edit.from_original).await?;
+                RepairPlan::of_plain_redrive(&admin, vec![selected], edit.from_original).await?;
             planned::confirm(&forecast.risks_without_moves()).await?;
             let request = RedriveDeadLetterRequest {
                 interface: name.interface,

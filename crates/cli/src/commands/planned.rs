@@ -9,7 +9,7 @@ use ordo_cli_support::shutdown::Signals;
 use ordo_client::proto::{RepairKind, RepairReason};
 use ordo_client::{Admin, Reason};
 use ordo_model::refused;
-use ordo_model::resend::{Plan, Report};
+use ordo_model::resend::{RepairPlan, Report};
 use ordo_wire::status::Failure;
 use ordo_wire::units::counted;
 use serde_json::json;
@@ -52,7 +52,7 @@ pub async fn confirm(risks: &[String]) -> Result<()> {
     Ok(())
 }
 
-pub async fn run(admin: &Admin, output: Output, mut plan: Plan, dry_run: bool) -> Result<()> {
+pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: bool) -> Result<()> {
     let kind = plan.repair.kind;
     let finishes = kind == RepairKind::Unspecified;
     let is_unseen = !dry_run && plan.repair.plan_id.is_none();
@@ -127,7 +127,7 @@ pub async fn run(admin: &Admin, output: Output, mut plan: Plan, dry_run: bool) -
 }
 
 /// After a first signal, it completes the interfaces that it has begun, so that none stays stopped.
-async fn execute(admin: &Admin, plan: &mut Plan) -> Result<()> {
+async fn execute(admin: &Admin, plan: &mut RepairPlan) -> Result<()> {
     let is_confirmed = plan.repair.plan_id.is_some();
     let to_continue = if plan.repair.kind == RepairKind::Unspecified {
         "repeat the command".to_owned()

@@ -11,7 +11,7 @@ use ordo_client::proto::{
 };
 use ordo_model::ORDER_UNKNOWN;
 use ordo_model::browse::Filter;
-use ordo_model::resend::{Plan, Repair, Selected, newest_version, time_range_of};
+use ordo_model::resend::{Repair, RepairPlan, Selected, newest_version, time_range_of};
 use serde_json::json;
 
 use crate::args::{self, Global};
@@ -140,7 +140,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             if repair.destinations.is_empty() {
                 repair.destinations.push("default".to_owned());
             }
-            let plan = Plan::missing(&admin, &filter, repair).await?;
+            let plan = RepairPlan::missing(&admin, &filter, repair).await?;
             if plan.parts.is_empty() {
                 let text = "no receiver is known to be behind at --destination, which is \
                             `default` if omitted; nothing was sent";
@@ -148,7 +148,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             }
             plan
         }
-        (None, false) if args.finish => Plan::unfinished(&admin, &filter).await?,
+        (None, false) if args.finish => RepairPlan::unfinished(&admin, &filter).await?,
         (Some(first), false) if !is_planned => {
             return range(&admin, output, &args, interface, first).await;
         }
@@ -181,7 +181,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 }
                 repair.edit = Some(edited(&admin, &args, interface, base).await?);
             }
-            Plan::named(&admin, vec![selected], repair).await?
+            RepairPlan::named(&admin, vec![selected], repair).await?
         }
         (None, true) if !args.finish && !args.missing => {
             if args.filters.has_relative_start()
@@ -194,7 +194,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                     "--before is in the future; messages that are accepted from now on are not repaired",
                 );
             }
-            Plan::matching(&admin, filter, repair, usize::MAX).await?
+            RepairPlan::matching(&admin, filter, repair, usize::MAX).await?
         }
         _ => bail!(UsageError(
             "give either sequences, or filters such as --newer-than, or --finish, or --missing"
@@ -271,7 +271,7 @@ async fn range(
         destinations: vec![destination.to_owned()],
         ..RepairKind::Resend.into()
     };
-    let plan = Plan::for_warnings(admin, vec![selected], repair).await;
+    let plan = RepairPlan::for_warnings(admin, vec![selected], repair).await;
     let mut warnings = plan.risks_without_moves();
     if planned::is_interactive() {
         planned::confirm(&warnings).await?;

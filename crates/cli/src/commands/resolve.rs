@@ -12,7 +12,7 @@ use ordo_client::proto::{
 };
 use ordo_client::{Admin, MessageSelector, proto};
 use ordo_model::dead_letters::{PARKED_KEEP_RESULTS, from_original};
-use ordo_model::resend::Plan;
+use ordo_model::resend::RepairPlan;
 use serde_json::json;
 
 use super::dlq::in_order::{self, InOrder};
@@ -211,7 +211,7 @@ impl Failed {
             let selected =
                 in_order::one(admin, &self.interface, self.sequence, &self.destination).await?;
             planned::confirm(
-                &Plan::of_plain_redrive(admin, vec![selected], true)
+                &RepairPlan::of_plain_redrive(admin, vec![selected], true)
                     .await?
                     .risks(),
             )
@@ -337,7 +337,7 @@ async fn resolve_key(
             return in_order.run(admin, output, selected, edit).await;
         }
         planned::confirm(
-            &Plan::of_plain_redrive(admin, vec![selected], is_from_original)
+            &RepairPlan::of_plain_redrive(admin, vec![selected], is_from_original)
                 .await?
                 .risks(),
         )

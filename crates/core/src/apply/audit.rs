@@ -175,7 +175,7 @@ impl CommandContext<'_> {
                 ("delete", "with everything that it had".to_owned())
             }
             Command::DeleteInterface(_) => ("delete", String::new()),
-            Command::RepairInterface(_) => ("repair", String::new()),
+            Command::LiftQuarantine(_) => ("repair", String::new()),
             Command::DiscardDeadLetter(c) => ("discard", dead_letters(&[c.key])),
             Command::DiscardDeadLetters(c) => ("discard", dead_letters(&c.keys)),
             Command::RedriveDeadLetter(c)

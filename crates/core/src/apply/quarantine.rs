@@ -1,11 +1,11 @@
-//! Quarantines an interface whose invariant is broken, until a repair finds that all invariants hold.
+//! Quarantines an interface whose invariant is broken, until `LiftQuarantine` finds that all invariants hold.
 //!
 //! Apply is deterministic, so a panic would stop every replica, and again on each replay of the log. Instead, all
-//! replicas freeze that one interface as it stands (guarantee 14), and the others go on. A repair rebuilds only derived
+//! replicas freeze that one interface as it stands (guarantee 14), and the others go on. That command rebuilds only derived
 //! data.
 
 use super::{CommandContext, InterfaceContext};
-use crate::command::{QuarantineInterface, RepairInterface};
+use crate::command::{LiftQuarantine, QuarantineInterface};
 use crate::effect::Effect;
 use crate::ids::{InterfaceId, MessageId, Sequence};
 use crate::interface::{Quarantine, Slot};
@@ -43,11 +43,11 @@ impl CommandContext<'_> {
         Ok(Reply::Done)
     }
 
-    /// Repairs a quarantined interface; any other is left as it is.
-    pub(super) fn repair_interface(&mut self, command: &RepairInterface) -> Result<Reply, Refusal> {
+    /// Rebuilds a quarantined interface, and lifts its quarantine if it is then sound. Any other interface is left as it is.
+    pub(super) fn lift_quarantine(&mut self, command: &LiftQuarantine) -> Result<Reply, Refusal> {
         let mut context = self.any_interface(command.interface)?;
         if context.interface.quarantine.is_some() {
-            context.repair()
+            context.rebuild_derived_state()
         } else {
             Ok(Reply::Done)
         }
@@ -78,7 +78,7 @@ impl InterfaceContext<'_> {
 
     /// Rebuilds everything that follows from messages and dead letters, and does the work that is due. Then every
     /// invariant must hold.
-    fn repair(&mut self) -> Result<Reply, Refusal> {
+    fn rebuild_derived_state(&mut self) -> Result<Reply, Refusal> {
         self.interface.derive();
         self.derive_parked();
         let variants: Vec<_> = self.interface.variants.sequences().collect();
@@ -138,7 +138,7 @@ impl InterfaceContext<'_> {
             .map(|(sequence, slot)| (sequence, slot.message_id))
             .collect();
         for (sequence, old) in taken {
-            // If no id is free the invariant stays broken, and the next repair tries further ones.
+            // If no id is free the invariant stays broken, and the next attempt tries further ones.
             let Ok(message_id) = self.derived_id(old) else {
                 return;
             };

@@ -65,7 +65,7 @@ pub struct QuarantineInterface {
 
 /// Rebuilds the derived data of a quarantined interface, and lifts the quarantine if every invariant holds then.
 #[derive(Clone, Debug)]
-pub struct RepairInterface {
+pub struct LiftQuarantine {
     /// The interface.
     pub interface: InterfaceId,
 }

@@ -21,7 +21,7 @@ fn cluster(csv: &str) -> Vec<Interface> {
         .collect()
 }
 
-fn text(plan: &Plan) -> String {
+fn text(plan: &ChangePlan) -> String {
     plan.report(true, vec![None; plan.changes()]).text()
 }
 
@@ -31,7 +31,7 @@ fn equal_changes_are_shown_once_and_deletions_first() {
     let file = declarations(
         "name,stages,window\na,\"check,lease_ms=1m\",5\nb,\"check,lease_ms=1m\",5\nc,,\nnew,route,\n",
     );
-    let kept = Plan::declared(file.clone(), current.clone(), &Options::default()).unwrap();
+    let kept = ChangePlan::declared(file.clone(), current.clone(), &Options::default()).unwrap();
     assert_eq!((kept.changes(), kept.settled.undeclared), (3, 1));
     let options = Options {
         prune: true,
@@ -48,7 +48,7 @@ fn equal_changes_are_shown_once_and_deletions_first() {
         "1 to create, 2 to update, 1 to delete, 1 unchanged; nothing was changed",
     ];
     assert_eq!(
-        text(&Plan::declared(file, current, &options).unwrap()),
+        text(&ChangePlan::declared(file, current, &options).unwrap()),
         expected.join("\n")
     );
 }
@@ -61,7 +61,7 @@ fn a_managed_interface_is_not_pruned_and_keeps_its_mark() {
         discard: true,
         ..Options::default()
     };
-    let plan = |file| Plan::declared(file, current.clone(), &options).unwrap();
+    let plan = |file| ChangePlan::declared(file, current.clone(), &options).unwrap();
     let pruned = plan(declarations("name\na"));
     assert_eq!(pruned.changes(), 0);
     assert_eq!(pruned.ignored[MANAGED], ["jms-bridge/wards", "lock"]);
@@ -83,7 +83,7 @@ fn a_managed_interface_is_not_pruned_and_keeps_its_mark() {
 #[test]
 fn a_pause_ends_only_if_the_file_says_so() {
     let plan = |csv| {
-        Plan::declared(
+        ChangePlan::declared(
             declarations(csv),
             cluster("name,paused\na,true"),
             &Options::default(),
@@ -98,7 +98,7 @@ fn a_pause_ends_only_if_the_file_says_so() {
 fn an_omitted_optional_setting_is_switched_off_explicitly() {
     let current =
         cluster("name,expect_every,destination.default.max_losses,keep_headers\na,1h,2,MSH-9");
-    let plan = Plan::declared(declarations("name\na"), current, &Options::default()).unwrap();
+    let plan = ChangePlan::declared(declarations("name\na"), current, &Options::default()).unwrap();
     let Change::Update(update) = &plan.steps[0].change else {
         panic!("not an update")
     };
@@ -117,7 +117,7 @@ fn an_omitted_optional_setting_is_switched_off_explicitly() {
 #[test]
 fn a_stage_is_chained_only_while_the_file_says_so() {
     let chained = "name,stages,stage.b.chained\na,a b,TRUE";
-    let plan = |csv| Plan::declared(declarations(csv), cluster(chained), &Options::default());
+    let plan = |csv| ChangePlan::declared(declarations(csv), cluster(chained), &Options::default());
     assert_eq!(plan(chained).unwrap().changes(), 0);
     let plan = plan("name,stages\na,a b").unwrap();
     assert!(text(&plan).contains("stage.b.chained: true → false"));
@@ -139,7 +139,7 @@ fn an_interface_in_use_is_pruned_only_with_discard_and_only_within_the_prefix() 
             discard,
             ..Options::default()
         };
-        text(&Plan::declared(declarations("name\nlab/a"), current.clone(), &options).unwrap())
+        text(&ChangePlan::declared(declarations("name\nlab/a"), current.clone(), &options).unwrap())
     };
     assert!(plan(false).starts_with("! cannot delete lab/used"));
     assert!(plan(true).starts_with("- delete 1 interface: lab/used\n    discards"));
@@ -151,7 +151,7 @@ fn the_text_of_many_different_changes_and_failures_is_bounded() {
         .map(|number| format!("i{number},{number}"))
         .collect();
     let current = cluster(&format!("name,window\n{}", rows.join("\n")));
-    let plan = Plan::edited(current, &Options::default(), |config| {
+    let plan = ChangePlan::edited(current, &Options::default(), |config| {
         // Half of them exceed the limit.
         config.window *= 100_000;
         Ok(())
@@ -168,7 +168,7 @@ fn report(current: &str, messages: u64, file: &str, options: &Options) -> Report
     for interface in &mut current {
         interface.last_sequence = messages;
     }
-    let plan = Plan::declared(declarations(file), current, options).unwrap();
+    let plan = ChangePlan::declared(declarations(file), current, options).unwrap();
     plan.report(true, vec![None; plan.changes()])
 }
 

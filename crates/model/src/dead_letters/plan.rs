@@ -31,8 +31,7 @@ pub enum Action {
 
 /// The dead letters that an action will change. Those that fail after the plan was made are left alone.
 #[derive(Clone, Debug, Serialize, ToSchema)]
-#[schema(as = DeadLetterPlan)]
-pub struct Plan {
+pub struct DeadLetterPlan {
     /// What will be done.
     pub action: Action,
     /// To which dead letters.
@@ -105,7 +104,7 @@ pub struct InterfaceOutcome {
     pub stages: Vec<String>,
 }
 
-impl Plan {
+impl DeadLetterPlan {
     /// Counts all dead letters of a selection. Fails if no interface has its prefix.
     pub async fn new(
         admin: &Admin,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{HOLDS_MAX, HoldReason, HoldSelection, Holds, is_decidable, reason_id};
-use crate::resend::{Plan, Selected};
+use crate::resend::{RepairPlan, Selected};
 use crate::resume::PlanError;
 use crate::{calls, instance, unless_zero};
 
@@ -161,7 +161,9 @@ impl HoldPlan {
         if failed.is_empty() || self.decision == HoldAction::Skip {
             return Ok(Vec::new());
         }
-        Ok(Plan::of_plain_redrive(admin, failed, false).await?.risks())
+        Ok(RepairPlan::of_plain_redrive(admin, failed, false)
+            .await?
+            .risks())
     }
 
     /// The plan for what [`HoldSelection::decidable`] has read.

@@ -4,14 +4,14 @@ use ordo_client::proto::{RepairMessagesRequest, RepairMessagesResponse};
 use ordo_client::{Admin, CallError, Reason};
 use ordo_wire::status::Failure;
 
-use super::{INTERFACES_AT_ONCE, Part, Plan, before_level_6};
+use super::{INTERFACES_AT_ONCE, Part, RepairPlan, before_level_6};
 use crate::calls::{self, is_futile};
 use crate::refused;
 
 /// Calls that the repair of one interface may take.
 const CALLS_MAX: usize = 1_000;
 
-impl Plan {
+impl RepairPlan {
     /// Repairs the interfaces, and returns the first error. A refusal does not stop the others. `goes_on` is called after
     /// each interface; once it has returned false, no other one is begun.
     ///

@@ -9,7 +9,7 @@ use ordo_wire::units::counted;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{Part, Plan};
+use super::{Part, RepairPlan};
 use crate::word;
 
 /// A repair's plan, and what has come of it.
@@ -145,7 +145,7 @@ pub const fn reason_text(reason: RepairReason) -> &'static str {
     }
 }
 
-impl Plan {
+impl RepairPlan {
     /// The plan as data.
     pub fn report(&self) -> Report {
         let mut left_out = BTreeMap::new();

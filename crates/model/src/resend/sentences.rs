@@ -6,13 +6,13 @@ use ordo_client::proto::{DestinationRepair, RepairKind, RepairReason, RepairSele
 use ordo_wire::units::counted;
 
 use super::report::{EFFECTS, Findings, reason_text};
-use super::{Plan, before_level_6};
+use super::{RepairPlan, before_level_6};
 use crate::ORDER_UNKNOWN;
 
 /// Messages that one sentence names.
 const NAMED_MAX: usize = 5;
 
-impl Plan {
+impl RepairPlan {
     /// Says what is left out or outdated, and what the search could not examine.
     pub fn findings(&self) -> Vec<String> {
         [self.findings_with(|_| true), self.notes.clone()].concat()

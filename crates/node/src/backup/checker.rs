@@ -21,9 +21,9 @@ const BUCKET_EVERY_MAX: Duration = Duration::from_secs(20);
 /// Intervals between two tries of the credentials, and in a bucket between two confirmations.
 const RARELY: u32 = 9;
 const CHECK_WITHIN: Duration = Duration::from_secs(180);
-/// Pause before a second backup for damage that the first did not repair. It doubles with each further one.
-const REPAIR_PAUSE_MIN: Duration = Duration::from_secs(10);
-const REPAIR_PAUSE_MAX: Duration = Duration::from_secs(3_600);
+/// Pause before a second backup for damage that the first did not remove. It doubles with each further one.
+const REPLACEMENT_PAUSE_MIN: Duration = Duration::from_secs(10);
+const REPLACEMENT_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
 pub(super) struct Checker<'a> {
     context: &'a Context,
@@ -32,7 +32,7 @@ pub(super) struct Checker<'a> {
     /// What the last check has learned.
     known: ordo_backup::Checker,
     /// `None` if the last check found no damage.
-    repair: Option<Repair>,
+    replacement: Option<Replacement>,
     /// The index of the newest backup that the last check found.
     found_index: Option<u64>,
     /// The cluster had taken a later one.
@@ -44,7 +44,7 @@ pub(super) struct Checker<'a> {
 
 /// The last request for a backup.
 #[derive(Clone, Copy)]
-struct Repair {
+struct Replacement {
     /// The newest backup at that time.
     replaces: Option<LastBackup>,
     at: Instant,
@@ -58,7 +58,7 @@ impl<'a> Checker<'a> {
             status,
             uploader,
             known: ordo_backup::Checker::default(),
-            repair: None,
+            replacement: None,
             found_index: None,
             lacked_newest: false,
             has_failed: false,
@@ -93,7 +93,7 @@ impl<'a> Checker<'a> {
             // Without a backup this may be a mount point, where nothing should be written.
             if is_rare
                 && has_succeeded
-                && self.repair.is_none()
+                && self.replacement.is_none()
                 && status.checked_backup().is_some()
             {
                 has_succeeded = self.try_write().await;
@@ -191,7 +191,7 @@ impl<'a> Checker<'a> {
         before: Option<LastBackup>,
         began: Instant,
     ) {
-        match (&checked.damage, self.repair) {
+        match (&checked.damage, self.replacement) {
             (Some(damage), None) => {
                 tracing::error!(
                     damage,
@@ -205,19 +205,19 @@ impl<'a> Checker<'a> {
         // No backup can help while this node does not see them. Once the share is back, the next one must not wait.
         let found_index = checked.newest.as_ref().map(|backup| backup.snapshot.index);
         if self.lacked_newest && found_index != self.found_index {
-            self.repair = None;
+            self.replacement = None;
         }
         self.found_index = found_index;
         self.lacked_newest = found_index < before.map(|backup| backup.index);
-        let request = |pause| Repair {
+        let request = |pause| Replacement {
             replaces: before,
             at: began,
             pause,
         };
-        self.repair = checked.damage.is_some().then(|| match self.repair {
-            None => request(REPAIR_PAUSE_MIN),
+        self.replacement = checked.damage.is_some().then(|| match self.replacement {
+            None => request(REPLACEMENT_PAUSE_MIN),
             Some(last) if last.replaces == before || last.at.elapsed() < last.pause => last,
-            Some(last) => request(REPAIR_PAUSE_MAX.min(2 * last.pause)),
+            Some(last) => request(REPLACEMENT_PAUSE_MAX.min(2 * last.pause)),
         });
         if let Some(newest) = &checked.newest {
             self.status.backed_up(last_backup(newest), None);
@@ -234,15 +234,17 @@ impl<'a> Checker<'a> {
             restorable_ms: checked.restorable_ms,
             backup_id: checked.newest.map(|backup| backup.id).unwrap_or_default(),
             damage: checked.damage.unwrap_or_default(),
-            wants_backup: self.repair.is_some(),
-            replaces_backup: self.repair.and_then(|repair| repair.replaces),
+            wants_backup: self.replacement.is_some(),
+            replaces_backup: self
+                .replacement
+                .and_then(|replacement| replacement.replaces),
         };
         self.status.checked(check, began);
     }
 
     /// Looks for the backup that another node's check has found, if it `looks`. Returns false if it is not there.
     async fn confirm(&mut self, looks: bool) -> bool {
-        (self.known, self.repair) = (ordo_backup::Checker::default(), None);
+        (self.known, self.replacement) = (ordo_backup::Checker::default(), None);
         let found = if let Some(id) = self.status.checked_backup()
             && looks
         {

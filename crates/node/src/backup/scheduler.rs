@@ -101,12 +101,12 @@ impl<'a> Scheduler<'a> {
             self.status.gap_checked(newest.index);
         }
         if was_deleted || self.status.is_backup_due() {
-            let is_repair = self.status.needs_repair();
+            let is_replacement = self.status.needs_replacement();
             refuse_plaintext(self.status, &mut self.uploader, true).await?;
             self.status.set_running(true);
             self.back_up().await?;
             // Lasting damage brings many backups in minutes, which would displace all that `backup.keep` retains.
-            if !is_repair {
+            if !is_replacement {
                 self.prune().await;
             }
             self.status.set_running(false);

@@ -140,7 +140,7 @@ impl State {
     }
 
     /// Returns true if the latest check has found damage, and no backup has been taken since.
-    pub(super) fn needs_repair(&self) -> bool {
+    pub(super) fn needs_replacement(&self) -> bool {
         let check = self.latest_check();
         check.is_some_and(|check| {
             check.wants_backup && check.replaces_backup == self.report.last_backup

@@ -11,7 +11,7 @@ const LAG_MS_MIN: u64 = 30_000;
 /// Time for which a backup may be due before that is a problem.
 const OVERDUE: Duration = Duration::from_secs(3_600);
 /// Time for which repaired damage stays a problem. A backup may repair it before anyone has looked.
-const REPAIRED_SHOWN: Duration = Duration::from_secs(30);
+const PAST_DAMAGE_SHOWN: Duration = Duration::from_secs(30);
 
 impl BackupStatus {
     /// The status, and its problems as sentences. These are the same on all nodes, so that a client that asks several
@@ -40,7 +40,7 @@ impl BackupStatus {
                 ),
             });
         }
-        let is_recent = |damage: &&Damage| damage.seen_at.elapsed() < REPAIRED_SHOWN;
+        let is_recent = |damage: &&Damage| damage.seen_at.elapsed() < PAST_DAMAGE_SHOWN;
         if let Some(damage) = state.checks.damage.as_ref().filter(is_recent)
             && status.damage.is_empty()
             && status.restorable_through_index.is_some()

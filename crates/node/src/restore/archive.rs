@@ -4,7 +4,7 @@ use super::error::RestoreError;
 use super::replica::Replica;
 use super::watch::{Phase, Watch};
 use crate::identity::{self, IdentityError};
-use ordo_backup::{Inventory, Plan, Progress, Reader, Until, time_text};
+use ordo_backup::{Inventory, Progress, Reader, RestorePlan, Until, time_text};
 use ordo_storage::{SnapshotFile, decode_record};
 use std::path::Path;
 
@@ -18,7 +18,7 @@ pub(super) fn plan(
     inventory: &Inventory,
     backup: Option<&str>,
     until: Until,
-) -> Result<Plan, RestoreError> {
+) -> Result<RestorePlan, RestoreError> {
     let plan = inventory.plan(backup, until)?;
     let last = last_index(&plan);
     // A backup without further entries shows that the cluster was idle until then.
@@ -47,13 +47,13 @@ pub(super) fn plan(
 }
 
 /// The last index that the plan's backup and segments contain.
-pub(super) fn last_index(plan: &Plan) -> u64 {
+pub(super) fn last_index(plan: &RestorePlan) -> u64 {
     let last = plan.segments.last();
     last.map_or(plan.manifest.snapshot.index, |segment| segment.last)
 }
 
 /// What the repository shows of entries after the plan's end, if the caller asked for everything.
-pub(super) fn warnings(inventory: &Inventory, plan: &Plan) -> Vec<String> {
+pub(super) fn warnings(inventory: &Inventory, plan: &RestorePlan) -> Vec<String> {
     let last = last_index(plan);
     if plan.until != Until::End {
         return Vec::new();
@@ -88,7 +88,11 @@ pub(super) fn warnings(inventory: &Inventory, plan: &Plan) -> Vec<String> {
 
 /// The warning that a directory has no archive, where that is no damage but the cluster may have had one.
 /// `is_configured` says that the restored node has a `[backup]` section.
-pub(super) fn absent(inventory: &Inventory, plan: &Plan, is_configured: bool) -> Option<String> {
+pub(super) fn absent(
+    inventory: &Inventory,
+    plan: &RestorePlan,
+    is_configured: bool,
+) -> Option<String> {
     if plan.until != Until::End
         || !inventory.segments.is_empty()
         || is_archive_lost(inventory, plan)
@@ -111,7 +115,7 @@ pub(super) fn absent(inventory: &Inventory, plan: &Plan, is_configured: bool) ->
 }
 
 /// Returns true if the archive reached further when the plan's backup was taken.
-fn is_archive_lost(inventory: &Inventory, plan: &Plan) -> bool {
+fn is_archive_lost(inventory: &Inventory, plan: &RestorePlan) -> bool {
     let archive = plan.manifest.archive.as_ref();
     archive_end(inventory) < archive.and_then(|archive| archive.index)
 }
@@ -126,7 +130,7 @@ fn archive_end(inventory: &Inventory) -> Option<u64> {
 pub(super) async fn load(
     replica: &mut Replica,
     reader: &Reader,
-    plan: &Plan,
+    plan: &RestorePlan,
     directory: &Path,
     watch: &Watch,
 ) -> Result<(), RestoreError> {
@@ -149,7 +153,7 @@ pub(super) async fn load(
 async fn install_backup(
     replica: &mut Replica,
     reader: &Reader,
-    plan: &Plan,
+    plan: &RestorePlan,
     directory: &Path,
     watch: &Watch,
 ) -> Result<(), RestoreError> {

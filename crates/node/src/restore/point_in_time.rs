@@ -6,7 +6,7 @@
 
 use super::error::RestoreError;
 use ordo_backup::{
-    CLOCK_SKEW_MS_MAX, Entry, Error, Inventory, Plan, Reader, Segment, Until, time_text,
+    CLOCK_SKEW_MS_MAX, Entry, Error, Inventory, Reader, RestorePlan, Segment, Until, time_text,
 };
 
 /// Where to stop, and a warning if a step of a clock has made that uncertain.
@@ -56,7 +56,7 @@ pub(super) async fn resolve(
 async fn past_step(
     reader: &Reader,
     inventory: &Inventory,
-    plan: &Plan,
+    plan: &RestorePlan,
     last: Segment,
     until_ms: u64,
 ) -> Result<Option<Point>, RestoreError> {

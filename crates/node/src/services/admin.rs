@@ -137,7 +137,7 @@ impl Admin {
         request: Request<v1::RepairInterfaceRequest>,
     ) -> Answer<v1::RepairInterfaceResponse> {
         let operator = self.operator(&request, &request.get_ref().name)?;
-        respond(operator.repair(&request.into_inner().name).await)
+        respond(operator.lift_quarantine(&request.into_inner().name).await)
     }
 
     async fn release_interfaces(

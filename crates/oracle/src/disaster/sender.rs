@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::event::{InterfaceEvent, Journal};
-use super::{DrillError, Loss, Plan, RETRY_PAUSE, STAGES, worker};
+use super::{DrillError, DrillPlan, Loss, RETRY_PAUSE, STAGES, worker};
 use crate::actors::{about, paused, sub_seed};
 use crate::name::{Digest, Name};
 
@@ -53,7 +53,7 @@ impl Sender {
     pub(super) fn new(
         cluster: &Cluster,
         journal: &Journal,
-        plan: &Plan,
+        plan: &DrillPlan,
         index: usize,
         interface: &Name,
     ) -> Result<Self, ConfigError> {

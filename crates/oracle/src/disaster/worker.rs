@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use tokio::sync::watch;
 
 use super::event::{InterfaceEvent, Journal};
-use super::{Plan, STAGES};
+use super::{DrillPlan, STAGES};
 use crate::actors::{about, sub_seed};
 
 /// High enough that held assignments of one interface leave credits for the others.
@@ -20,7 +20,7 @@ const CONCURRENCY: u32 = 10_000;
 pub(super) fn start(
     cluster: &Cluster,
     journal: &Journal,
-    plan: &Plan,
+    plan: &DrillPlan,
     held: &watch::Sender<bool>,
 ) -> Result<Worker, ConfigError> {
     let builder = cluster.worker().name("drill").interface_prefix("drill/");

@@ -146,7 +146,7 @@ impl Model {
             Command::EndDeliveryHold(c) => modelled.end_delivery_hold(c)?,
             Command::Reprocess(c) => modelled.reprocess(c)?,
             Command::DismissRejections(c) => modelled.dismiss(c)?,
-            Command::RepairInterface(_) => Reply::Done,
+            Command::LiftQuarantine(_) => Reply::Done,
             Command::CreateInterface(_)
             | Command::DeleteInterface(_)
             | Command::Operate(_)

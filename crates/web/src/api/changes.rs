@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use ordo_client::{Admin, proto};
-use ordo_model::changes::{Options, Plan, Report};
+use ordo_model::changes::{ChangePlan, Options, Report};
 use ordo_model::declarations::{self, Format};
 use ordo_server::http_content::is_multipart;
 use serde::{Deserialize, Serialize};
@@ -91,7 +91,7 @@ async fn update(admin: Admin, body: UpdateInterfaces) -> BulkAnswer<Report> {
         return Err(Problem::new(StatusCode::NOT_FOUND, text));
     }
     let options = options.for_cluster(&admin, &interfaces).await?;
-    let plan = Plan::edited(interfaces, &options, |config| {
+    let plan = ChangePlan::edited(interfaces, &options, |config| {
         body.settings
             .apply(config)
             .map_err(|problem| problem.detail)
@@ -100,7 +100,7 @@ async fn update(admin: Admin, body: UpdateInterfaces) -> BulkAnswer<Report> {
     carry_out(&admin, plan, body.dry_run).await
 }
 
-async fn carry_out(admin: &Admin, plan: Plan, dry_run: bool) -> BulkAnswer<Report> {
+async fn carry_out(admin: &Admin, plan: ChangePlan, dry_run: bool) -> BulkAnswer<Report> {
     let report = plan.carry_out(admin, dry_run, &|_| {}).await?;
     if report.failed > 0 && !report.may_have_changed() {
         let has_omitted_setting = report.has_omitted_setting();
@@ -193,7 +193,7 @@ async fn apply(admin: Admin, query: ApplyQuery, file: Bytes) -> BulkAnswer<Repor
     let declared = declared.map_err(|errors| Problem::invalid("body", errors.to_string()))?;
     let interfaces = admin.all_interfaces(&options.prefix).await?;
     let options = options.for_cluster(&admin, &interfaces).await?;
-    let plan = Plan::declared(declared, interfaces, &options)
+    let plan = ChangePlan::declared(declared, interfaces, &options)
         .map_err(|error| Problem::invalid("prune", error.to_string()))?;
     ordo_model::instance::check_plan(query.plan_id.as_deref(), &plan.id())?;
     carry_out(&admin, plan, query.dry_run).await

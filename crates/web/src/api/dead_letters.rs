@@ -3,7 +3,9 @@
 use axum::http::StatusCode;
 use futures_util::FutureExt;
 use ordo_client::proto;
-use ordo_model::dead_letters::{Action, InterfaceOutcome, Outcome, Page, Plan, Selection, Summary};
+use ordo_model::dead_letters::{
+    Action, DeadLetterPlan, InterfaceOutcome, Outcome, Page, Selection, Summary,
+};
 use ordo_model::{DeadLetter, instance};
 use ordo_wire::units::counted;
 use serde::{Deserialize, Serialize};
@@ -214,7 +216,7 @@ async fn change(caller: Caller, action: Action, body: ChangeDeadLetters) -> Bulk
     let admin = caller.admin();
     let selection = body.filter.select(prefix, interface)?;
     bulk::require_operator(&admin).await?;
-    let plan = Plan::new(&admin, action, selection).await?;
+    let plan = DeadLetterPlan::new(&admin, action, selection).await?;
     instance::check_plan(body.plan_id.as_deref(), &plan.id())?;
     let outcome = if body.dry_run {
         plan.preview(&admin, usize::MAX).await

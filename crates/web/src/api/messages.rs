@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 use ordo_client::proto::RepairKind;
 use ordo_client::{Header, MessageSelector, proto};
 use ordo_model::Message;
-use ordo_model::resend::{Plan, Repair, Report, Selected, outdated};
+use ordo_model::resend::{Repair, RepairPlan, Report, Selected, outdated};
 use ordo_model::search::{MessageContents, SearchResults};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -533,7 +533,7 @@ async fn repair_messages(caller: Caller, Json(body): Json<RepairMessages>) -> An
         proto::RepairSelection::Unspecified
     };
     let selected = Selected::of(&admin.get_interface(&body.interface).await?, body.sequences);
-    let mut plan = Plan::of(&admin, vec![selected], selection, repair).await?;
+    let mut plan = RepairPlan::of(&admin, vec![selected], selection, repair).await?;
     if !body.dry_run {
         plan.execute(&admin, is_confirmed, || true).await?;
     }

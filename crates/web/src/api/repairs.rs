@@ -3,7 +3,7 @@
 use ordo_model::browse::Filter;
 use ordo_model::instance;
 use ordo_model::repairs::OpenRepairs;
-use ordo_model::resend::Plan;
+use ordo_model::resend::RepairPlan;
 use serde::Deserialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -53,7 +53,7 @@ async fn decide_repair(caller: Caller, Json(body): Json<DecideRepair>) -> Answer
         open.abandon(&admin, id).await?;
     }
     if body.finish {
-        Plan::unfinished(&admin, &scope)
+        RepairPlan::unfinished(&admin, &scope)
             .await?
             .execute(&admin, false, || true)
             .await?;

@@ -4,7 +4,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use ordo_client::proto::{DeadLetterCause, DeadLetterFilter, Role};
 use ordo_format::values::shell_word;
-use ordo_model::dead_letters::{self, Plan, Selection, Summary};
+use ordo_model::dead_letters::{self, DeadLetterPlan, Selection, Summary};
 use ordo_model::{DeadLetterRow, command, instance, now_ms};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -104,7 +104,7 @@ impl Filter {
     }
 
     /// The command that confirms a plan for this selection.
-    pub(super) fn confirmed_command(&self, verb: &str, plan: &Plan) -> String {
+    pub(super) fn confirmed_command(&self, verb: &str, plan: &DeadLetterPlan) -> String {
         let confirmation = match plan.summary.interfaces.first() {
             Some(only) if !self.interface.is_empty() => instance::option(&only.instance),
             _ => command::option("plan-id", &plan.id()),

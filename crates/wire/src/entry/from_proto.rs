@@ -13,9 +13,9 @@ use ordo_core::{
     DismissOverdue, DismissRejections, DismissUnmatched, Edit, EndDeliveryHold, Epoch,
     ExpireDeadline, ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished, ForgetIds, Grant,
     GrantEnd, HashState, Header, HoldDelivery, Incarnation, Ingest, InterfaceId, InterfaceStart,
-    Lookup, Loss, MarkReceived, MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome,
-    ProbeStage, ProducerSession, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
-    RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairInterface, Report, Reprocess,
+    LiftQuarantine, Lookup, Loss, MarkReceived, MessageId, MessageKey, NewItem, NoteDelivery,
+    Operate, Outcome, ProbeStage, ProducerSession, QuarantineInterface, RaiseLevel, RecordAction,
+    RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, Report, Reprocess,
     Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, Sequence,
     SetFirstSequence, SetForwarding, SetProducerSequence, SharedHistory, SharedInterface,
     SkipDelivery, StageNumber, StoredId, TrackReplies, Turn, UpdateInterface, WallTime,
@@ -107,7 +107,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 interface: interface(&c.interface_id)?,
                 invariant: c.invariant,
             }),
-            From::RepairInterface(c) => Command::RepairInterface(RepairInterface {
+            From::RepairInterface(c) => Command::LiftQuarantine(LiftQuarantine {
                 interface: interface(&c.interface_id)?,
             }),
             From::SkipDelivery(c) => Command::SkipDelivery(SkipDelivery {

@@ -106,7 +106,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             interface_id: id(c.interface.0),
             invariant: c.invariant.clone(),
         }),
-        Command::RepairInterface(c) => To::RepairInterface(proto::RepairInterface {
+        Command::LiftQuarantine(c) => To::RepairInterface(proto::RepairInterface {
             interface_id: id(c.interface.0),
         }),
         Command::SkipDelivery(c) => To::SkipDelivery(proto::SkipDelivery {

@@ -84,10 +84,10 @@ fn check_all_changes(members: &[State]) {
         after[place] = Dead;
         expect(Change::Stop(node_id), is_healthy(&after));
         after.remove(place);
-        let is_repair = !matches!(state, Healthy | JustDied) && commits(&after);
+        let restores_health = !matches!(state, Healthy | JustDied) && commits(&after);
         expect(
             Change::Remove(node_id),
-            commits(voters) && (is_healthy(&after) || is_repair),
+            commits(voters) && (is_healthy(&after) || restores_health),
         );
     }
     let node_id = members.len() as u64;

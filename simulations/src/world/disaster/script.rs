@@ -3,7 +3,7 @@
 use crate::{bucket, drill};
 use ordo_backup::Retention;
 use ordo_node::config::BackupConfig;
-use ordo_oracle::disaster::Plan;
+use ordo_oracle::disaster::DrillPlan;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use std::time::Duration;
@@ -77,7 +77,7 @@ pub(super) struct Script {
     /// The first cluster is at feature level 2.
     pub(super) founds_earlier: bool,
     pub(super) backup: BackupConfig,
-    pub(super) load: Plan,
+    pub(super) load: DrillPlan,
 }
 
 impl Script {
@@ -104,7 +104,7 @@ impl Script {
                 // The bucket replaces it.
                 ..BackupConfig::to_directory("/simulated")
             },
-            load: Plan {
+            load: DrillPlan {
                 seed: rng.random(),
                 interfaces: interfaces.map_or(4, |count| count as usize),
                 workers: rng.random_range(1..=2),

@@ -2,7 +2,7 @@
 
 use super::{ARCHIVE_INTERVAL_MS, KEY, MIB, light_load, list, loss_in, number, passes, text};
 use crate::support::shell::Shell;
-use ordo_oracle::disaster::{Drill, Findings, Plan};
+use ordo_oracle::disaster::{Drill, DrillPlan, Findings};
 use ordo_tests::s3::{LOCATION, S3Server, User};
 use ordo_tests::{PATIENCE, eventually};
 use serde_json::Value;
@@ -149,7 +149,7 @@ async fn a_busy_cluster_with_frequent_backups_survives_two_disasters() {
     let settings =
         "interval_ms = 5000\nkeep = 2\n[raft]\nsnapshot_entries = 1000\nkeep_entries = 100\n";
     let mut site = Site::start(settings).await;
-    let plan = Plan {
+    let plan = DrillPlan {
         interfaces: 100,
         workers: 4,
         payload_bytes: 1_000,

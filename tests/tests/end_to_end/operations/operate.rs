@@ -1,9 +1,9 @@
 //! The whole product, operated while its surroundings change. `torture operate` runs any seed.
 
-use ordo_tests::torture::{Action, Harm, Plan, operate};
+use ordo_tests::torture::{Action, Harm, TorturePlan, operate};
 
-fn plan(seed: u64, rounds: u32) -> Plan {
-    Plan {
+fn plan(seed: u64, rounds: u32) -> TorturePlan {
+    TorturePlan {
         seed,
         rounds,
         minutes: None,
@@ -35,7 +35,7 @@ async fn every_harm_is_shown_and_green_is_safe() {
 async fn the_faults_of_05bdb0c_are_found() {
     let program = std::env::var_os("ORDO_TEST_05BDB0C").expect("tests/run operate sets it");
     let run = async |harm, action| {
-        let plan = Plan {
+        let plan = TorturePlan {
             harms: vec![harm],
             actions: vec![action],
             program: Some(program.clone().into()),

@@ -5,7 +5,7 @@ use indicatif::ProgressBar;
 use ordo_client::Admin;
 use ordo_format::table;
 use ordo_model::dead_letters::{
-    Action, DeadLetterGroup, Outcome, Plan, RowWithInterface, Selection, Summary,
+    Action, DeadLetterGroup, DeadLetterPlan, Outcome, RowWithInterface, Selection, Summary,
 };
 use ordo_wire::units::counted;
 
@@ -142,7 +142,7 @@ pub async fn change(
     selection: &super::filter::Selection,
     dry_run: bool,
 ) -> Result<()> {
-    let mut plan = Plan::new(admin, action, selection.across()).await?;
+    let mut plan = DeadLetterPlan::new(admin, action, selection.across()).await?;
     selection.plan.check(&plan.id())?;
     let outcome = if dry_run {
         plan.count_reasons(admin).await?;

@@ -7,7 +7,7 @@ use ordo_client::proto::{MessageEdit, RepairKind, RepairSelection};
 use ordo_model::browse::Filter;
 use ordo_model::dead_letters::from_original;
 use ordo_model::instance;
-use ordo_model::resend::{Plan, Repair, Selected, has_checked_repairs};
+use ordo_model::resend::{Repair, RepairPlan, Selected, has_checked_repairs};
 
 use super::Redrive;
 use super::filter::Name;
@@ -44,7 +44,7 @@ impl InOrder<'_> {
             plan_id: self.plan.id(),
             ..RepairKind::Redrive.into()
         };
-        let plan = Plan::named(admin, vec![dead_letter], repair).await?;
+        let plan = RepairPlan::named(admin, vec![dead_letter], repair).await?;
         planned::run(admin, output, plan, self.dry_run).await
     }
 }
@@ -98,7 +98,7 @@ impl Redrive {
             return Ok(());
         }
         let risks = match self.selected(admin).await {
-            Ok(selected) => Plan::of_plain_redrive(admin, selected, self.from_original)
+            Ok(selected) => RepairPlan::of_plain_redrive(admin, selected, self.from_original)
                 .await?
                 .risks_without_moves(),
             Err(error) => vec![format!("The effect on order was not checked: {error}")],
@@ -121,7 +121,7 @@ impl Redrive {
         Ok(())
     }
 
-    async fn plan(&self, admin: &Admin) -> Result<Plan> {
+    async fn plan(&self, admin: &Admin) -> Result<RepairPlan> {
         let selected = self.selected(admin).await?;
         let repair = Repair {
             repeat_later: self.repeat_later,
@@ -130,7 +130,7 @@ impl Redrive {
             ..RepairKind::Redrive.into()
         };
         if self.selection.sequence.is_some() {
-            return Ok(Plan::named(admin, selected, repair).await?);
+            return Ok(RepairPlan::named(admin, selected, repair).await?);
         }
         let across = self.selection.across();
         let scope = Filter {
@@ -138,7 +138,7 @@ impl Redrive {
             prefix: across.prefix,
             ..Filter::default()
         };
-        Ok(Plan::of_listed(
+        Ok(RepairPlan::of_listed(
             admin,
             &scope,
             selected,

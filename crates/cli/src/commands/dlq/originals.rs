@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail};
 use ordo_client::proto::{DeadLetter, RedriveDeadLetterRequest};
 use ordo_client::{Admin, Reason};
-use ordo_model::dead_letters::{Action, Plan, from_original};
+use ordo_model::dead_letters::{Action, DeadLetterPlan, from_original};
 use ordo_wire::units::counted;
 use serde_json::json;
 
@@ -18,7 +18,7 @@ const DEAD_LETTERS_MAX: u64 = 10_000;
 pub async fn redrive(admin: &Admin, output: Output, selection: &Selection) -> Result<()> {
     let matching = selection.across();
     let filter = matching.filter.clone();
-    let plan = Plan::new(admin, Action::Redrive, matching).await?;
+    let plan = DeadLetterPlan::new(admin, Action::Redrive, matching).await?;
     selection.plan.check(&plan.id())?;
     if plan.summary.dead_letters > DEAD_LETTERS_MAX {
         bail!(UsageError(format!(

@@ -5,7 +5,7 @@ use clap::ArgGroup;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use ordo_client::proto::{Interface, InterfaceConfig};
 use ordo_client::{Admin, Reason};
-use ordo_model::changes::{Options, Plan, Report};
+use ordo_model::changes::{ChangePlan, Options, Report};
 use ordo_model::controls::{Control, ControlSelection};
 use ordo_model::refused;
 use ordo_wire::status::Failure;
@@ -114,14 +114,14 @@ impl Selection {
     ) -> Result<()> {
         let current = self.read(admin).await?;
         let options = options.clone().for_cluster(admin, &current).await?;
-        let plan = Plan::edited(current, &options, edit);
+        let plan = ChangePlan::edited(current, &options, edit);
         self.plan.check(&plan.id())?;
         show(output, &carry_out(admin, &plan, self.dry_run).await?)
     }
 }
 
 /// Carries out a plan, and meanwhile draws its progress if standard error is a terminal.
-pub async fn carry_out(admin: &Admin, plan: &Plan, dry_run: bool) -> Result<Report> {
+pub async fn carry_out(admin: &Admin, plan: &ChangePlan, dry_run: bool) -> Result<Report> {
     let style = ProgressStyle::with_template("changing interfaces {wide_bar} {pos}/{len}  {eta}");
     let bar = ProgressBar::new(plan.changes() as u64)
         .with_style(style.expect("the template is well formed"))

@@ -28,11 +28,11 @@ pub(super) struct Granted {
 
 /// One frame of answers.
 pub(super) struct Answers {
-    plan: Vec<(u32, Plan)>,
+    plan: Vec<(u32, AnswerHandling)>,
 }
 
 /// Handling of one answer.
-enum Plan {
+enum AnswerHandling {
     Refused(Box<Failure>),
     /// Proposed: the reply with this number holds the result. Several acks may share one.
     Proposed(usize, &'static str),
@@ -57,7 +57,7 @@ impl Answers {
             let (mut command, name) = match command_of(rules, level, granted, answer, &mut notes) {
                 Ok(converted) => converted,
                 Err(failure) => {
-                    plan.push((number, Plan::Refused(failure.into())));
+                    plan.push((number, AnswerHandling::Refused(failure.into())));
                     continue;
                 }
             };
@@ -70,7 +70,7 @@ impl Answers {
                 && let Some(Command::Answer(before)) = commands.get_mut(at)
             {
                 before.sequence = before.sequence.max(command.sequence);
-                plan.push((number, Plan::Proposed(at, name)));
+                plan.push((number, AnswerHandling::Proposed(at, name)));
                 continue;
             }
             if is_ack {
@@ -78,7 +78,7 @@ impl Answers {
             } else {
                 acks.remove(&number);
             };
-            plan.push((number, Plan::Proposed(commands.len(), name)));
+            plan.push((number, AnswerHandling::Proposed(commands.len(), name)));
             commands.push(Command::Answer(command));
         }
         commands.extend(notes);
@@ -88,10 +88,10 @@ impl Answers {
     /// The results, in order.
     pub(super) fn results(self, context: &Context, replies: Vec<Reply>) -> Vec<v1::AnswerResult> {
         let mut recorded = BTreeMap::<_, u64>::new();
-        let result = |(subscription, plan): (u32, Plan)| {
+        let result = |(subscription, plan): (u32, AnswerHandling)| {
             let (reason, text, checkpoint) = match plan {
-                Plan::Refused(failure) => (failure.reason, failure.text, 0),
-                Plan::Proposed(at, name) => match replies.get(at) {
+                AnswerHandling::Refused(failure) => (failure.reason, failure.text, 0),
+                AnswerHandling::Proposed(at, name) => match replies.get(at) {
                     Some(Reply::Refused(refusal)) => (reason_of(refusal), refusal.to_string(), 0),
                     Some(Reply::Answered { checkpoint }) => {
                         *recorded.entry(name).or_default() += 1;

@@ -39,11 +39,11 @@ pub(super) struct Acceptor {
 
 /// A frame whose results are not written yet.
 pub(super) struct Frame {
-    plan: Vec<Plan>,
+    plan: Vec<MessageHandling>,
 }
 
 /// Handling of one message.
-enum Plan {
+enum MessageHandling {
     /// Refused: the result is known.
     Refused(Box<IngestRefused>),
     /// Proposed: the next reply is the result.
@@ -89,13 +89,13 @@ impl Frame {
         let mut bytes = 0;
         for plan in self.plan {
             let result = match plan {
-                Plan::Refused(refused) => ingest_result::Result::Refused(*refused),
-                Plan::Proposed { payload_bytes } => {
+                MessageHandling::Refused(refused) => ingest_result::Result::Refused(*refused),
+                MessageHandling::Proposed { payload_bytes } => {
                     messages += 1;
                     bytes += payload_bytes;
                     result_of(replies.next().ok_or_else(run_ended)?)?
                 }
-                Plan::Consumed(refused) => match replies.next().ok_or_else(run_ended)? {
+                MessageHandling::Consumed(refused) => match replies.next().ok_or_else(run_ended)? {
                     Reply::Refused(Refusal::ProducerRefused(_)) => {
                         ingest_result::Result::Refused(*refused)
                     }
@@ -392,11 +392,11 @@ impl Acceptor {
 
     /// Refuses a message for now. Refusals are numbered, and the interface stays refused on this stream until a frame
     /// names the latest one.
-    fn refuse(&mut self, view: &InterfaceView, refusal: &Transient) -> Plan {
+    fn refuse(&mut self, view: &InterfaceView, refusal: &Transient) -> MessageHandling {
         view.note_refusal(refusal);
         self.refusals += 1;
         self.refused.insert(Arc::clone(&view.name), self.refusals);
-        Plan::Refused(Box::new(IngestRefused {
+        MessageHandling::Refused(Box::new(IngestRefused {
             reason: refusal.reason.into(),
             text: refusal.text.clone(),
             refusal: self.refusals,
@@ -409,7 +409,7 @@ impl Acceptor {
 /// The proposal and the plan for a frame, while they are built.
 #[derive(Default)]
 struct Accepted {
-    plan: Vec<Plan>,
+    plan: Vec<MessageHandling>,
     commands: Vec<Command>,
     permits: Vec<AdmissionPermit>,
     bytes: usize,
@@ -420,7 +420,7 @@ impl Accepted {
     fn refuse_all(&mut self, batch: &v1::IngestBatch, refused: &IngestRefused) {
         let messages = batch.messages.iter();
         self.plan
-            .extend(messages.map(|_| Plan::Refused(Box::new(refused.clone()))));
+            .extend(messages.map(|_| MessageHandling::Refused(Box::new(refused.clone()))));
     }
 
     fn ingest(&mut self, ingest: Ingest) {
@@ -432,10 +432,10 @@ impl Accepted {
     /// no gap.
     fn consume(&mut self, ingest: Ingest, refused: Box<IngestRefused>, at: usize) {
         let Some(numbered) = ingest.numbered else {
-            self.plan[at] = Plan::Refused(refused);
+            self.plan[at] = MessageHandling::Refused(refused);
             return;
         };
-        self.plan[at] = Plan::Consumed(refused);
+        self.plan[at] = MessageHandling::Consumed(refused);
         self.bytes += MESSAGE_BYTES;
         let refuse = RefuseIngest {
             interface: ingest.interface,
@@ -465,12 +465,12 @@ fn check_all(
         let checked = match ingest_of(level, view.id, config, &batch.producer, session, message) {
             Ok(checked) => checked,
             Err(failure) => {
-                accepted.plan.push(Plan::Refused(wrong(failure)));
+                accepted.plan.push(MessageHandling::Refused(wrong(failure)));
                 continue;
             }
         };
         let at = accepted.plan.len();
-        accepted.plan.push(Plan::Proposed {
+        accepted.plan.push(MessageHandling::Proposed {
             payload_bytes: checked.ingest.payload.len() as u64,
         });
         accepted.candidates.push(Candidate {

@@ -27,11 +27,11 @@ const COMPLETE: &str = "complete";
 
 /// One frame of reports.
 pub(super) struct Reports {
-    plan: Vec<Plan>,
+    plan: Vec<ReportHandling>,
 }
 
 /// Handling of one report.
-enum Plan {
+enum ReportHandling {
     Refused(Box<Failure>),
     /// Its interface is deleted, and the worker no longer holds the message.
     Deleted(Freed, Box<Failure>),
@@ -61,13 +61,13 @@ impl Reports {
         context.admission.read_ahead(ids.map(InterfaceId));
         for (at, report) in reports.iter_mut().enumerate() {
             if let Some(failure) = denied.remove(&at) {
-                plan.push(Plan::Refused(failure.into()));
+                plan.push(ReportHandling::Refused(failure.into()));
                 continue;
             }
             let id = match uuid_of("interface_id", &report.interface_id) {
                 Ok(id) => InterfaceId(id),
                 Err(failure) => {
-                    plan.push(Plan::Refused(failure.into()));
+                    plan.push(ReportHandling::Refused(failure.into()));
                     continue;
                 }
             };
@@ -86,21 +86,21 @@ impl Reports {
             let Some((config, view)) = &last else {
                 let text = format!("interface {id} is unknown");
                 let failure = Failure::new(Reason::UnknownInterface, text);
-                plan.push(Plan::Deleted(freed, failure.into()));
+                plan.push(ReportHandling::Deleted(freed, failure.into()));
                 continue;
             };
             cut_to_role(&stream.caller, view, &mut report.chain);
             match command_of(context, view, config, report) {
                 Ok(command) => {
                     let last = command.chain.last().map(|last| &last.outcome);
-                    plan.push(Plan::Proposed {
+                    plan.push(ReportHandling::Proposed {
                         freed,
                         chained: command.chain.len(),
                         last: name_of(last.unwrap_or(&command.outcome)),
                     });
                     push_with(&mut commands, || Command::Report(command));
                 }
-                Err(failure) => plan.push(Plan::Refused(failure.into())),
+                Err(failure) => plan.push(ReportHandling::Refused(failure.into())),
             }
         }
         Ok((Self { plan }, commands))
@@ -121,12 +121,12 @@ impl Reports {
         for plan in self.plan {
             let mut chain_recorded = 0;
             let (reason, text) = match plan {
-                Plan::Refused(failure) => (failure.reason, failure.text),
-                Plan::Deleted(message, failure) => {
+                ReportHandling::Refused(failure) => (failure.reason, failure.text),
+                ReportHandling::Deleted(message, failure) => {
                     freed.push(message);
                     (failure.reason, failure.text)
                 }
-                Plan::Proposed {
+                ReportHandling::Proposed {
                     freed: message,
                     chained,
                     last,

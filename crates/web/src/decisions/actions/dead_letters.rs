@@ -1,7 +1,7 @@
 //! Redriving or discarding several dead letters: all that match a filter, or those that were ticked in a list.
 //!
 //! Both have the same preview and result, and differ in their calls. A filter may match any number of dead letters, so
-//! a [`Plan`] changes them in bulk, interface by interface. The nodes have no filter for a list, so ticked dead letters
+//! a [`DeadLetterPlan`] changes them in bulk, interface by interface. The nodes have no filter for a list, so ticked dead letters
 //! are changed one by one, each at the turn that the preview showed. A redrive of messages with keys is a repair instead.
 
 mod form;
@@ -14,7 +14,7 @@ use axum::http::{StatusCode, Uri};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::{DeadLetter, RedriveDeadLetterRequest, Role};
 use ordo_client::{Admin, CallError};
-use ordo_model::dead_letters::{self, Action as DeadLetterAction, Effect, Plan};
+use ordo_model::dead_letters::{self, Action as DeadLetterAction, DeadLetterPlan, Effect};
 use ordo_model::resend::{Repair, Selected};
 use serde::Deserialize;
 
@@ -67,7 +67,7 @@ pub(super) async fn matching(
     }
     let _place = places::take()?;
     let admin = masked(visitor);
-    let mut plan = Plan::new(&admin, action, filter.selection()?).await?;
+    let mut plan = DeadLetterPlan::new(&admin, action, filter.selection()?).await?;
     plan.count_reasons(&admin).await?;
     let matching = plan.summary.dead_letters;
     let summary = &mut plan.summary;
@@ -309,7 +309,7 @@ fn preview_of(
     preview
 }
 
-fn plan_preview(plan: &Plan, tried: &dead_letters::Outcome) -> Preview {
+fn plan_preview(plan: &DeadLetterPlan, tried: &dead_letters::Outcome) -> Preview {
     let summary = &plan.summary;
     let mut preview = preview_of(plan.action, summary.dead_letters, tried.total, true);
     let left_out = tried.total.key_held + tried.total.unavailable;

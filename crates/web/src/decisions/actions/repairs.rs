@@ -4,7 +4,7 @@ use axum::http::Uri;
 use ordo_client::proto::{RepairKind, Role};
 use ordo_model::controls::{self, Control, ControlSelection};
 use ordo_model::repairs::{ABANDONED, OpenRepair, OpenRepairs};
-use ordo_model::resend::Plan;
+use ordo_model::resend::RepairPlan;
 use ordo_model::resume::PlanError;
 use serde::Deserialize;
 
@@ -69,7 +69,7 @@ pub(super) async fn prepare(visitor: &Visitor, name: &str, uri: &Uri) -> Result<
         }
         "finish-repair" => {
             let _place = places::take()?;
-            resend::action(Plan::unfinished(&admin, &filter).await?, scope.link())?
+            resend::action(RepairPlan::unfinished(&admin, &filter).await?, scope.link())?
         }
         "repair-again" => {
             let _place = places::take()?;

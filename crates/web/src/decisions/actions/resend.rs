@@ -1,4 +1,4 @@
-//! Resending, reprocessing, editing and redriving in order: the preview and the result of a [`Plan`].
+//! Resending, reprocessing, editing and redriving in order: the preview and the result of a [`RepairPlan`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use axum::http::{StatusCode, Uri};
 use ordo_client::CallError;
 use ordo_client::proto::{RepairKind, RepairReason, Role};
-use ordo_model::resend::{Plan, Repair, Selected, Step, has_checked_repairs};
+use ordo_model::resend::{Repair, RepairPlan, Selected, Step, has_checked_repairs};
 
 use super::subject::Target;
 use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do};
@@ -43,7 +43,7 @@ pub(super) async fn one(
         .destinations
         .extend(destination.map(|destination| destination.name.clone()));
     repair.repeat_later |= kind == RepairKind::Reprocess && admin.has_repairs().await?;
-    let mut plan = Plan::named(
+    let mut plan = RepairPlan::named(
         &admin,
         vec![Selected::of(&interface, vec![sequence])],
         repair,
@@ -71,13 +71,13 @@ pub(super) async fn ticked(
         .into_iter()
         .map(|(interface, sequences)| Selected::of(&interface, sequences));
     let repair = repair_of(visitor, &query, form, kind).await?;
-    let plan = Plan::named(&masked(visitor), ticked.collect(), repair).await?;
+    let plan = RepairPlan::named(&masked(visitor), ticked.collect(), repair).await?;
     action_of_form(visitor, plan, &query, form).await
 }
 
 async fn action_of_form(
     visitor: &Visitor,
-    mut plan: Plan,
+    mut plan: RepairPlan,
     query: &Query,
     form: &Form,
 ) -> Result<Action, Failure> {
@@ -108,7 +108,7 @@ pub(super) async fn matching(
     let filter = filter_of(visitor, &query)?;
     let repair = repair_of(visitor, &query, form, kind).await?;
     let _place = places::take()?;
-    let plan = Plan::matching(&visitor.admin(), filter, repair, CALLS_MAX).await?;
+    let plan = RepairPlan::matching(&visitor.admin(), filter, repair, CALLS_MAX).await?;
     for part in &plan.parts {
         require(visitor, Role::Operator, &part.request.interface)?;
     }
@@ -149,7 +149,7 @@ pub(super) async fn redrive_plan(
     visitor: &Visitor,
     dead_letters: Vec<Selected>,
     repair: Repair,
-) -> Result<Option<Plan>, Failure> {
+) -> Result<Option<RepairPlan>, Failure> {
     let admin = masked(visitor);
     if repair.key.is_empty() && !has_checked_repairs(&admin).await? {
         return Ok(None);
@@ -159,14 +159,14 @@ pub(super) async fn redrive_plan(
         repeat_later: true,
         ..repair
     };
-    let plan = Plan::named(&admin, dead_letters, repair).await?;
+    let plan = RepairPlan::named(&admin, dead_letters, repair).await?;
     let has_keys = plan.messages() > plan.without_key()
         || plan.parts.iter().any(|part| part.response.stages_set_keys);
     Ok((plan.messages() > 0 && has_keys || !plan.risks().is_empty()).then_some(plan))
 }
 
 /// Executes that plan in place of a plain redrive. The preview keeps what it says about the dead letters themselves.
-pub(super) fn redrive(plan: Plan, mut plain: Preview) -> Result<Action, Failure> {
+pub(super) fn redrive(plan: RepairPlan, mut plain: Preview) -> Result<Action, Failure> {
     let mut action = action(plan, String::new())?;
     plain.effects = action.preview.effects;
     plain.order_warnings = action.preview.warnings;
@@ -175,7 +175,7 @@ pub(super) fn redrive(plan: Plan, mut plain: Preview) -> Result<Action, Failure>
     Ok(action)
 }
 
-pub(super) fn action(mut plan: Plan, back: String) -> Result<Action, Failure> {
+pub(super) fn action(mut plan: RepairPlan, back: String) -> Result<Action, Failure> {
     if plan.interfaces_left() == 0 {
         return Err(nothing_to_do(format!(
             "No message can be sent again. {}",
@@ -229,7 +229,7 @@ const fn words(kind: RepairKind) -> (&'static str, &'static str) {
     }
 }
 
-fn preview(plan: &Plan, back: String) -> Preview {
+fn preview(plan: &RepairPlan, back: String) -> Preview {
     let (verb, effect) = words(plan.repair.kind);
     let report = plan.report();
     let rows = report.steps.iter().take(ROWS_MAX).map(|step| Row {
@@ -258,7 +258,7 @@ fn preview(plan: &Plan, back: String) -> Preview {
     }
 }
 
-fn outcome(plan: &Plan) -> Outcome {
+fn outcome(plan: &RepairPlan) -> Outcome {
     let (done, failed): (Vec<Step>, Vec<Step>) = plan
         .report()
         .steps

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use ordo_client::proto::{NoteDeliveryRequest, RepairKind, RepairMessagesRequest};
 use ordo_client::{Admin, Outcome, Reason, Worker};
 use ordo_model::browse::Filter;
-use ordo_model::resend::{Plan, Repair};
+use ordo_model::resend::{Repair, RepairPlan};
 use ordo_tests::{PATIENCE, eventually};
 
 use super::procedure::{commands, until_all};
@@ -574,7 +574,7 @@ async fn an_interface_whose_messages_change_during_a_repair_of_many_stays_in_the
         repeat_later: true,
         ..RepairKind::Resend.into()
     };
-    let mut plan = Plan::matching(&incident.admin, filter, repair, 100)
+    let mut plan = RepairPlan::matching(&incident.admin, filter, repair, 100)
         .await
         .unwrap();
     shell.ok("echo next | ordo produce lab/a --key P1").await;

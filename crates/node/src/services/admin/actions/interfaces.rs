@@ -4,7 +4,7 @@ use super::Operator;
 use crate::services::admin::arguments::check_level;
 use ordo_core::limits::PRODUCER_SEQUENCE_MAX;
 use ordo_core::{
-    Command, CreateInterface, DeleteInterface, FeatureLevel, InterfaceId, RepairInterface,
+    Command, CreateInterface, DeleteInterface, FeatureLevel, InterfaceId, LiftQuarantine,
     SetProducerSequence, validate_interface_name,
 };
 use ordo_wire::convert::interface_config_from_proto;
@@ -47,10 +47,13 @@ impl Operator {
         })
     }
 
-    pub(crate) async fn repair(&self, name: &str) -> Result<v1::RepairInterfaceResponse, Failure> {
+    pub(crate) async fn lift_quarantine(
+        &self,
+        name: &str,
+    ) -> Result<v1::RepairInterfaceResponse, Failure> {
         let (interface, _) = self.reader.find(name, "").await?;
         tracing::warn!(interface = name, "an operator requested a repair");
-        self.change(Command::RepairInterface(RepairInterface { interface }))
+        self.change(Command::LiftQuarantine(LiftQuarantine { interface }))
             .await?;
         let interface = Some(self.reader.get(name, true).await?);
         Ok(v1::RepairInterfaceResponse { interface })

@@ -17,7 +17,7 @@ mod tests;
 pub(crate) use self::check::check_repairs;
 
 use self::families::{Families, Snapshot};
-use self::plan::{OriginPlan, Plan};
+use self::plan::{InterfaceRepairPlan, OriginPlan};
 use super::Operator;
 use super::reprocess::{BYTES_AT_ONCE, MESSAGES_AT_ONCE, edit_of_original};
 use crate::services::admin::arguments::check_level;
@@ -43,7 +43,7 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 const ANSWERS_POLL: Duration = Duration::from_millis(20);
 
 /// One call.
-struct Repair<'a> {
+struct RepairCall<'a> {
     operator: &'a Operator,
     /// Without payload and headers.
     request: v1::RepairMessagesRequest,
@@ -122,7 +122,7 @@ impl Operator {
         } else if request.finish {
             request.sequences.clear();
         }
-        let mut repair = Repair {
+        let mut repair = RepairCall {
             operator: self,
             is_stored_part: level >= FeatureLevel::V7 && request.interfaces > 1,
             request,
@@ -178,7 +178,7 @@ fn store(interface: ordo_core::InterfaceId, request: &v1::RepairMessagesRequest)
     manage(interface, step)
 }
 
-impl Repair<'_> {
+impl RepairCall<'_> {
     async fn run(&mut self) -> Result<v1::RepairMessagesResponse, Failure> {
         let mut response = v1::RepairMessagesResponse::default();
         let mut planned_after = None;
@@ -285,9 +285,9 @@ impl Repair<'_> {
         )
     }
 
-    async fn plan(&self) -> Result<Plan, Failure> {
+    async fn plan(&self) -> Result<InterfaceRepairPlan, Failure> {
         let families = Families::read(&self.operator.reader, &self.snapshot, &self.request).await?;
-        Ok(Plan::new(&self.snapshot, &self.request, &families).await)
+        Ok(InterfaceRepairPlan::new(&self.snapshot, &self.request, &families).await)
     }
 
     async fn refresh(&mut self) -> Result<(), Failure> {
@@ -304,7 +304,7 @@ impl Repair<'_> {
     }
 
     /// Refuses a repair that could not be finished, or would withdraw what a receiver is known to have.
-    fn check_start(&self, plan: &Plan) -> Result<(), Failure> {
+    fn check_start(&self, plan: &InterfaceRepairPlan) -> Result<(), Failure> {
         if self.request.kind() == RepairKind::HandBack || plan.origins.is_empty() {
             return Ok(());
         }
@@ -342,7 +342,7 @@ impl Repair<'_> {
     }
 
     /// Does all in one command if nothing can interfere, or else stops the interface. Returns true if it is finished.
-    async fn start(&mut self, plan: Plan, is_busy: bool) -> Result<bool, Failure> {
+    async fn start(&mut self, plan: InterfaceRepairPlan, is_busy: bool) -> Result<bool, Failure> {
         let losing = plan.withdraws_from;
         let is_sending = |snapshot: &Snapshot| {
             snapshot.targets.iter().any(|target| {
@@ -377,7 +377,11 @@ impl Repair<'_> {
     }
 
     /// Proposes the next parts of a repair that has begun. Returns true if it is finished.
-    async fn proceed(&mut self, plan: Plan, deadline: Instant) -> Result<bool, Failure> {
+    async fn proceed(
+        &mut self,
+        plan: InterfaceRepairPlan,
+        deadline: Instant,
+    ) -> Result<bool, Failure> {
         let mut left = plan.origins.into_iter();
         loop {
             let length = block_length(left.as_slice());

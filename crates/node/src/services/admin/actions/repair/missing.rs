@@ -1,7 +1,7 @@
 //! Decides whether a repair gives a receiver that is behind all that it lacks.
 
 use super::families::Snapshot;
-use super::plan::Plan;
+use super::plan::InterfaceRepairPlan;
 use ordo_core::DestinationNumber;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{Reason, RepairMessagesRequest, RepairSelection};
@@ -10,7 +10,7 @@ use ordo_wire::v1::{Reason, RepairMessagesRequest, RepairSelection};
 pub(super) fn mended(
     snapshot: &Snapshot,
     request: &RepairMessagesRequest,
-    plan: &Plan,
+    plan: &InterfaceRepairPlan,
 ) -> Result<Option<DestinationNumber>, Failure> {
     if request.selection() != RepairSelection::Missing {
         return Ok(None);

@@ -25,7 +25,7 @@ pub(super) const LISTED_MAX: usize = 1_000;
 
 /// What is left to do of a repair.
 #[derive(Default)]
-pub(super) struct Plan {
+pub(super) struct InterfaceRepairPlan {
     /// The changes, in order of origin. Edited or original contents are added later, when the commands are built.
     pub(super) origins: Vec<OriginPlan>,
     /// The summary for the operator. Its `destinations` are indexed by destination number.
@@ -64,10 +64,10 @@ pub(super) struct Planner<'a> {
     pub(super) dead_letters: BTreeSet<DeadLetterKey>,
     affected: Vec<Affected>,
     digest: Sha256,
-    pub(super) plan: Plan,
+    pub(super) plan: InterfaceRepairPlan,
 }
 
-impl Plan {
+impl InterfaceRepairPlan {
     pub(super) async fn new(
         snapshot: &Snapshot,
         request: &v1::RepairMessagesRequest,

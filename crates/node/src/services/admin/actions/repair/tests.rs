@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::families::{Families, Member, Snapshot, Target};
-use super::plan::Plan;
+use super::plan::InterfaceRepairPlan;
 use ordo_core::{
     BodyId, DestinationNumber, DestinationSet, Digest, EventKind, EventRow, InterfaceId, MessageId,
     MessageKey, RepairBasis, ResendMessage, Sequence, Status, WallTime,
@@ -71,7 +71,9 @@ async fn resend(members: Vec<Member>, forgotten_through: u64) -> RepairMessagesR
         repeat_later: true,
         ..Default::default()
     };
-    Plan::new(&snapshot, &request, &families).await.response
+    InterfaceRepairPlan::new(&snapshot, &request, &families)
+        .await
+        .response
 }
 
 #[tokio::test]

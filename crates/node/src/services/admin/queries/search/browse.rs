@@ -22,7 +22,7 @@ use crate::services::leadership::stopped;
 use crate::services::response_size::ResponseSize;
 use criteria::Criteria;
 use futures_util::future::try_join_all;
-use merge::{Merge, Plan};
+use merge::{BrowseQuery, Merge};
 use ordo_core::Sequence;
 use ordo_wire::request::{no_such_prefix, quoted};
 use ordo_wire::status::Failure;
@@ -110,7 +110,7 @@ impl Browser {
         };
         let permit = Arc::clone(permits).acquire_owned().await;
         let limit = page_of(request.limit);
-        let plan = Plan {
+        let query = BrowseQuery {
             criteria,
             direction,
             from,
@@ -118,7 +118,7 @@ impl Browser {
             is_single: walk.only.is_some(),
             _permit: permit.map_err(|_| stopped(&reader.context))?,
         };
-        let merge = Merge::begin(walk, plan).await?.search(reader).await?;
+        let merge = Merge::begin(walk, query).await?.search(reader).await?;
 
         if merge.found.is_empty() && walk.only.is_none() {
             check_names(walk, request).await?;
@@ -157,7 +157,7 @@ impl Browser {
             head.map(|head| head.border(false))
         };
         let onward = direction.cursor(until.as_ref());
-        let back = direction.opposite().cursor(merge.plan.from.as_ref());
+        let back = direction.opposite().cursor(merge.query.from.as_ref());
         (response.older_cursor, response.newer_cursor) = match direction {
             Direction::Older => (onward, back),
             Direction::Newer => {
@@ -177,11 +177,11 @@ impl Browser {
             response.messages.push(message);
         }
 
-        let is_whole = until.is_none() && merge.plan.from.is_none();
+        let is_whole = until.is_none() && merge.query.from.is_none();
         let merge = merge.end_at(reader, until).await?;
         add_progress(&merge, &mut response);
         if request.count {
-            let criteria = &merge.plan.criteria;
+            let criteria = &merge.query.criteria;
             let listed = response.messages.len() as u64;
             let is_ordered = merge
                 .streams
@@ -278,7 +278,7 @@ fn add_progress(merge: &Merge, response: &mut v1::BrowseMessagesResponse) {
         response.messages_total += total;
         response.messages_passed += source.count(&stream.passed);
         let mut add = |kind, messages| gaps::add(&mut response.gaps, kind, &source.name, messages);
-        if total > 0 && merge.plan.criteria.lacks_index(&source.config) {
+        if total > 0 && merge.query.criteria.lacks_index(&source.config) {
             add(SearchGapKind::HeaderNotIndexed, 0);
         }
         if source.expired.is_some() {

@@ -31,7 +31,7 @@ const FIRST_WINDOW: usize = 4;
 const OPENING_STEPS: usize = 3;
 
 /// What a call asks for.
-pub(super) struct Plan {
+pub(super) struct BrowseQuery {
     pub(super) criteria: Criteria,
     pub(super) direction: Direction,
     /// The border at which it begins.
@@ -61,7 +61,7 @@ pub(super) struct Stream {
 }
 
 pub(super) struct Merge {
-    pub(super) plan: Arc<Plan>,
+    pub(super) query: Arc<BrowseQuery>,
     /// In order of their names.
     pub(super) streams: Vec<Stream>,
     outcomes_indexed_after: Option<ClusterTime>,
@@ -85,13 +85,13 @@ type Steps = fn(&mut Merge, &StateStore) -> Result<bool, StoreError>;
 
 impl Merge {
     /// Takes what the state says of the interfaces, and finds the time range in each.
-    pub(super) async fn begin(walk: &mut Walk, plan: Plan) -> Result<Self, Failure> {
-        let plan = Arc::new(plan);
+    pub(super) async fn begin(walk: &mut Walk, query: BrowseQuery) -> Result<Self, Failure> {
+        let query = Arc::new(query);
         let mut sources = Vec::new();
         while walk.next.is_some() {
             // The last one may continue in this slice.
             let slice = (
-                Arc::clone(&plan),
+                Arc::clone(&query),
                 sources.pop().into_iter().collect::<Vec<_>>(),
             );
             sources.extend(walk.slice(slice, visit).await?.1);
@@ -99,11 +99,11 @@ impl Merge {
         let read = move |store: &StateStore| {
             let streams: Vec<_> = sources.into_iter().map(Stream::new).collect();
             Ok(Self {
-                work: match plan.criteria.payload {
+                work: match query.criteria.payload {
                     Some(_) => LIMITS.payload_work,
                     None => LIMITS.work,
                 },
-                plan,
+                query,
                 left: (0..streams.len()).rev().collect(),
                 streams,
                 outcomes_indexed_after: store.outcomes_indexed_after()?,
@@ -178,7 +178,7 @@ impl Merge {
         while let Some((at, need, head)) = self.waiting.pop() {
             let source = &mut self.streams[at].source;
             match view.state.interface(source.id) {
-                Some(interface) => source.supply(interface, &self.plan.criteria, need),
+                Some(interface) => source.supply(interface, &self.query.criteria, need),
                 None => source.set_deleted(),
             }
             match head {
@@ -212,10 +212,10 @@ impl Merge {
     }
 
     fn find_range(&mut self, store: &StateStore, at: usize) -> Result<(), Stop> {
-        let plan = &*self.plan;
+        let query = &*self.query;
         let stream = &mut self.streams[at];
         let source = &mut stream.source;
-        let asked = &plan.criteria.accepted;
+        let asked = &query.criteria.accepted;
         let accepted = asked.start.saturating_sub(source.disorder_ms)
             ..asked.end.saturating_add(source.disorder_ms);
         let start = source.first_at(store, accepted.start)?;
@@ -225,29 +225,29 @@ impl Merge {
         {
             source.expired = None;
         }
-        if plan.excludes(source) || stream.range.is_empty() {
+        if query.excludes(source) || stream.range.is_empty() {
             stream.counting = Some(Scan::new(Direction::Newer, 0..0, 1));
             return Ok(());
         }
-        let (time_ms, sequence) = match plan.direction {
+        let (time_ms, sequence) = match query.direction {
             Direction::Older => (source.latest_ms.min(accepted.end - 1), u64::MAX),
             Direction::Newer => (accepted.start, 0),
         };
-        self.queue.insert(plan.rank(source, time_ms, sequence), at);
+        self.queue.insert(query.rank(source, time_ms, sequence), at);
         Ok(())
     }
 
     fn find_passed(&mut self, store: &StateStore, at: usize) -> Result<(), Stop> {
-        let plan = &*self.plan;
+        let query = &*self.query;
         let stream = &mut self.streams[at];
-        let begun = stream.beyond(store, plan.from.as_ref(), plan.direction)?;
-        let not_ended = stream.beyond(store, self.until.as_ref(), plan.direction.opposite())?;
+        let begun = stream.beyond(store, query.from.as_ref(), query.direction)?;
+        let not_ended = stream.beyond(store, self.until.as_ref(), query.direction.opposite())?;
         stream.passed = overlap(&begun, &not_ended);
         Ok(())
     }
 
     fn count_window(&mut self, store: &StateStore, at: usize) -> Result<(), Stop> {
-        let reading = self.plan.reading(store, self.outcomes_indexed_after);
+        let reading = self.query.reading(store, self.outcomes_indexed_after);
         let stream = &mut self.streams[at];
         let new = || Scan::new(Direction::Newer, stream.range.clone(), LIMITS.window);
         let scan = stream.counting.get_or_insert_with(new);
@@ -261,10 +261,10 @@ impl Merge {
     }
 
     fn merge(&mut self, store: &StateStore) -> Result<bool, StoreError> {
-        let plan = &*self.plan;
-        let reading = plan.reading(store, self.outcomes_indexed_after);
+        let query = &*self.query;
+        let reading = query.reading(store, self.outcomes_indexed_after);
         // One more match shows that the list goes on, but is not worth a scan of payloads.
-        let wanted = plan.limit + usize::from(plan.criteria.payload.is_none());
+        let wanted = query.limit + usize::from(query.criteria.payload.is_none());
         for _ in 0..STEPS_AT_ONCE {
             let Some(next) = self.queue.first_entry() else {
                 return Ok(true);
@@ -279,11 +279,11 @@ impl Merge {
                 return Ok(true);
             }
             let (head, at) = next.remove_entry();
-            match stream.advance(plan, reading, &mut self.work) {
+            match stream.advance(query, reading, &mut self.work) {
                 Ok((matches, head)) => {
                     self.found
                         .extend(matches.into_iter().map(|rank| (rank, at)));
-                    while self.found.len() > plan.limit + 1 {
+                    while self.found.len() > query.limit + 1 {
                         self.found.pop_last();
                     }
                     self.queue.extend(head.map(|head| (head, at)));
@@ -297,20 +297,20 @@ impl Merge {
 }
 
 fn visit(
-    (plan, sources): &mut (Arc<Plan>, Vec<Source>),
+    (query, sources): &mut (Arc<BrowseQuery>, Vec<Source>),
     interface: &Interface,
     visit: &mut Visit,
 ) -> Option<Sequence> {
     if visit.position.after == Sequence::ZERO {
-        sources.push(Source::of(interface, &plan.criteria, visit)?);
+        sources.push(Source::of(interface, &query.criteria, visit)?);
     }
     let source = sources
         .last_mut()
         .filter(|source| source.id == interface.id)?;
-    source.add_outlived(interface, &plan.criteria, visit)
+    source.add_outlived(interface, &query.criteria, visit)
 }
 
-impl Plan {
+impl BrowseQuery {
     const fn reading<'a>(
         &'a self,
         store: &'a StateStore,
@@ -384,19 +384,23 @@ impl Stream {
     /// Opening takes none of the call's work: every call has to do that anew, and must get further than the last one.
     fn advance(
         &mut self,
-        plan: &Plan,
+        query: &BrowseQuery,
         reading: Reading<'_>,
         work: &mut usize,
     ) -> Result<(Vec<Rank>, Option<Rank>), Stop> {
-        let criteria = &plan.criteria;
+        let criteria = &query.criteria;
         let store = reading.store;
-        let wanted = plan.limit + 1;
+        let wanted = query.limit + 1;
         let scan = match &mut self.scan {
             Some(scan) => scan,
             None => {
-                let rest = self.beyond(store, plan.from.as_ref(), plan.direction)?;
-                let window = if plan.is_single { wanted } else { FIRST_WINDOW };
-                self.scan.insert(Scan::new(plan.direction, rest, window))
+                let rest = self.beyond(store, query.from.as_ref(), query.direction)?;
+                let window = if query.is_single {
+                    wanted
+                } else {
+                    FIRST_WINDOW
+                };
+                self.scan.insert(Scan::new(query.direction, rest, window))
             }
         };
         let is_rare = criteria.term().is_some() || criteria.outcome == Some(Outcome::Waiting);
@@ -412,14 +416,14 @@ impl Stream {
             self.is_placed = false;
         }
         let mut rank_of = |sequence: u64| -> Result<Rank, Stop> {
-            let time_ms = if plan.is_single {
+            let time_ms = if query.is_single {
                 0
             } else {
                 self.source.time_of(store, sequence)?
             };
-            Ok(plan.rank(&self.source, time_ms, sequence))
+            Ok(query.rank(&self.source, time_ms, sequence))
         };
-        let head = plan
+        let head = query
             .direction
             .first(&scan.rest)
             .map(&mut rank_of)
