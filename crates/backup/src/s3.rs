@@ -252,7 +252,6 @@ fn credential(origin: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<A
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

@@ -169,7 +169,6 @@ impl Card for Comparison {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::super::report::tests::step;
     use super::*;

@@ -297,7 +297,6 @@ impl Card for Report {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::super::counters::Counts;
     use super::super::feed::Answers;

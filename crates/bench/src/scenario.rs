@@ -218,7 +218,6 @@ fn payload_bytes(text: &str) -> Result<usize, String> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use clap::Parser;
 

@@ -236,7 +236,6 @@ impl Card for Sweep {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use std::collections::BTreeMap;
 

@@ -165,7 +165,6 @@ impl Exit {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use anyhow::Context;
     use ordo_wire::status::Failure;

@@ -314,7 +314,6 @@ pub async fn create_interface(admin: &Admin, name: &str, config: InterfaceConfig
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use std::collections::BTreeSet;
 

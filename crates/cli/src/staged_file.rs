@@ -90,7 +90,6 @@ pub fn ensure_absent(path: &Path) -> Result<(), Conflict> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use std::fs;
     use std::os::unix::fs::PermissionsExt as _;

@@ -31,7 +31,6 @@ pub(crate) async fn within_budget<F: Future>(future: F) -> F::Output {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
     use futures_util::StreamExt;

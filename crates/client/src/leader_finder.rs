@@ -207,7 +207,6 @@ fn is_lasting(refusal: &Refusal) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
     use tonic::Code;

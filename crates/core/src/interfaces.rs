@@ -168,7 +168,6 @@ impl fmt::Debug for Interfaces {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
     use super::*;
     use crate::config::InterfaceConfig;

@@ -437,7 +437,6 @@ impl Invariant {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
     use crate::config::{InterfaceConfig, StageConfig};

@@ -318,7 +318,6 @@ fn pick<T: Copy>(rng: &mut StdRng, from: &[T]) -> T {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use std::collections::BTreeSet;
 

@@ -337,7 +337,6 @@ pub fn outcome_of(result: StageResult) -> Outcome {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

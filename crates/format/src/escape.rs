@@ -61,7 +61,6 @@ fn escaped<'a>(text: &'a str, kept: &[char], escape: fn(char) -> String) -> Cow<
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

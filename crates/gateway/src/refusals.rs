@@ -219,7 +219,6 @@ impl std::fmt::Debug for Refusals {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use std::time::{Duration, Instant};
 

@@ -214,7 +214,6 @@ fn header(name: &[u8], line: &[u8], reading: Reading, time: &str, control_id: &s
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

@@ -244,7 +244,6 @@ fn position_decoded(text: &[u8], separator: u8, encoding: &'static Encoding) -> 
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use proptest::prelude::*;
 

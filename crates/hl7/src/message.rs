@@ -181,7 +181,6 @@ impl<'a> Field<'a> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use proptest::prelude::*;
 

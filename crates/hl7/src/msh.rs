@@ -491,7 +491,6 @@ pub fn printable(identifier: &[u8], length_max: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use proptest::prelude::*;
 

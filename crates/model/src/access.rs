@@ -143,7 +143,6 @@ impl AccessList {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use serde_json::json;
 

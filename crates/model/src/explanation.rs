@@ -112,7 +112,6 @@ impl Card for Explanation {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
     use crate::interface::tests::wire;

@@ -370,7 +370,6 @@ impl Row for BlockedDelivery {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use std::cell::Cell;
 

@@ -124,7 +124,6 @@ impl AsyncRuntime for OrdoRuntime {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
 
     use super::*;
     use openraft::testing::runtime::Suite;

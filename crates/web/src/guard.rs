@@ -160,7 +160,6 @@ fn is_own_origin(config: &Config, origin: &str, authority: &Authority) -> bool {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

@@ -206,7 +206,6 @@ pub const fn plural(count: u64) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use serde::de::IntoDeserializer;
 

@@ -59,7 +59,6 @@ fn time(ticks: u64) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use std::time::Instant;
 

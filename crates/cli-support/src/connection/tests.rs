@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
-
 use clap::{Args, Command, FromArgMatches};
 use tempfile::TempDir;
 

@@ -239,7 +239,6 @@ impl InRole {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use clap::Parser;
 

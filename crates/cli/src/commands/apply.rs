@@ -140,7 +140,6 @@ fn format_of(path: &Path) -> Option<Format> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

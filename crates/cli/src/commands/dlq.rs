@@ -606,7 +606,6 @@ fn is_gone(error: &CallError) -> bool {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
     use clap::Parser;
 

@@ -421,7 +421,6 @@ fn verdict(status: ExitStatus, filter: FilterStatus, output: Bytes, last_line: &
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

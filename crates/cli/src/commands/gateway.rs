@@ -280,7 +280,6 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use clap::Parser;
 

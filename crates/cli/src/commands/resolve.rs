@@ -526,7 +526,6 @@ impl Decision {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use clap::Parser;
 

@@ -189,7 +189,6 @@ impl SecretWriter {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use clap::Parser;
 

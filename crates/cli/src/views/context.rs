@@ -63,7 +63,6 @@ impl Row for ContextRow {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use ordo_client::Secret;
 

@@ -150,7 +150,6 @@ impl Deref for Interface {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use crate::command::{
         Answer, AnswerKind, Command, CreateInterface, Entry, Grant, Ingest, Outcome, Report,

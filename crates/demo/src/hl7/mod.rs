@@ -204,7 +204,6 @@ fn leave(nodes: Nodes, console: Option<&Console>, output: Output) -> Result<()> 
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use clap::Parser;
 

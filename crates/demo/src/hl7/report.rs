@@ -378,7 +378,6 @@ fn disorder(filed: &[String], evidence: &Evidence<'_>) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use ordo_client::SkipReason;
 

@@ -129,7 +129,6 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
-
 use ordo_wire::units::{SIZE_EXAMPLES, milliseconds};
 
 use super::*;

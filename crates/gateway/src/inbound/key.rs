@@ -58,7 +58,6 @@ pub(super) fn key_of<'a>(name: &KeyField, message: &Message<'a>) -> Result<&'a [
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

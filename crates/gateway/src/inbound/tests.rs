@@ -1,5 +1,4 @@
 //! Senders over real connections, with the test in place of the cluster.
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod broken;
 mod cases;

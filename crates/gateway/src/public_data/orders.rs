@@ -1,5 +1,4 @@
 //! The orders of `hl7-orders`, through the codec, the acknowledgements and the demo's stages.
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -166,7 +166,6 @@ fn parse_authorization(text: &str) -> Result<HeaderValue, String> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
     use crate::config::WebhookUrl;

@@ -1,7 +1,5 @@
 //! Runs the test vectors that all clients share. Their file describes its format.
 
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
-
 use super::{Charset, ESCAPE};
 use crate::msh::Msh;
 

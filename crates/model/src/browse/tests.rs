@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
-
 use ordo_client::proto::{self, MessageEventKind, MessageStatus, ReplyKind, SearchGapKind};
 
 use super::*;

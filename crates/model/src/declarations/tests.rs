@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
-
 use ordo_client::proto::{DestinationConfig, Interface, StageConfig};
 use ordo_format::escape::is_special;
 use ordo_format::values::on_failure;

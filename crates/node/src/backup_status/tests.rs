@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use super::*;
 use ordo_wire::internal::v1::RepositoryCheck;
 use ordo_wire::v1::ClusterProblemKind as Kind;

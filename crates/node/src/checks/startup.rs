@@ -195,7 +195,6 @@ fn unquoted(problem: &Problem) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
     use super::*;
     use crate::config::Overrides;

@@ -42,7 +42,6 @@ fn group_limit(groups: &[ProcessCGroup], mounts: &[MountInfo]) -> Option<u64> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
 

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use super::Divergence;
 use crate::config::Config;
 use crate::identity::Identity;

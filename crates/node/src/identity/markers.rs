@@ -124,7 +124,6 @@ fn read_text(path: &Path) -> Result<Option<String>, IdentityError> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
     use super::*;
     use crate::identity::Identity;

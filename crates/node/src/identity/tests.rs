@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use super::{Identity, IdentityError};
 use crate::config::Config;
 use std::path::Path;

@@ -1,7 +1,5 @@
 //! Dispatcher and releaser over a real state, without a node around them.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
 mod access;
 mod chains;
 mod dispatch;

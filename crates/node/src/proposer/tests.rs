@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
 use super::*;
 use crate::resources::admission::{Admission, tests::permit};
 use bytes::Bytes;

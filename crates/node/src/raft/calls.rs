@@ -368,7 +368,6 @@ pub(crate) struct Identified {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
     use super::{Batching, Duration, PeerDialer, Peers, Purpose};
     use crate::config::{Config, PeerConfig};

@@ -246,7 +246,6 @@ pub(crate) fn membership(raft: &Raft) -> StoredMembership {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
     use super::{LEVEL_MAX, Levels, NodeName, addressed, as_member};
     use super::{check, check_caller_level, check_candidate};

@@ -705,7 +705,6 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
     use super::*;
     use crate::services::tests::cluster::Cluster;

@@ -553,7 +553,6 @@ fn node_full(text: String) -> Transient {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
     use super::*;
     use ordo_core::{ClusterTime, Command, CreateInterface, Entry, RunPosition, State, WallTime};

@@ -59,7 +59,6 @@ pub(crate) const fn give_back() {}
 
 #[cfg(test)]
 #[cfg(feature = "jemalloc")]
-#[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
 

@@ -129,7 +129,6 @@ fn left(limits: &Limits, memory: Option<u64>, disk: Option<(u64, u64)>) -> Optio
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
     use super::{left, near};
     use crate::config::Config;

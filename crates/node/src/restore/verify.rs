@@ -162,7 +162,6 @@ impl Verification {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
     use super::*;
     use crate::test_state::{TestState, one_stage};

@@ -61,7 +61,6 @@ fn fits(limit: Option<u64>, others: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
     use super::{connections, fits};
 

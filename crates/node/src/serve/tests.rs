@@ -1,7 +1,5 @@
 //! Real nodes that form a cluster, change its members and hand over its leadership.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 mod backup;
 mod checks;
 mod divergence;

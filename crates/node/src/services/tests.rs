@@ -1,7 +1,5 @@
 //! The services of a real node of one, through real connections.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
 mod access;
 mod admin;
 mod all_the_way;

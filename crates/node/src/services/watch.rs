@@ -452,7 +452,6 @@ fn unread(at: Cursor) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
 
     use super::*;
     use ordo_core::{MessageId, Sequence, WallTime};

@@ -234,7 +234,6 @@ pub(crate) fn checksum(path: &Path, progress: &Progress) -> Result<(u64, u32), S
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
     use crate::types::{LeaderId, Member, Membership, StoredMembership};

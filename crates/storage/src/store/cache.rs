@@ -270,7 +270,6 @@ fn header_bytes(headers: &[Header]) -> usize {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
     use ordo_core::Sequence;

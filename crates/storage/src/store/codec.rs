@@ -86,7 +86,6 @@ pub fn put_mutations(mutations: &[Mutation], batch: &mut dyn Batch) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
     use ordo_core::{

@@ -516,7 +516,6 @@ pub(crate) fn sequence_of(bytes: &[u8]) -> Option<(InterfaceId, Sequence)> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "tests")]
 pub(crate) mod tests {
     use super::*;
     use proptest::prelude::*;

@@ -182,7 +182,6 @@ pub(crate) fn read(engine: &dyn Engine, directory: &str) -> Result<Applied, Stor
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
     use crate::store::engine::Batch;

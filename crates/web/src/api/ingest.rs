@@ -233,7 +233,6 @@ fn outcome_unknown(cause: &str, id: Uuid) -> Problem {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

@@ -179,7 +179,6 @@ fn policy(field: &str, text: Option<&str>) -> Result<Option<proto::FailurePolicy
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

@@ -1,5 +1,4 @@
 //! Requests that are answered without the cluster, and the OpenAPI document.
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
-
 use super::*;
 
 fn parse(text: &str) -> Result<Config, ConfigErrors> {

@@ -57,7 +57,6 @@ pub(super) async fn serve(Path(name): Path<String>, uri: Uri) -> Response {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

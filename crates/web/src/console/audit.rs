@@ -139,7 +139,6 @@ fn file(found: &Found) -> Csv {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use axum::response::IntoResponse;
     use ordo_client::proto;

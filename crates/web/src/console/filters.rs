@@ -115,7 +115,6 @@ fn read_command(interface: &str, sequence: u64, destination: &str, part: Option<
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

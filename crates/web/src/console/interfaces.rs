@@ -292,7 +292,6 @@ impl From<proto::InterfaceStatus> for Row {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
     use crate::console::samples;

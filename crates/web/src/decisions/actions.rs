@@ -387,7 +387,6 @@ fn nothing_to_do(text: impl Into<String>) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use tokio::sync::oneshot;
 

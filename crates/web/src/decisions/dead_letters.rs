@@ -364,7 +364,6 @@ fn cells(dead_letter: DeadLetterRow) -> [String; COLUMNS.len()] {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use ordo_client::proto::DeadLetter;
     use ordo_model::dead_letters::{DeadLetterGroup, InterfaceDeadLetters};

@@ -208,7 +208,6 @@ fn unescaped(line: &str, charset: Option<Charset>) -> Result<Vec<u8>, String> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use proptest::prelude::*;
 

@@ -85,7 +85,6 @@ impl Purpose {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
     use crate::session::random_id;

@@ -100,7 +100,6 @@ async fn removed(request: &Request, path: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use std::future::pending;
 

@@ -187,7 +187,6 @@ fn write(rows: Vec<proto::AuditRow>, incarnation: u32) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

@@ -349,7 +349,6 @@ pub async fn all(
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
     use super::*;
 

@@ -148,7 +148,6 @@ fn position<T: Part>(list: &[T], name: &str) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use ordo_client::proto::{DestinationConfig, StageConfig};
 

@@ -172,7 +172,6 @@ async fn release_each(
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use clap::{Args, Command, FromArgMatches};
 

@@ -231,7 +231,6 @@ fn stage_policy(text: &str) -> Result<proto::FailurePolicy, String> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use clap::Parser;
 

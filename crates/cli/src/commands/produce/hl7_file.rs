@@ -124,7 +124,6 @@ fn joined(text: &[u8], segments: &[Range<usize>]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

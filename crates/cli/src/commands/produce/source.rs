@@ -180,7 +180,6 @@ fn id_of(message: &[u8], was_utf16: bool) -> Result<Uuid, String> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

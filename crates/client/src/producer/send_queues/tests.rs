@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use super::*;
 use bytes::Bytes;
 use ordo_wire::v1::{IngestAccepted, IngestRefused};

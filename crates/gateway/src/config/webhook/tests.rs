@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
-
 use super::*;
 
 const CLUSTER: &str = "cluster = ['127.0.0.1:7400']\n";

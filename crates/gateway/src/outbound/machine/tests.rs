@@ -1,5 +1,4 @@
 //! Scripts of what a receiver does, and what the machine makes of it.
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::time::Duration;
 

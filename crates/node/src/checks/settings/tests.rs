@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use super::*;
 use crate::config::{ConfigErrors, Overrides};
 use ordo_tls::issue::{Authority, valid_for};

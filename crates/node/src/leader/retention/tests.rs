@@ -4,7 +4,6 @@
 //!     cargo test --release -p ordo-node many_interfaces -- --ignored --nocapture
 //!
 //! runs it with 25,000 interfaces, each of which remembers as much as it may.
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
 use super::sweep;
 use crate::config::{Config, PeerConfig};

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use super::{Answers, InstallSnapshotRequest, follow, receive, send};
 use crate::raft::convert;
 use futures_util::stream::BoxStream;

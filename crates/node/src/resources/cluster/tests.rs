@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use super::{NodeResources, VoterStatus, Voters, judge};
 use ordo_wire::v1::ClusterProblemKind as Kind;
 use std::collections::BTreeSet;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
 use super::super::tests::{batch, message, node};
 use super::*;
 use crate::access::Credential;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use super::{Connection, ConnectionTracker, Io, Listening, PortSecurity, READ_IN_A_ROW_BYTES};
 use futures_util::{Stream, StreamExt};
 use ordo_server::tls::TlsPort;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
 use super::*;
 use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};

@@ -1,7 +1,5 @@
 //! Tests of the RocksDB engine, on real files.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
 use super::*;
 use crate::driver::Driver;
 use crate::store::write_buffer::WriteBuffer;

@@ -1,7 +1,5 @@
 //! Tests that every row reads back as it was written, and that its bytes never change.
 
-#![allow(clippy::unwrap_used, reason = "tests")]
-
 use super::*;
 use ordo_core::access::{Role, RoleGrant, Token, TokenHash};
 use ordo_core::{

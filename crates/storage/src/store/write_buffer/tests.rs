@@ -1,7 +1,5 @@
 //! Tests of the write buffer, with an engine in memory behind it.
 
-#![allow(clippy::unwrap_used, reason = "tests")]
-
 use super::*;
 use crate::store::engine::Sizes;
 use crate::store::test_engine::TestEngine;

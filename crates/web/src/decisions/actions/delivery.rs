@@ -258,7 +258,6 @@ fn outcome(resumed: ResumeOutcome) -> Outcome {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use ordo_model::resume::BlockedDelivery;
 

@@ -261,7 +261,6 @@ fn page(subject: &Subject, draft: Option<(&str, &Texts)>, error: &str) -> Page {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use ordo_client::proto::DeadLetter;
 

@@ -136,7 +136,6 @@ fn options<'a>(
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use ordo_client::proto::{
         BrowseMessagesResponse, Header, Message, MessageEvent, MessageEventKind, SearchGap,

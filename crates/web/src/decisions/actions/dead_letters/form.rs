@@ -50,7 +50,6 @@ fn name(value: &str) -> Option<Name> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
 

@@ -1,7 +1,5 @@
 //! The planner on histories of which a part has expired. All messages have one key and one destination.
 
-#![allow(clippy::unwrap_used, reason = "tests")]
-
 use super::families::{Families, Member, Snapshot, Target};
 use super::plan::InterfaceRepairPlan;
 use ordo_core::{

@@ -64,7 +64,6 @@ pub(super) fn time_of_slot(interface: &Interface, sequence: u64) -> Option<u64> 
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
 
     use super::*;
 

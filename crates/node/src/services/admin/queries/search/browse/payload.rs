@@ -196,7 +196,6 @@ fn unescaped(text: &str, escape: char, delimiters: [(char, u8); 5]) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
 
     use super::*;
 
