@@ -27,7 +27,21 @@ section_advisories() {
     cargo deny --locked check advisories
 }
 
+# Clippy has no lints for these. The options of grep let a pattern span lines.
+forbid_in_rust() { # ADVICE PATTERN
+    local files
+    if files=$(grep --recursive --include '*.rs' --files-with-matches --null-data --perl-regexp "$2" crates simulations tests); then
+        printf 'tests/run: %s, in:\n%s\n' "$1" "$files" >&2
+        return 1
+    elif (($? > 1)); then
+        return 1
+    fi
+}
+
 section_lints() {
+    forbid_in_rust 'give each value a let of its own' '\blet \([^=;]*\) =\s*(\((?:[^()]++|(?1))*\));'
+    forbid_in_rust 'use if instead of a filter that ignores its item' '\.filter\((move )?\|_\|'
+    forbid_in_rust 'use if instead of adding a boolean' '[-+]=\s*u\w+::from\((!|[^;]*(\b(is|has)_| [=!<>]=? ))'
     if [[ -n $build_lints ]]; then
         echo "The build was done by clippy, with warnings denied."
         return
