@@ -1,7 +1,7 @@
 //! Numbers of messages by hour or day, in a time zone.
 
 use jiff::civil::Date;
-use jiff::tz::TimeZone;
+use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, ToSpan, ZonedDateTime};
 use ordo_client::proto::CountMessagesRequest;
 use ordo_client::{Admin, CallError};
@@ -91,11 +91,11 @@ impl CountQuery {
     pub async fn run(&self, admin: &Admin, is_local: bool) -> Result<MessageCounts, CallError> {
         let zone = match self.zone.trim() {
             "" if is_local => match (TimeZone::try_system(), std::env::var("TZ")) {
-                (Err(_), Ok(name)) => return Err(invalid("TZ", &name, ZONE_ALLOWED)),
+                (Err(_), Ok(name)) => zone_named("TZ", &name)?,
                 (zone, _) => zone.unwrap_or(TimeZone::UTC),
             },
             "" => TimeZone::UTC,
-            name => TimeZone::get(name).map_err(|_| invalid("zone", name, ZONE_ALLOWED))?,
+            name => zone_named("zone", name)?,
         };
         let starts = self.boundaries(&Timestamp::now().to_zoned_datetime(zone.clone()))?;
         let unix_ms = |at: &ZonedDateTime| at.timestamp().as_millisecond().max(0) as u64;
@@ -204,6 +204,13 @@ impl CountQuery {
         starts.push(end);
         Ok(starts)
     }
+}
+
+/// Prefers the machine's rules, which may be newer. Some systems leave out older names, such as `Asia/Calcutta`.
+fn zone_named(field: &'static str, name: &str) -> Result<TimeZone, CallError> {
+    TimeZone::get(name)
+        .or_else(|_| TimeZoneDatabase::bundled().get(name))
+        .map_err(|_| invalid(field, name, ZONE_ALLOWED))
 }
 
 fn invalid(field: &str, value: &str, allowed: &str) -> CallError {

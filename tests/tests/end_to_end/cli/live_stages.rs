@@ -168,8 +168,10 @@ async fn a_stage_is_added_and_removed_under_traffic_although_the_leader_is_kille
                 .await
                 .contains("validate")
         );
+        // The machine's database lacks the zone.
+        shell.ok("mkdir zones && printf TZif >zones/Other").await;
         let counts = shell
-            .json("ordo message count --prefix lab/ --zone Asia/Kolkata")
+            .json("TZDIR=zones ordo message count --prefix lab/ --zone Asia/Calcutta")
             .await;
         assert_eq!(
             ["accepted", "failed", "resent"].map(|it| counts["total"][it].clone()),
