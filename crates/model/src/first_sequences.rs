@@ -13,20 +13,22 @@ use crate::declarations::listed::{self, Listed, is_about_sequences};
 use crate::instance;
 use crate::names::{Names, some_of};
 use crate::resume::PlanError;
+use crate::settings::identifier;
 
 /// The first sequence of each interface of a file, by name.
 #[derive(Debug)]
 pub struct FirstSequences(BTreeMap<String, u64>);
 
 impl FirstSequences {
-    /// Reads a CSV file or a database's output with the name and the last used sequence of each interface.
+    /// Reads a CSV file or a database's output with the name and the last used sequence of each interface. `heading`
+    /// names the column of the sequences; without it, the file must leave no doubt.
     ///
     /// # Errors
     /// All that is wrong with it, by line.
-    pub fn read(bytes: &[u8]) -> Result<Self, FileErrors> {
+    pub fn read(bytes: &[u8], heading: Option<&str>) -> Result<Self, FileErrors> {
         let mut errors = FileErrors::default();
         let file = listed::read(bytes, &mut errors);
-        let column = match column_of_sequences(&file) {
+        let column = match column_of_sequences(&file, heading) {
             Ok(column) => column,
             Err(_) if file.rows.is_empty() => return Err(errors),
             Err(text) => {
@@ -113,13 +115,28 @@ impl FirstSequences {
     }
 }
 
-fn column_of_sequences(file: &Listed) -> Result<usize, String> {
+fn column_of_sequences(file: &Listed, wanted: Option<&str>) -> Result<usize, String> {
     let mut others: Vec<_> = file.headings.iter().enumerate().collect();
     others.retain(|(at, _)| *at != file.names);
-    if others.len() > 1 {
-        others.retain(|(_, heading)| is_about_sequences(heading));
-    } else {
+    if let Some(wanted) = wanted {
+        others.retain(|(_, heading)| **heading == identifier(wanted));
+        let [(at, _)] = others[..] else {
+            return Err(format!(
+                "--column is {wanted:?}; it must name one column of sequences among {:?}",
+                file.headings
+            ));
+        };
+        return Ok(at);
+    }
+    if others.len() <= 1 {
         others.retain(|(_, heading)| may_have_sequences(heading));
+    } else {
+        let has_doubt = others
+            .iter()
+            .any(|(_, heading)| is_about_sequences(heading) && !is_conclusive(heading));
+        others.retain(|(at, heading)| {
+            is_about_sequences(heading) || has_doubt && has_numbers(file, *at)
+        });
     }
     match others[..] {
         _ if file.headings.is_empty() => Ok(1),
@@ -127,11 +144,30 @@ fn column_of_sequences(file: &Listed) -> Result<usize, String> {
             "the column is headed {heading:?}; the file must have the last sequence that was used"
         )),
         [(at, _)] => Ok(at),
-        _ => Err(
-            "the header must have exactly one column of sequences, such as `last_sequence`"
-                .to_owned(),
-        ),
+        _ => Err(format!(
+            "the header must have exactly one column of sequences, such as `last_sequence`; name the right one of {:?} \
+             with --column",
+            file.headings
+        )),
     }
+}
+
+/// False for a heading such as `checkpoint_id` or `seq_key`, whose column may only number the rows of the table.
+fn is_conclusive(heading: &str) -> bool {
+    let may_be_row_key = ["id", "key", "pk"]
+        .iter()
+        .any(|word| heading.starts_with(word) || heading.ends_with(word));
+    !may_be_row_key && (heading.contains("seq") || heading.ends_with("checkpoint"))
+}
+
+/// True if a cell of the column is a number, even one with separators or an exponent.
+fn has_numbers(file: &Listed, column: usize) -> bool {
+    file.rows.iter().any(|row| {
+        row.cell(column)
+            .replace([',', '.', ' '], "")
+            .parse::<f64>()
+            .is_ok()
+    })
 }
 
 /// For the only column beside the names: true for `max(id)` or `last_no`, and false for `port` or `last_updated`.
@@ -177,7 +213,7 @@ mod tests {
     use super::*;
 
     fn read(file: &str) -> String {
-        match FirstSequences::read(file.as_bytes()) {
+        match FirstSequences::read(file.as_bytes(), None) {
             Ok(read) => format!("{:?}", read.0),
             Err(errors) => errors.to_string(),
         }
@@ -205,6 +241,21 @@ mod tests {
             "\nNAME WARD    SEQ\n---- ------ ----\na    Süd 7    41\nb              0\n",
         ] {
             assert_eq!(read(file), r#"{"a": 42, "b": 1}"#, "{file}");
+        }
+    }
+
+    #[test]
+    fn the_key_of_a_checkpoint_table_is_not_taken_for_its_sequence() {
+        let file = "CHECKPOINT_ID,NAME,HIGH_WATER\n7,a,41\n";
+        assert!(read(file).contains("--column"));
+        let chosen = FirstSequences::read(file.as_bytes(), Some("HIGH_WATER")).unwrap();
+        assert_eq!(chosen.0["a"], 42);
+        assert!(FirstSequences::read(file.as_bytes(), Some("other")).is_err());
+        for plain in [
+            "name,port,last_seq\na,2575,41",
+            "name,checkpoint_id,updated\na,41,2026-01-05",
+        ] {
+            assert_eq!(read(plain), r#"{"a": 42}"#);
         }
     }
 

@@ -22,6 +22,9 @@ pub struct SetFirstSequences {
     /// A CSV file with each interface's name and the last sequence that it has used (0 for none), or `-` for standard
     /// input. A header is needed only if there are further columns. The output of sqlplus, sqlcmd or psql is read too.
     file: PathBuf,
+    /// The heading of the column that has the last sequences. It is needed if the file has more than one candidate.
+    #[arg(long, value_name = "HEADING", value_parser = args::not_blank)]
+    column: Option<String>,
     /// Change the interfaces whose names start with this prefix. With this option or --names-from, each selected
     /// interface needs a row, and other rows are ignored. Default: the interfaces of all rows.
     #[arg(long, value_parser = args::not_blank)]
@@ -37,7 +40,7 @@ pub struct SetFirstSequences {
 
 impl SetFirstSequences {
     pub async fn run(self, admin: &Admin, output: Output) -> Result<()> {
-        let file = FirstSequences::read(&input::payload(&self.file)?)
+        let file = FirstSequences::read(&input::payload(&self.file)?, self.column.as_deref())
             .map_err(|errors| UsageError(format!("{}: {errors}", self.file.display())))?;
         let interfaces = if self.prefix.is_some() || self.names.is_given() {
             self.names.or_prefix(admin, self.prefix.as_deref()).await?
