@@ -54,7 +54,6 @@ use workload::Workload;
 /// Arguments of `ordo bench`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    args_conflicts_with_subcommands = true,
     after_help = "Latency is measured from a message's scheduled send time, which avoids coordinated \
                   omission. A message is delivered when the consumer has it, and acknowledged when its checkpoint \
                   is on disk on a quorum. The rate counts acknowledged messages. The exit status is 1 if \

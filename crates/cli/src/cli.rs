@@ -1,9 +1,12 @@
 //! The command line as a whole: its commands, and the choice between them.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use ordo_bench as bench;
 use ordo_demo as demo;
 
@@ -144,7 +147,33 @@ pub enum Command {
     Manpages(manpages::Args),
 }
 
+/// Commands that also run without a subcommand. Their own options would have no effect on one.
+const SUBCOMMAND_IS_OPTIONAL: [&str; 3] = ["bench", "demo", "gateway"];
+
 impl Cli {
+    /// Parses a command line. clap's `args_conflicts_with_subcommands` is not used, because it refuses global options too.
+    pub fn from_words(words: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
+        let mut root = Self::command();
+        let mut matches = root.try_get_matches_from_mut(words)?;
+        if let Some((name, given)) = matches.subcommand()
+            && SUBCOMMAND_IS_OPTIONAL.contains(&name)
+            && let Some(subcommand) = given.subcommand_name()
+            && let Some(command) = root.find_subcommand_mut(name)
+        {
+            let misplaced = command.get_arguments().find(|option| {
+                let id = option.get_id();
+                !option.is_global_set()
+                    && given.ids().any(|present| present == id)
+                    && given.value_source(id.as_str()) == Some(ValueSource::CommandLine)
+            });
+            if let Some(option) = misplaced {
+                let text = format!("the subcommand '{subcommand}' cannot be used with '{option}'");
+                return Err(command.error(ErrorKind::ArgumentConflict, text));
+            }
+        }
+        Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut root))
+    }
+
     /// Runs the command.
     pub async fn run(self) -> Result<ExitCode> {
         let global = &self.global;
@@ -205,6 +234,21 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn only_global_options_may_stand_before_an_optional_subcommand() {
+        let parse = |line: String| Cli::from_words(line.split(' ').map(OsString::from));
+        for (command, own, subcommand) in [
+            ("gateway", "-c a", "check -c b"),
+            ("bench", "--rate 1", "limits"),
+            ("demo", "--seed 2", "shipping"),
+        ] {
+            let cli = parse(format!("ordo {command} -o json {subcommand}")).unwrap();
+            assert_eq!(cli.global.output, OutputFormat::Json);
+            let error = parse(format!("ordo {command} {own} {subcommand}")).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::ArgumentConflict);
+        }
     }
 
     #[test]

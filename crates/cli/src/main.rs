@@ -16,8 +16,8 @@ use std::io;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use clap::CommandFactory;
 use clap::error::ErrorKind;
-use clap::{CommandFactory, Parser};
 use ordo_cli_support::connection::Connection;
 use ordo_cli_support::{args, exit, output};
 use ordo_client::Reason;
@@ -32,7 +32,7 @@ use exit::Exit;
 fn main() -> ExitCode {
     #[cfg(all(target_arch = "x86_64", target_feature = "pclmulqdq"))]
     cpu::check();
-    let cli = match Cli::try_parse() {
+    let cli = match Cli::from_words(std::env::args_os()) {
         Ok(cli) => cli,
         Err(error) => {
             let words = std::env::args_os();
@@ -247,7 +247,7 @@ mod tests {
         };
         for held in [message, key] {
             let command = ordo_demo::resolve_command(&held);
-            let parsed = Cli::try_parse_from(command.split(' ')).unwrap();
+            let parsed = Cli::from_words(command.split(' ').map(Into::into)).unwrap();
             assert!(matches!(parsed.command, Command::Resolve(_)), "{command}");
         }
     }

@@ -20,7 +20,6 @@ pub use hl7::resolve_command;
 
 /// Arguments of `ordo demo`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(args_conflicts_with_subcommands = true)]
 pub struct Args {
     #[command(subcommand)]
     story: Option<Story>,

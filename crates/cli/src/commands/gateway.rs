@@ -21,7 +21,6 @@ use crate::views::RefusalRow;
 #[command(
     after_help = "With --config, the cluster addresses come from the file and --cluster is ignored. If the file \
                   has a [credentials] table, it replaces the credentials from flags, environment and context.",
-    args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true
 )]
 pub struct Args {
