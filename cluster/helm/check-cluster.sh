@@ -4,10 +4,15 @@
 set -uo pipefail
 
 status=$(ordo --output json cluster status)
+code=$?
 if [[ -z $status ]]; then
-    # The upgrade may be what repairs the cluster.
-    echo "no node answers, so replicas and the image's version were not checked"
-    exit 0
+    # The upgrade may be what brings the nodes back, or what turns TLS on.
+    if ((code == 5)) || [[ $(ordo cluster status 2>&1) == *'responded in plaintext'* ]]; then
+        echo "no node answers, so replicas and the image's version were not checked"
+        exit 0
+    fi
+    echo "the cluster could not be checked; correct the secret of restart.secretName, or set check.enabled=false"
+    exit 1
 fi
 # Every minor version has a feature level of its own.
 errors=$(jq --raw-output --arg image "$(ordo -V)" '

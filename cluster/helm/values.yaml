@@ -144,7 +144,8 @@ maintenance: false
 
 # Before an upgrade or a rollback changes anything, a job checks the configurations and secrets with the new image.
 check:
-  # Set false if the same upgrade creates secrets or volumes that the configurations need.
+  # Set false if the same upgrade creates secrets or volumes that the configurations need, or if the nodes accept the
+  # certificate of restart.secretName only after the upgrade.
   enabled: true
 
 # For the jobs that check and restart.

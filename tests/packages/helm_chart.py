@@ -210,6 +210,20 @@ class Nodes(Chart):
                 arguments = [it.replace("/etc/", f"{root}/etc/") for it in container["args"]]
                 run(ORDO, *arguments, status=status, env={it["name"]: it["value"] for it in container.get("env", [])})
 
+    def test_the_hook_passes_without_the_cluster_only_if_no_node_can_answer(self):
+        pod = self.render(serviceAccountName="lab")["check/Job"]["spec"]["template"]["spec"]
+        self.assertEqual(pod["serviceAccountName"], "lab")
+        script = pod["containers"][-1]["command"][-1].replace("$$", "$")
+        for code, answer, status in (
+            (0, {"nodes": []}, 0),
+            (5, {"error": "connection refused"}, 0),
+            (6, {"error": "the other end responded in plaintext"}, 0),
+            (6, {"error": "the role viewer is needed"}, 1),
+            (2, {"error": "no such file"}, 1),
+        ):
+            ordo = f"ordo() {{ echo '{json.dumps(answer)}' >&{2 if code else 1}; return {code}; }}"
+            run("bash", "-c", f"{ordo}\n{script}", status=status)
+
     def test_overrides_reach_every_pod_and_leave_the_selectors(self):
         resources = {"resources": {"limits": {"cpu": "1"}}}
         objects = self.render(

@@ -72,6 +72,9 @@ metadata:
     helm.sh/hook-output-log-policy: hook-failed
 spec:
   {{- include "ordo.job" (list . "check") | nindent 2 }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       containers: {{- toYaml $containers | nindent 8 }}
         {{- if not .Values.maintenance }}
         - name: cluster
