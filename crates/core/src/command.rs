@@ -72,7 +72,7 @@ pub struct Entry {
 pub struct RunPosition {
     /// The Raft term the leader was elected in.
     pub term: u64,
-    /// Counts a leader's runs within its term, from 1.
+    /// Numbers a leader's runs within its term, starting at `(node_id << 32) + 1`.
     pub run: u64,
     /// Counts the proposals of a run, from 1.
     pub n: u64,

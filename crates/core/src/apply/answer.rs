@@ -28,7 +28,7 @@ pub const GIVEN_UP: &str = "given up for this destination by a person";
 /// Who has given up a destination's head.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RejectedBy {
-    /// The receiver, or a limit.
+    /// The receiver or the consumer rejected the message, or its delivery failed too often.
     Failure,
     /// The end of a timed hold.
     Time,

@@ -90,7 +90,8 @@ impl InterfaceContext<'_> {
         true
     }
 
-    /// Ends the late rejections of the messages whose copies a destination has now.
+    /// Closes a destination's late rejection of a message if `outcomes` shows that a later copy of that message has
+    /// been delivered there. Does nothing below feature level 6.
     fn close_replaced_rejections(&mut self, number: DestinationNumber, outcomes: &[WatchEvent]) {
         if self.level < FeatureLevel::V6
             || self.destination(number).extension.replies.late.is_empty()

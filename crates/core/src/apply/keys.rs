@@ -65,9 +65,9 @@ impl CommandContext<'_> {
             Decision::Retry | Decision::Edit(_) if is_there => members.push(held.failed),
             _ => {}
         }
-        // A destination's hold needs neither step. Screening moves the key's other messages when the destination gets
-        // near them. A capacity check could refuse the decision forever, because the hold itself may be why the backlog
-        // is full.
+        // A destination's hold neither adds the unreleased messages to the block nor checks the capacity. Screening
+        // moves the key's other messages when the destination gets near them. A capacity check could refuse the
+        // decision forever, because the hold itself may be why the backlog is full.
         if scope.is_none() {
             members.extend(context.unreleased_of(&command.key));
             context.check_capacity(members.len())?;

@@ -14,7 +14,7 @@ use crate::reply::{Refusal, Reply};
 use std::collections::BTreeSet;
 
 impl CommandContext<'_> {
-    /// Redrives all of them or none.
+    /// Redrives all the dead letters that the command names, or none if any of them is refused.
     pub(super) fn redrive_dead_letters(
         &mut self,
         command: &mut RedriveDeadLetters,

@@ -109,7 +109,8 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// The message that was assigned, if it is PENDING in that stage and a report from that turn `counts`.
+    /// Returns the assigned message if it is still pending in the assignment's stage and has reached the assignment's
+    /// turn. The caller's `counts` must also accept the message; it decides whether that turn is recent enough.
     pub(super) fn pending_mut(
         &mut self,
         assigned: Assigned,

@@ -304,7 +304,8 @@ impl InterfaceContext<'_> {
         closed
     }
 
-    /// Keeps a message whose late rejection is listed, with its body if that is still stored.
+    /// Keeps a message beyond the retention period if it is on the destination's list of late rejections. Its body is
+    /// kept too, if it is still stored.
     pub(super) fn keep_rejected(
         &mut self,
         number: DestinationNumber,

@@ -367,7 +367,7 @@ impl InterfaceContext<'_> {
 
     /// Clears the stage's probe if it is this message. Returns true if `assigned` also has the probe's turn, which
     /// means that its result shows whether the outage is over. `resumes` says whether the caller would then resume the
-    /// stage; the production rules ignore it.
+    /// stage; only the deliberately faulty rules that tests inject use it.
     fn report_probe(&mut self, assigned: Assigned, resumes: bool) -> bool {
         if self.interface.outage(assigned.stage).is_none() {
             return false;

@@ -20,7 +20,7 @@ use crate::rules::Rules;
 
 /// The steps that the current command may still take.
 pub(super) struct Steps {
-    /// Those that all commands of the entry share.
+    /// The steps left in the budget that all commands of the entry share.
     shared: u64,
     own: u64,
 }

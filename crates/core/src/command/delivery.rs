@@ -33,7 +33,8 @@ pub struct GrantEnd {
     pub epoch: Epoch,
     /// The head, if the consumer vanished after it may have been sent.
     pub lost: Option<Sequence>,
-    /// True if the consumer lost its access: `lost` is marked as a possible repeat, but no loss is counted.
+    /// True if `lost` is marked as a possible repeat, but no loss is counted. From feature level 3 on, the leader sets
+    /// this if the consumer lost its access, or if the head was not sent under this epoch.
     pub excused: bool,
 }
 

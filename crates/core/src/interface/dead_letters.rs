@@ -303,7 +303,8 @@ impl Interface {
         dead_letters.take_while(move |dead_letter| dead_letter.sequence == sequence)
     }
 
-    /// Returns true if the dead letters are at their cap: then no failed message is released, so that none is lost.
+    /// Returns true if the dead letters are above their cap, in number or in bytes. No failed message is released then,
+    /// so that none is lost.
     #[must_use]
     pub fn dead_letters_full(&self) -> bool {
         self.dead_letters.len() > self.config.dead_letters_max as usize

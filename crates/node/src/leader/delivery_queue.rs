@@ -145,7 +145,7 @@ impl DeliveryQueue {
     /// Adds a subscriber at the end of the line.
     pub(super) fn line_up(&mut self, subscriber: Subscriber) {
         if self.subscribers.is_empty() {
-            // Most destinations have one, for which the list would allocate space for four.
+            // Most destinations have one subscriber, but the first push would allocate space for four.
             self.subscribers.reserve_exact(1);
         }
         self.subscribers.push_back(subscriber);
@@ -184,7 +184,7 @@ impl DeliveryQueue {
             && self.name == interface.destination_name(self.key.destination)
     }
 
-    /// Adds what the destination has delivered and skipped since the last look.
+    /// Adds to `acknowledged` the numbers of messages delivered and skipped since the previous call.
     pub(super) fn count(&mut self, destination: &Destination, acknowledged: &mut (u64, u64)) {
         let counted = (destination.delivered, destination.skipped);
         let before = std::mem::replace(&mut self.counted, counted);
@@ -192,7 +192,8 @@ impl DeliveryQueue {
         acknowledged.1 += counted.1.saturating_sub(before.1);
     }
 
-    /// Follows the checkpoint under the same grant. Returns true if more is released than was sent.
+    /// Forgets the deliveries that the checkpoint has passed, while the grant is unchanged. Returns true if released
+    /// messages remain to be sent.
     pub(super) fn acknowledge(&mut self, interface: &Interface, destination: &Destination) -> bool {
         self.active.as_mut().is_some_and(|active| {
             active.acknowledge(destination.checkpoint);
@@ -200,7 +201,7 @@ impl DeliveryQueue {
         })
     }
 
-    /// Lists it among those that may have something to send.
+    /// Adds this queue to `changed`, the queues that may have something to send, unless it is already there.
     pub(super) fn list(&mut self, changed: &mut Vec<DestinationKey>) {
         if !self.is_changed {
             self.is_changed = true;

@@ -64,8 +64,9 @@ pub(crate) struct Releaser {
 impl Releaser {
     /// Creates a new leader's releaser. Each grant's holder has `SILENCE_MAX` from now to reconnect.
     ///
-    /// What the previous leader sent is not replicated, so the new one assumes the most. For example, with checkpoint 4
-    /// and watermark 9, it treats 5 to 9 as possibly sent if the destination has ever been granted.
+    /// What the previous leader sent is not replicated, so the new one assumes that every released message may have
+    /// been sent. For example, with checkpoint 4 and watermark 9, it treats 5 to 9 as possibly sent if the destination
+    /// has ever been granted.
     pub(crate) fn new(state: &State, now: Now) -> Self {
         let mut releaser = Self::default();
         for interface in state.interfaces() {

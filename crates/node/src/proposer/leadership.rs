@@ -188,7 +188,7 @@ impl QuorumLease {
 
     /// Sets how long an acknowledgement is good for, and the source of the last one's age.
     pub fn connect(&self, lease: Duration, age: QuorumAge) {
-        // A second proposer task for one node would be a mistake that shows elsewhere, so the first setting stays.
+        // A node has only one proposer task, so this is called once. A second call would be ignored.
         let _ = self.term.set((lease, age));
     }
 
@@ -199,7 +199,8 @@ impl QuorumLease {
     /// invalid.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        // Read before the acknowledgement's age: in the other order, one from before a suspension could pass.
+        // Read the time awake before the acknowledgement's age. In the opposite order, an acknowledgement from before a
+        // suspension could appear to have come after it.
         let awake_for = self.awake.awake_for();
         self.term
             .get()

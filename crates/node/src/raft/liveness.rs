@@ -205,7 +205,7 @@ impl Liveness {
         state.splits = state.find_splits();
     }
 
-    /// Takes the bytes that flushes of the state have written, and whether more wait.
+    /// Updates the stall timer of state flushes, given the bytes written so far and whether more wait to be written.
     pub(crate) fn flushed(&self, bytes: u64, has_work: bool) {
         self.lock().flushes.update(bytes, has_work);
     }
@@ -352,7 +352,7 @@ impl State {
         pairs.filter(is_split).collect()
     }
 
-    /// The doublings of the backoff, while it lasts.
+    /// Returns how many times the current backoff was doubled, or `None` if this node is not backing off.
     fn backoff(&self) -> Option<u32> {
         let (at, doublings) = self.gave_way?;
         (at.elapsed() < BACKOFF_PERIOD * (1 << doublings)).then_some(doublings)
@@ -372,7 +372,7 @@ impl Link {
         }
     }
 
-    /// The node's recent account of itself.
+    /// Returns the peer's last response to a probe, or `None` if it had no contents or the peer no longer responds.
     fn report(&self) -> Option<&ProbeResponse> {
         if !self.responds() {
             return None;

@@ -254,7 +254,7 @@ impl Found {
         for number in numbers {
             headers.push(open_segment(disk, *number)?);
         }
-        // One for all segments: to get new memory for each takes longer than to read it.
+        // All segments share one buffer, because allocating memory for a segment takes longer than reading it.
         let mut data = Vec::new();
         for (at, (segment, header)) in headers.iter().enumerate() {
             let end = headers.get(at + 1).map(|(_, next)| next.previous_end);

@@ -239,7 +239,7 @@ impl LogWriter {
         step
     }
 
-    /// Counters of which every sync raises one.
+    /// Returns the counts of log syncs, meta file updates and disk probes. Every sync raises one of them.
     pub(super) fn sync_counts(&self) -> [u64; 3] {
         [self.shared.syncs(), self.meta.meta.generation, self.probes]
     }
@@ -482,7 +482,7 @@ impl LogWriter {
         self.sync_buffer()
     }
 
-    /// The first half of [`Self::write_out`].
+    /// Ends the open batch and writes the buffer without syncing it. This is the first half of [`Self::write_out`].
     pub(super) fn write_buffer(&mut self) -> Result<(), LogError> {
         self.end_batch();
         if !self.buffer.is_empty() {
@@ -506,7 +506,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// The second half of [`Self::write_out`].
+    /// Syncs the written buffer and publishes the result to readers. This is the second half of [`Self::write_out`].
     pub(super) fn sync_buffer(&mut self) -> Result<(), LogError> {
         if !self.buffer.is_empty() {
             let active = &self.active;

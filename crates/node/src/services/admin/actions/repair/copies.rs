@@ -97,7 +97,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Says in the lineage of a copy's source what is reprocessed: the original, an edit, or the request's contents.
+    /// Chooses what a copy is reprocessed from: the request's contents if it has any, otherwise an operator's edit that
+    /// can pass the stages again, otherwise the original. The choice is stored in `copy.source.lineage`.
     fn choose_contents(
         &self,
         copy: &mut RepairCopy,

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Differences<'a> {
     snapshot: &'a Snapshot,
-    /// By origin, destination and kind.
+    /// The differences found so far, keyed by origin, destination and kind.
     found: BTreeMap<(u64, String, i32), RepairDifference>,
     /// For each origin compared so far, the sequence of its last copy that reaches a destination. Each sequence is
     /// filed under the copy's key, and also under `None`, which stands for all keys.

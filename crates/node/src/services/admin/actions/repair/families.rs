@@ -73,7 +73,7 @@ pub(super) struct Member {
     pub(super) destinations: DestinationSet,
     pub(super) rejected: DestinationSet,
     pub(super) details: Box<Details>,
-    /// Where it waits, and for which destinations.
+    /// The places in which this message still waits, each with the destinations that await it there.
     pub(super) waiting: Vec<(WaitingCopy, DestinationSet)>,
     pub(super) events: Vec<EventRow>,
 }
