@@ -51,7 +51,8 @@ ordo_server::metrics! {
         #[metric("backup_restorable_from_timestamp_seconds",
             "Oldest time from which every later point can be restored, in seconds since 1970; 0 while that is unknown")]
         pub(crate) restorable_from_timestamp_seconds: Gauge,
-        #[metric("backup_retention_unmet", "1 if that time is later than backup.keep_for_ms promises, otherwise 0")]
+        #[metric("backup_retention_unmet",
+            "1 if the oldest restorable time is later than backup.keep_for_ms promises, otherwise 0")]
         pub(crate) retention_unmet: Gauge,
         #[metric("backup_other_key", "1 if no configured key opens the newest backup, otherwise 0")]
         pub(crate) other_key: Gauge,
@@ -62,7 +63,7 @@ ordo_server::metrics! {
             "1 if the repository is damaged, or no check has found anything to restore for 45 s, otherwise 0")]
         pub(crate) unrestorable: Gauge,
         #[metric("backup_check_failing",
-            "1 if some node cannot read or write the repository, or sees another one than the others, otherwise 0")]
+            "1 if some node cannot read or write the repository, or the nodes see different repositories, otherwise 0")]
         pub(crate) check_failing: Gauge,
         #[metric("backup_damage", "Number of times that this node found the repository damaged")]
         pub(crate) backup_damage: Counter,

@@ -18,7 +18,9 @@ ordo_server::metrics! {
             "1 if this node would not come back after a restart with the configuration on its disk, otherwise 0")]
         configuration_unusable: Gauge,
         #[metric("clock_difference_seconds",
-            "Greatest difference between this node's wall clock and another node's that the round trip does not explain, in seconds. On a leader below feature level 4, at least the time by which the log is ahead")]
+            "Greatest difference between this node's wall clock and another node's, after allowing for network delay, \
+             in seconds. A leader below feature level 4 also counts how far the log's timestamps are ahead of its \
+             clock")]
         clock_difference_seconds: Gauge<f64, AtomicU64>,
         #[metric("erasure_overdue",
             "1 if this node's files have kept dropped contents for longer than storage.erase_within_ms, otherwise 0")]

@@ -22,7 +22,8 @@ ordo_server::metrics! {
         #[metric("raft_step_downs", "Number of times that this node gave up leadership because of its disk or its links")]
         pub(crate) step_downs: Counter,
         #[metric("raft_elections_at_risk",
-            "1 if this voter's syncs or round trips are near the limit up to which elections are supported, otherwise 0")]
+            "1 if this voter's disk syncs or network round trips take at least 80% of the longest time that elections \
+             support, otherwise 0")]
         pub(crate) elections_at_risk: Gauge,
         #[metric("tolerated_failures",
             "On the leader, number of further voters that may fail without stopping the cluster; otherwise 0")]

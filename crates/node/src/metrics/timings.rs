@@ -12,10 +12,12 @@ ordo_server::metrics! {
     #[derive(Debug)]
     pub(crate) struct TimingMetrics {
         #[metric("delivery_latency_seconds",
-            "Time from the ingest of a message to its acknowledgment, in seconds, once for each destination. Only the leader counts, and not redrives at the tail or resends")]
+            "Time from the ingest of a message to its acknowledgment, in seconds, once for each destination. Only the \
+             leader records it. Resends and redrives at the tail are excluded")]
         delivery: DeliveryHistogram,
         #[metric("stage_seconds",
-            "Time from a message entering a stage to completing it, including waits and retries, in seconds, by stage. Only the leader counts. After 64 stage names the rest have the name (other)")]
+            "Time from a message entering a stage to completing it, including waits and retries, in seconds, by stage. \
+             Only the leader records it. Stages beyond the first 64 share the label value (other)")]
         stages: StageHistograms,
     }
 }
