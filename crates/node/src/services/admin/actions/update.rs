@@ -3,7 +3,7 @@
 use super::{Operator, check_level_3};
 use crate::services::admin::arguments::check_level;
 use ordo_core::{
-    Command, FeatureLevel, Interface, InterfaceConfig, InterfaceId, Reply, UpdateInterface,
+    Command, FeatureLevel, Interface, InterfaceConfig, InterfaceId, Refusal, Reply, UpdateInterface,
 };
 use ordo_wire::convert::{interface_config_from_proto, interface_config_to_proto};
 use ordo_wire::mask::{self, Settings, same_name};
@@ -15,6 +15,7 @@ use std::sync::Arc;
 pub(super) struct Current {
     pub(super) id: InterfaceId,
     config: Arc<InterfaceConfig>,
+    config_version: u64,
 }
 
 impl Current {
@@ -22,6 +23,7 @@ impl Current {
         Self {
             id: interface.id,
             config: Arc::clone(&interface.config),
+            config_version: interface.config_version,
         }
     }
 }
@@ -39,7 +41,14 @@ impl Update {
         current: &Current,
         level: FeatureLevel,
     ) -> Result<Self, Failure> {
-        // If this is not the version that the request names, apply refuses it.
+        // Apply refuses an older version. A newer one could be current by then: if a request for version 8 were merged into
+        // version 7, it would undo the update that made version 8.
+        if request.config_version > current.config_version {
+            return Err(Failure::from(&Refusal::ConfigVersion {
+                given: request.config_version,
+                current: current.config_version,
+            }));
+        }
         let mut given = request.config.unwrap_or_default();
         let mut config = interface_config_to_proto(&current.config);
         if let Some(mask) = &request.update_mask {
@@ -242,6 +251,29 @@ mod tests {
     }
 
     #[test]
+    fn an_update_is_not_merged_into_an_earlier_version_than_it_names() {
+        let read = Current {
+            id: InterfaceId(uuid::Uuid::nil()),
+            config: Arc::default(),
+            config_version: 7,
+        };
+        for (config_version, refused) in [(7, None), (8, Some(Reason::ConfigVersion))] {
+            let mut request = v1::UpdateInterfaceRequest {
+                config_version,
+                config: Some(current()),
+                ..Default::default()
+            };
+            request
+                .update_mask
+                .get_or_insert_default()
+                .paths
+                .push("hold_key".to_owned());
+            let failure = Update::of(request, &read, FeatureLevel::LATEST).err();
+            assert_eq!(failure.map(|failure| failure.reason), refused);
+        }
+    }
+
+    #[test]
     fn an_update_keeps_the_settings_that_its_client_does_not_know() {
         let expected = v1::InterfaceConfig {
             window: 5,
@@ -306,6 +338,7 @@ mod tests {
     #[test]
     fn kept_headers_are_refused_below_level_4() {
         let before = Current {
+            config_version: 0,
             id: InterfaceId(uuid::Uuid::nil()),
             config: Arc::default(),
         };
@@ -339,6 +372,7 @@ mod tests {
             ..StageConfig::named("b")
         };
         let before = Current {
+            config_version: 0,
             id: InterfaceId(uuid::Uuid::nil()),
             config: Arc::new(InterfaceConfig {
                 stages: vec![StageConfig::named("a"), chained],
