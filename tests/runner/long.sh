@@ -143,8 +143,9 @@ section_full() {
 
 section_large() {
     ignored_tests end_to_end operations::large_state::
-    ORDO_LARGE_INTERFACES=25000 rust_tests --test end_to_end -- cli::repairs::procedure:: cli::live_stages::
     ORDO_TEST_BACKLOG=10000000 rust_tests --test bounded_work --
+    release_program
+    ORDO_LARGE_INTERFACES=25000 rust_tests --test end_to_end -- cli::repairs::procedure:: cli::live_stages::
 }
 
 section_hl7() {
