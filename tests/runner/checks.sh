@@ -78,7 +78,7 @@ section_manifests() {
         return
     fi
     actionlint .github/workflows/*.yml
-    shellcheck --external-sources cluster/{env,package,release,build,demo,packaging/{image,rpm}} tests/{packages/release,compare/handlers} tests/platforms/*.sh
+    shellcheck --external-sources cluster/{env,package,release,build,demo,packaging/{image,rpm}} tests/{packages/release,compare/{handlers,figures}} tests/platforms/*.sh
     shellcheck --external-sources --check-sourced tests/run .ci/run
     shellcheck --shell bash cluster/helm/check-cluster.sh
     sdk/python/check scripts
