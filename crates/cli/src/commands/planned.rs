@@ -66,6 +66,11 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
         for finding in plan.findings() {
             output::note(&finding);
         }
+        if plan.left_out(|reason| reason == RepairReason::NotDelivered) > 0 {
+            output::note(
+                "if a message was delivered under a later sequence, use that one; `ordo message show` names it",
+            );
+        }
         let text = match plan.parts.len() {
             0 => "no message matches; nothing was sent",
             _ if has_nothing => "every selected message was left out; nothing was sent",
@@ -76,7 +81,9 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
         bail!(NotFound(text.to_owned()));
     }
     if is_unseen && is_interactive() {
-        confirm(&plan.risks()).await?;
+        let mut risks = plan.risks();
+        risks.extend(plan.keyless_redrives());
+        confirm(&risks).await?;
     } else if is_unseen && kind == RepairKind::Redrive && !plan.risks().is_empty() {
         // Unlike `ordo resend`, no script relies on this form going on.
         warn(&plan.risks());

@@ -203,14 +203,20 @@ impl RepairPlan {
             };
             effects.push(text.to_owned());
         }
-        if repair.kind == RepairKind::Redrive && repair.repeat_later && self.without_key() > 0 {
-            effects.push(format!(
-                "Nothing is repeated after {} without a key.",
-                counted(self.without_key(), "message")
-            ));
-        }
         effects.extend(self.findings_with(|reason| self.is_usual(reason)));
         effects
+    }
+
+    /// Warns of redriven messages that have no key, so that Ordo cannot tell which later messages belong behind them.
+    /// Repeating all would double every later message of the interface.
+    pub fn keyless_redrives(&self) -> Option<String> {
+        (self.repair.kind == RepairKind::Redrive && self.without_key() > 0).then(|| {
+            format!(
+                "Possibly out of order: nothing is repeated after {} without a key, so a canceled order can come \
+                 back. To repeat all later messages, resend the copy with --repeat-later once it is delivered.",
+                counted(self.without_key(), "message")
+            )
+        })
     }
 
     fn disorder(&self) -> Vec<String> {
@@ -281,6 +287,7 @@ impl RepairPlan {
             ),
         ]
         .concat();
+        warnings.extend(self.keyless_redrives());
         let is_first = self
             .parts
             .iter()

@@ -644,3 +644,33 @@ async fn a_dead_letter_keeps_its_key_although_the_copy_for_another_destination_h
         .await;
     assert_eq!(incident.received().await, "1? 2?");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redrive_without_a_key_warns_and_says_how_to_restore_the_order() {
+    let incident = Incident::new("lab/a", "", RIGHT).await;
+    let shell = &incident.shell;
+    incident.deploy(REJECTS_ORDER).await;
+    shell
+        .ok("printf 'order\\ncancel\\n' | ordo produce lab/a")
+        .await;
+    assert_eq!(incident.received().await, "cancel!");
+    incident.deploy(RIGHT).await;
+    let redrive = "ordo dlq redrive lab/a 3 --repeat-later";
+    shell
+        .says(
+            &format!("echo n | script -qec '{redrive}' /dev/null"),
+            1,
+            "Send anyway?",
+        )
+        .await;
+    shell
+        .says(redrive, 0, "warning: Possibly out of order")
+        .await;
+    assert_eq!(incident.received().await, "order!");
+    let resend = "ordo resend --destination lis --repeat-later lab/a";
+    shell
+        .says(&format!("{resend} 3"), 3, "under a later sequence")
+        .await;
+    shell.ok(&format!("{resend} 5")).await;
+    assert_eq!(incident.received().await, "order! cancel!");
+}
