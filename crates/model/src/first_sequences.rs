@@ -135,7 +135,7 @@ fn column_of_sequences(file: &Listed, wanted: Option<&str>) -> Result<usize, Str
             .iter()
             .any(|(_, heading)| is_about_sequences(heading) && !is_conclusive(heading));
         others.retain(|(at, heading)| {
-            is_about_sequences(heading) || has_doubt && has_numbers(file, *at)
+            is_about_sequences(heading) || has_doubt && may_have_numbers(file, *at)
         });
     }
     match others[..] {
@@ -154,20 +154,17 @@ fn column_of_sequences(file: &Listed, wanted: Option<&str>) -> Result<usize, Str
 
 /// False for a heading such as `checkpoint_id` or `seq_key`, whose column may only number the rows of the table.
 fn is_conclusive(heading: &str) -> bool {
-    let may_be_row_key = ["id", "key", "pk"]
+    let may_be_row_key = ["id", "key", "pk", "row"]
         .iter()
         .any(|word| heading.starts_with(word) || heading.ends_with(word));
     !may_be_row_key && (heading.contains("seq") || heading.ends_with("checkpoint"))
 }
 
-/// True if a cell of the column is a number, even one with separators or an exponent.
-fn has_numbers(file: &Listed, column: usize) -> bool {
-    file.rows.iter().any(|row| {
-        row.cell(column)
-            .replace([',', '.', ' '], "")
-            .parse::<f64>()
-            .is_ok()
-    })
+/// True if a cell of the column is a number, even one with separators or an exponent, or if no cell has a value.
+fn may_have_numbers(file: &Listed, column: usize) -> bool {
+    let cells = || file.rows.iter().map(|row| row.cell(column));
+    cells().any(|cell| cell.replace([',', '.', ' '], "").parse::<f64>().is_ok())
+        || cells().all(|cell| cell.is_empty() || cell.eq_ignore_ascii_case("null"))
 }
 
 /// For the only column beside the names: true for `max(id)` or `last_no`, and false for `port` or `last_updated`.
@@ -277,6 +274,8 @@ mod tests {
                 "the last sequence that was used",
             ),
             ("name,seq_in,seq_out\na,1,2\n", "exactly one column"),
+            ("checkpoint_id,name,last_no\n7,a,NULL\n", "--column"),
+            ("row_seq,name,last_no\n7,a,500\n", "--column"),
             ("name,port\na,2575\n", "exactly one column"),
             ("interface_id,name,seq\n7,a,1\n", "exactly one must be"),
             ("site,channel,seq\nx,a,1\n", "exactly one must be"),
