@@ -221,12 +221,9 @@ impl Planner<'_> {
         {
             let was_meant =
                 !standing.was_passed() || self.request.selection() == RepairSelection::Differing;
-            let elsewhere = if was_meant || !is_guarded {
-                None
-            } else {
-                decision
-            };
-            match (standing.judge(self.request), elsewhere) {
+            let elsewhere = if was_meant { None } else { decision };
+            let refusal = if is_guarded { elsewhere } else { None };
+            match (standing.judge(self.request), refusal) {
                 (Err(reason), _) | (_, Some(reason)) => reasons.push(reason),
                 (Ok(approval), None) => {
                     let mut copy = copy_for(standing, approval.source);
