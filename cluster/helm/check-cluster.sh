@@ -11,7 +11,7 @@ if [[ -z $status ]]; then
         echo "no node answers, so replicas and the image's version were not checked"
         exit 0
     fi
-    echo "the cluster could not be checked; correct the secret of restart.secretName, or set check.enabled=false"
+    echo "the cluster could not be checked; correct the jobs' client certificate, or set check.enabled=false"
     exit 1
 fi
 # Every minor version has a feature level of its own.
