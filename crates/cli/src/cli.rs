@@ -242,7 +242,7 @@ mod tests {
         for (command, own, subcommand) in [
             ("gateway", "-c a", "check -c b"),
             ("bench", "--rate 1", "limits"),
-            ("demo", "--seed 2", "shipping"),
+            ("demo", "--secure", "shipping"),
         ] {
             let cli = parse(format!("ordo {command} -o json {subcommand}")).unwrap();
             assert_eq!(cli.global.output, OutputFormat::Json);

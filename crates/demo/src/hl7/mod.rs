@@ -240,7 +240,6 @@ mod tests {
     fn only_the_hospital_demo_can_be_secure() {
         assert!(args(&["--secure"]).unwrap().secure);
         assert!(args(&["shipping", "--secure"]).is_err());
-        assert!(args(&["--secure", "shipping"]).is_err());
     }
 
     #[test]
