@@ -131,11 +131,13 @@ fn column_of_sequences(file: &Listed, wanted: Option<&str>) -> Result<usize, Str
     if others.len() <= 1 {
         others.retain(|(_, heading)| may_have_sequences(heading));
     } else {
-        let has_doubt = others
+        let is_decided = others.iter().any(|(_, heading)| is_conclusive(heading));
+        let has_candidate = others
             .iter()
-            .any(|(_, heading)| is_about_sequences(heading) && !is_conclusive(heading));
+            .any(|(_, heading)| is_about_sequences(heading));
         others.retain(|(at, heading)| {
-            is_about_sequences(heading) || has_doubt && may_have_numbers(file, *at)
+            is_about_sequences(heading)
+                || has_candidate && !is_decided && may_have_numbers(file, *at)
         });
     }
     match others[..] {
@@ -152,12 +154,9 @@ fn column_of_sequences(file: &Listed, wanted: Option<&str>) -> Result<usize, Str
     }
 }
 
-/// False for a heading such as `checkpoint_id` or `seq_key`, whose column may only number the rows of the table.
+/// True for `last_seq` or `max(sequence)`. A column such as `checkpoint_id` or `seq` may only number the table's rows.
 fn is_conclusive(heading: &str) -> bool {
-    let may_be_row_key = ["id", "key", "pk", "row"]
-        .iter()
-        .any(|word| heading.starts_with(word) || heading.ends_with(word));
-    !may_be_row_key && (heading.contains("seq") || heading.ends_with("checkpoint"))
+    heading.contains("seq") && (heading.contains("last") || heading.contains("max"))
 }
 
 /// True if a cell of the column is a number, even one with separators or an exponent, or if no cell has a value.
@@ -275,7 +274,7 @@ mod tests {
             ),
             ("name,seq_in,seq_out\na,1,2\n", "exactly one column"),
             ("checkpoint_id,name,last_no\n7,a,NULL\n", "--column"),
-            ("row_seq,name,last_no\n7,a,500\n", "--column"),
+            ("seq,name,last_no\n7,a,500\n", "--column"),
             ("name,port\na,2575\n", "exactly one column"),
             ("interface_id,name,seq\n7,a,1\n", "exactly one must be"),
             ("site,channel,seq\nx,a,1\n", "exactly one must be"),
@@ -288,7 +287,10 @@ mod tests {
                 "name ward seq\n---- ---- ---\na x 7 1\n",
                 "line 3: the row does not fit",
             ),
-            ("NAME SEQ PORT\n---- --- ----\na        2575\n", "is \"\""),
+            (
+                "NAME MAXSEQ PORT\n---- ------ ----\na           2575\n",
+                "is \"\"",
+            ),
         ] {
             assert!(read(file).contains(error), "{file}: {}", read(file));
         }
