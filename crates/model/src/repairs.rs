@@ -111,7 +111,7 @@ impl From<proto::RepairDifference> for Difference {
         let not_meant = lacks("an earlier version that is no longer meant for it");
         let sentence = match wire.kind() {
             DifferenceKind::Failed => format!(
-                "{copy} has failed or is parked, so {}.",
+                "{copy} has failed or is parked, so {}. If `ordo held` lists its key, resolve that first.",
                 lacks("the earlier version")
             ),
             DifferenceKind::Filtered => format!("{copy} was filtered, so {not_meant}."),

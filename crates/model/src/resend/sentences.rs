@@ -213,7 +213,7 @@ impl RepairPlan {
         (self.repair.kind == RepairKind::Redrive && self.without_key() > 0).then(|| {
             format!(
                 "Possibly out of order: nothing is repeated after {} without a key, so a canceled order can come \
-                 back. To repeat all later messages, resend the copy with --repeat-later once it is delivered.",
+                 back. To repeat all later messages, resend the delivered copy to each --destination with --repeat-later.",
                 counted(self.without_key(), "message")
             )
         })

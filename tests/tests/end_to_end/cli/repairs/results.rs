@@ -454,7 +454,7 @@ async fn a_copy_that_is_parked_before_the_failed_message_goes_on_with_it() {
         .shell
         .ok("ordo resend lab/a 1 --reprocess --destination lis")
         .await;
-    incident.open().await;
+    assert!(incident.open().await.to_string().contains("ordo held"));
     incident
         .shell
         .ok("ordo resolve lab/a --key P1 retry --repeat-later && ordo repair show --wait 10m")
