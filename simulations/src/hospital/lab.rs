@@ -3,7 +3,7 @@
 
 use super::plan::{IGNORED, Manner, Route, UNASKED, order_in};
 use super::wards::send_until_accepted;
-use super::{Hospital, ORDERS_PORT, OUTAGES, Order, RESULTS_PORT, WARDS, until};
+use super::{Hospital, ORDERS_PORT, OUTAGES, Order, Phase, RESULTS_PORT, WARDS, until};
 use futures_util::{SinkExt, StreamExt};
 use ordo_gateway::mllp::MllpCodec;
 use std::cell::{Cell, RefCell};
@@ -35,11 +35,20 @@ pub struct Lab {
     pub(super) unfiled: Cell<usize>,
     /// Replies on connections of its own that no gateway has committed yet.
     pub(super) uncommitted: Cell<usize>,
+    /// Connections that began during the faults and have carried nothing. If a gateway is killed before its `connect`
+    /// returns, turmoil sends neither FIN nor RST, so the laboratory's end stays open.
+    unproven: RefCell<BTreeSet<u64>>,
 }
 
 impl Lab {
+    /// The number of open connections, without those that may be half open.
     pub fn connections(&self) -> usize {
-        self.links.borrow().len()
+        let unproven = self.unproven.borrow();
+        self.links
+            .borrow()
+            .keys()
+            .filter(|link| !unproven.contains(link))
+            .count()
     }
 
     /// Ends all connections. What it has committed survives.
@@ -77,6 +86,9 @@ async fn carry(hospital: Rc<Hospital>, link: u64, stream: TcpStream) {
     let (reply, mut replies) = mpsc::unbounded_channel();
     let (arrival, arrivals) = mpsc::unbounded_channel();
     lab.links.borrow_mut().insert(link, reply);
+    if hospital.phase.get() == Phase::Faults {
+        lab.unproven.borrow_mut().insert(link);
+    }
     spawn_local(serve(Rc::clone(&hospital), link, arrivals));
     let mut connection = Framed::new(stream, MllpCodec::default());
     loop {
@@ -88,6 +100,7 @@ async fn carry(hospital: Rc<Hospital>, link: u64, stream: TcpStream) {
             },
             frame = connection.next() => {
                 let Some(Ok(frame)) = frame else { break };
+                lab.unproven.borrow_mut().remove(&link);
                 let (ward, number) = order_in(&frame).expect("only orders are sent");
                 hospital.notes.line(format_args!("lab: W{ward}/{number} arrives on {link}"));
                 lab.arrived.borrow_mut()[ward].push(number);
@@ -176,7 +189,7 @@ async fn file(hospital: Rc<Hospital>, link: u64, order: Order, queue: Rc<Mutex<(
             lab.uncommitted.update(|count| count - 1);
         }
         Manner::CommitsFirst(Route::Newest) => {
-            until(|| lab.connections() > 0).await;
+            until(|| !lab.links.borrow().is_empty()).await;
             let newest = lab.links.borrow().keys().last().copied().unwrap_or(link);
             lab.write(newest, reply(&hospital, order, code, ""));
         }
