@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Seen, ensure};
-use crate::history::{Content, EventKind, ReportKind, SkipCause};
+use crate::history::{Content, Decision, EventKind, OperatorAction, ReportKind, SkipCause};
 use crate::interface_history::{Delivered, InterfaceHistory, Report};
 
 pub(super) const SENTENCE: &str = "A skip has a cause that somebody reported, and a failure leaves a dead letter (guarantees 5 and 9).";
@@ -57,7 +57,25 @@ fn has_cause(
     let made = history.is_made(delivered.sequence);
     match cause {
         SkipCause::Attempts | SkipCause::Losses if made => true,
-        SkipCause::Rejected => before().any(|report| *report.kind == ReportKind::Reject),
+        SkipCause::Rejected => {
+            // An operator can skip a message that has suspended its stage, which fails it as rejected.
+            let was_skipped = history.operates.iter().any(|operate| {
+                matches!(
+                    operate.action,
+                    OperatorAction::Decide {
+                        decision: Decision::Skip,
+                        ..
+                    }
+                ) && operate.may_count()
+                    && operate.destination.is_none()
+                    && operate.sequence == delivered.sequence
+                    && operate.at < delivered.at
+            });
+            before().any(|report| {
+                *report.kind == ReportKind::Reject
+                    || was_skipped && *report.kind == ReportKind::Unavailable
+            })
+        }
         SkipCause::Filtered => before().any(|report| history.may_filter(report)),
         SkipCause::Attempts => history
             .shape
