@@ -410,7 +410,7 @@ fn encoded_bytes(command: &Command) -> usize {
             Command::ManageRepair(command) => match &command.step {
                 RepairStep::Store { request, .. } => FIXED + request.len(),
                 RepairStep::Checked(_, verdict) => FIXED + verdict.differences.len(),
-                RepairStep::Abandon(_) | RepairStep::Accept(_) => FIXED,
+                RepairStep::Postpone(_) | RepairStep::Abandon(_) | RepairStep::Accept(_) => FIXED,
             },
             Command::RepairMessages(repair) => {
                 if let RepairPart::Begin(request) = &repair.part {

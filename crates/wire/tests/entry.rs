@@ -521,6 +521,7 @@ fn decisions() -> impl Strategy<Value = Command> {
             },
         ),
         RepairStep::Accept(7),
+        RepairStep::Postpone("id".to_owned()),
     ]);
     let manage = (interface(), steps).prop_map(|(interface, step)| {
         Command::ManageRepair(Box::new(ManageRepair { interface, step }))

@@ -227,7 +227,9 @@ impl CommandContext<'_> {
             }
             Command::RepairMessages(c) => repair_action(c, name),
             Command::ManageRepair(c) => match &c.step {
-                RepairStep::Store { id, .. } => ("plan-repair", format!("repair {id}")),
+                RepairStep::Store { id, .. } | RepairStep::Postpone(id) => {
+                    ("plan-repair", format!("repair {id}"))
+                }
                 RepairStep::Abandon(id) => ("abandon-repair", format!("repair {id}")),
                 RepairStep::Checked(..) | RepairStep::Accept(_) => (
                     "accept-repair",

@@ -52,6 +52,7 @@ impl CommandContext<'_> {
         let mut context = self.interface(command.interface)?;
         let changed = match &command.step {
             RepairStep::Store { id, request } => context.store_repair(id, request)?,
+            RepairStep::Postpone(id) => context.postpone_repair(id)?,
             RepairStep::Abandon(id) => context.abandon_repair(id),
             RepairStep::Checked(revision, verdict) => context.record_verdict(*revision, verdict),
             RepairStep::Accept(revision) => context.accept_differences(*revision)?,
@@ -79,6 +80,17 @@ impl InterfaceContext<'_> {
         self.change_repairs(|repairs| repairs.open.stored = Some(Box::new(stored)));
         self.take_over_holds();
         Ok(is_new)
+    }
+
+    /// Ending the repair and storing it again would take two entries. Between them the status would not show it, and
+    /// the holds that it has taken over from an operator would end.
+    fn postpone_repair(&mut self, id: &str) -> Result<bool, Refusal> {
+        self.check_repair_id(id)?;
+        let unfinished = &mut self.interface.rare.repairs.unfinished;
+        match unfinished.take_if(|repair| repair.progress.through_origin == Sequence::ZERO) {
+            Some(repair) => self.store_repair(id, &repair.request),
+            None => Ok(false),
+        }
     }
 
     /// Half a repair may end with an order whose cancellation it had not reached, so all destinations stay held.

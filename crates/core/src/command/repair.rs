@@ -172,6 +172,8 @@ pub enum RepairStep {
         /// Its encoded request.
         request: Bytes,
     },
+    /// Turns the repair with this id back into a stored one, if it has begun but has changed no message yet.
+    Postpone(String),
     /// Gives up what is left of the repair with this id.
     Abandon(String),
     /// Records what the leader has found about this revision of the check.

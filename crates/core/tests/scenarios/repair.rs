@@ -230,3 +230,31 @@ fn a_repair_that_is_abandoned_halfway_keeps_all_destinations_held() {
         assert!(interface.repair_hold(destination).is_some());
     }
 }
+
+#[test]
+fn a_postponed_repair_stays_known_and_keeps_only_the_holds_that_it_took_over() {
+    let mut scenario = play(
+        "
+        raise                            -> done
+        interface lab to=his,ris granted -> version 1
+        ingest a,b key=k                 -> 1, 2
+        hold for=his                     -> his
+        repair r begin                   -> 0 repaired
+        repair r postpone                -> changed true
+        end_hold                         -> his
+    ",
+    );
+    let interface = scenario.interface();
+    assert_eq!(interface.repairs.current().map(|(id, _)| id), Some("r"));
+    assert!(interface.repair_hold(&interface.destinations[0]).is_some());
+    assert!(interface.repair_hold(&interface.destinations[1]).is_none());
+    play_on(
+        &mut scenario,
+        "
+        repair r begin                -> 0 repaired
+        repair r middle replace=1/his -> 1 repaired
+        repair r postpone             -> changed false
+        repair r end move=2/his       -> 1 repaired
+    ",
+    );
+}

@@ -33,6 +33,7 @@
 //! raise to=LEVEL | end_hold .. reason=.. | interface .. pending | ingest .. digest=as_sent|any_order      for level 5
 //! restore .. forked=INCARNATION      for level 6
 //! repair ID whole|begin|middle|end [replace=SEQUENCE[/DESTINATION],..] [move=..] [seen=LAST_SEQUENCE]
+//! repair ID abandon|postpone
 //! headers SEQUENCE | kept SEQUENCE
 //! watch [all] (since the last time) | find id=a|id_of=SEQUENCE|key=..|header=k:v|origin=SEQUENCE|outcome=failed
 //! ```
@@ -590,8 +591,12 @@ impl Scenario {
     /// The named sequences must be unfinished origins. Replacements are asked for the first destination.
     fn repair(&self, words: &Words<'_>) -> Command {
         let interface = self.interface();
-        if words.at(2) == "abandon" {
-            let step = ordo_core::RepairStep::Abandon(words.at(1).to_owned());
+        let step = match words.at(2) {
+            "abandon" => Some(ordo_core::RepairStep::Abandon(words.at(1).to_owned())),
+            "postpone" => Some(ordo_core::RepairStep::Postpone(words.at(1).to_owned())),
+            _ => None,
+        };
+        if let Some(step) = step {
             return Command::ManageRepair(Box::new(ordo_core::ManageRepair {
                 interface: interface.id,
                 step,

@@ -153,6 +153,7 @@ fn change_from_proto(change: proto::RepairChange) -> Result<RepairChange, Decode
 pub(super) fn step_to_proto(command: &ManageRepair) -> proto::ManageRepair {
     let (repair, revision, step) = match &command.step {
         RepairStep::Store { id, request } => (id.as_str(), 0, Step::Store(request.clone())),
+        RepairStep::Postpone(id) => (id.as_str(), 0, Step::Postpone(true)),
         RepairStep::Abandon(id) => (id.as_str(), 0, Step::Abandon(true)),
         RepairStep::Accept(revision) => ("", *revision, Step::Accept(true)),
         RepairStep::Checked(revision, verdict) => {
@@ -178,6 +179,7 @@ pub(super) fn step_from_proto(command: proto::ManageRepair) -> Result<ManageRepa
             id: command.id,
             request,
         },
+        Step::Postpone(_) => RepairStep::Postpone(command.id),
         Step::Abandon(_) => RepairStep::Abandon(command.id),
         Step::Accept(_) => RepairStep::Accept(command.revision),
         Step::Checked(verdict) => {

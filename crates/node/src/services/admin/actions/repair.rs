@@ -260,25 +260,28 @@ impl RepairCall<'_> {
 
     /// Lets the interface go on after its messages have changed since the preview, and says what the operator can do.
     async fn give_up_stale(&mut self, has_begun: bool) -> Result<&'static str, Failure> {
-        if has_begun {
-            self.mends = None;
-            self.propose(
-                RepairPart::End {
-                    moves_arrivals: false,
-                },
-                Vec::new(),
-            )
-            .await?;
-        }
         if !self.is_stored_part {
+            if has_begun {
+                self.mends = None;
+                let end = RepairPart::End {
+                    moves_arrivals: false,
+                };
+                self.propose(end, Vec::new()).await?;
+            }
             return Ok(
                 "the messages have changed since the dry run, so nothing was appended; repeat the dry run",
             );
         }
         // Other interfaces may be repaired already, so the status has to show this one even if the caller is gone.
-        self.operator
-            .change(store(self.snapshot.id, &self.request))
-            .await?;
+        let command = if has_begun {
+            manage(
+                self.snapshot.id,
+                RepairStep::Postpone(self.request.id.clone()),
+            )
+        } else {
+            store(self.snapshot.id, &self.request)
+        };
+        self.operator.change(command).await?;
         Ok(
             "the messages have changed since the dry run, so nothing was appended here and the repair stays unfinished; \
             `ordo resend --finish --dry-run` shows what it would do now",
