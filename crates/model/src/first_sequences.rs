@@ -118,12 +118,17 @@ impl FirstSequences {
 fn column_of_sequences(file: &Listed, wanted: Option<&str>) -> Result<usize, String> {
     let mut others: Vec<_> = file.headings.iter().enumerate().collect();
     others.retain(|(at, _)| *at != file.names);
+    let choices: Vec<_> = others.iter().map(|(_, heading)| *heading).collect();
     if let Some(wanted) = wanted {
+        if file.headings.is_empty() {
+            return Err(format!(
+                "--column is {wanted:?}, but the file has no header"
+            ));
+        }
         others.retain(|(_, heading)| **heading == identifier(wanted));
         let [(at, _)] = others[..] else {
             return Err(format!(
-                "--column is {wanted:?}; it must name one column of sequences among {:?}",
-                file.headings
+                "--column is {wanted:?}; it must name one column of sequences among {choices:?}"
             ));
         };
         return Ok(at);
@@ -147,9 +152,8 @@ fn column_of_sequences(file: &Listed, wanted: Option<&str>) -> Result<usize, Str
         )),
         [(at, _)] => Ok(at),
         _ => Err(format!(
-            "the header must have exactly one column of sequences, such as `last_sequence`; name the right one of {:?} \
-             with --column",
-            file.headings
+            "the header must have exactly one column of sequences, such as `last_sequence`; name the right one of \
+             {choices:?} with --column"
         )),
     }
 }
@@ -247,6 +251,8 @@ mod tests {
         let chosen = FirstSequences::read(file.as_bytes(), Some("HIGH_WATER")).unwrap();
         assert_eq!(chosen.0["a"], 42);
         assert!(FirstSequences::read(file.as_bytes(), Some("other")).is_err());
+        let headless = FirstSequences::read(b"a,41", Some("seq"));
+        assert!(headless.is_err_and(|error| error.to_string().contains("no header")));
         for plain in [
             "name,port,last_seq\na,2575,41",
             "name,checkpoint_id,updated\na,41,2026-01-05",
@@ -273,7 +279,10 @@ mod tests {
                 "the last sequence that was used",
             ),
             ("name,seq_in,seq_out\na,1,2\n", "exactly one column"),
-            ("checkpoint_id,name,last_no\n7,a,NULL\n", "--column"),
+            (
+                "checkpoint_id,name,last_no\n7,a,NULL\n",
+                r#"["checkpoint_id", "last_no"] with --column"#,
+            ),
             ("seq,name,last_no\n7,a,500\n", "--column"),
             ("name,port\na,2575\n", "exactly one column"),
             ("interface_id,name,seq\n7,a,1\n", "exactly one must be"),
