@@ -89,8 +89,13 @@ impl Update {
         })
     }
 
-    /// Adds to a refusal the option that would allow the update.
+    /// Adds to a refusal what would allow the update.
     pub(super) fn with_hint(&self, mut failure: Failure) -> Failure {
+        if failure.reason == Reason::ConfigVersion {
+            failure
+                .text
+                .push_str("; another update came first, so check the settings and repeat this one");
+        }
         if failure.reason == Reason::NotDrained && self.changes_stages && !self.command.live {
             failure.text.push_str(
                 "; with `--live`, these keep their stages and only new messages get the new ones",
@@ -268,8 +273,12 @@ mod tests {
                 .get_or_insert_default()
                 .paths
                 .push("hold_key".to_owned());
-            let failure = Update::of(request, &read, FeatureLevel::LATEST).err();
-            assert_eq!(failure.map(|failure| failure.reason), refused);
+            let update = Update::of(request, &read, FeatureLevel::LATEST);
+            assert_eq!(update.as_ref().err().map(|failure| failure.reason), refused);
+            if let Ok(update) = update {
+                let overtaken = update.with_hint(Failure::new(Reason::ConfigVersion, "version 8"));
+                assert!(overtaken.text.contains("repeat this one"));
+            }
         }
     }
 
