@@ -189,8 +189,8 @@ impl RepairPlan {
         }
         if repair.kind == RepairKind::Redrive && self.messages() > 0 {
             effects.push(
-                "The stages that a message has left to pass may still choose its \
-                          destinations and key. To see that before it is sent, hold delivery first."
+                "If a message has stages left to pass, they may still choose its \
+                 destinations and key. To see that before it is sent, hold delivery first."
                     .to_owned(),
             );
         }
@@ -213,7 +213,8 @@ impl RepairPlan {
         (self.repair.kind == RepairKind::Redrive && self.without_key() > 0).then(|| {
             format!(
                 "Possibly out of order: nothing is repeated after {} without a key, so a canceled order can come \
-                 back. To repeat all later messages, resend the delivered copy to each --destination with --repeat-later.",
+                 back. To restore the order, resend the delivered copy to each --destination with --repeat-later, \
+                 which works only if the interface keeps payloads.",
                 counted(self.without_key(), "message")
             )
         })

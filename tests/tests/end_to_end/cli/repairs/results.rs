@@ -655,6 +655,12 @@ async fn a_redrive_without_a_key_warns_and_says_how_to_restore_the_order() {
         .await;
     assert_eq!(incident.received().await, "cancel!");
     incident.deploy(RIGHT).await;
+    shell
+        .until("ordo why lab/a | grep '1 dead letter; see `ordo dlq list`'")
+        .await;
+    shell
+        .says("ordo resolve lab/a 3 retry", 4, "`ordo dlq redrive`")
+        .await;
     let redrive = "ordo dlq redrive lab/a 3 --repeat-later";
     shell
         .says(
@@ -664,7 +670,7 @@ async fn a_redrive_without_a_key_warns_and_says_how_to_restore_the_order() {
         )
         .await;
     shell
-        .says(redrive, 0, "warning: Possibly out of order")
+        .says(redrive, 0, "only if the interface keeps payloads")
         .await;
     assert_eq!(incident.received().await, "order!");
     let resend = "ordo resend --destination lis --repeat-later lab/a";

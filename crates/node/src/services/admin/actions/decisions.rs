@@ -52,7 +52,17 @@ impl Operator {
                     .await?;
             }
         }
-        match self.change(Command::Resolve(resolve)).await? {
+        let with_hint = |mut failure: Failure| {
+            if matches!(failure.reason, Reason::Released | Reason::NotHead) {
+                failure.text.push_str(
+                    "; if it blocks a destination or a key, `ordo held` shows the --destination or --key to give, \
+                     and a dead letter needs `ordo dlq redrive`",
+                );
+            }
+            failure
+        };
+        let reply = self.change(Command::Resolve(resolve)).await;
+        match reply.map_err(with_hint)? {
             Reply::Resolved { turn, released } => Ok(v1::ResolveMessageResponse {
                 turn: turn.0,
                 released,

@@ -566,6 +566,13 @@ fn destination_sentence(
         .watermark
         .0
         .saturating_sub(destination.checkpoint.0);
+    if waiting == 0 && !interface.dead_letters.is_empty() {
+        return format!(
+            "destination {name} has reached sequence {}, but the interface has {}; see `ordo dlq list`",
+            destination.checkpoint,
+            counted(interface.dead_letters.len() as u64, "dead letter")
+        );
+    }
     if waiting == 0 {
         return format!(
             "destination {name} has everything that is released, through sequence {}",
