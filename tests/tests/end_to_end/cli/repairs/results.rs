@@ -670,7 +670,14 @@ async fn a_redrive_without_a_key_warns_and_says_how_to_restore_the_order() {
         )
         .await;
     shell
-        .says(redrive, 0, "only if the interface keeps payloads")
+        .says(
+            &format!("{redrive} --dry-run"),
+            0,
+            "only if the interface keeps payloads",
+        )
+        .await;
+    shell
+        .says(redrive, 0, "warning: Possibly out of order")
         .await;
     assert_eq!(incident.received().await, "order!");
     let resend = "ordo resend --destination lis --repeat-later lab/a";
