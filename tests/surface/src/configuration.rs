@@ -16,6 +16,7 @@ const NODE_TABLES: &[&str] = &[
     "",
     "[limits]",
     "[raft]",
+    "[storage]",
     "[tls]",
     "[tls.public]",
     "[tls.peer]",
