@@ -2,6 +2,7 @@
 #
 # Scrape each cluster's nodes in one job, and give that job, the gateways' and the JMS bridges' a name that begins with
 # "ordo". The links lead to the manual that the Debian package installs. `ordo status` names the interfaces behind an alert.
+# The delays assume that Prometheus scrapes and evaluates every 15 s.
 
 groups:
   - name: ordo-cluster
@@ -119,9 +120,12 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#disk-is-full
 
+      # A rate alone stays above 0 for its whole range after one refusal. `changes` counts the scrapes that found new
+      # refusals instead: eight are two minutes of them. The rate ends the alert once they stop.
       - alert: OrdoNodeFull
-        expr: sum by (job) (rate(ordo_refusals_total{reason="NODE_FULL"}[5m])) > 0
-        for: 1m
+        expr: >-
+          sum by (job) (rate(ordo_refusals_total{reason="NODE_FULL"}[2m])) > 0
+          and max by (job) (changes(ordo_refusals_total{reason="NODE_FULL"}[10m])) >= 8
         labels: { severity: critical }
         annotations:
           summary: "Messages are refused because nodes lack disk space or memory."
@@ -274,12 +278,37 @@ groups:
           summary: "Quarantined interfaces: {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#quarantine
 
+      # The leader reports this only after many messages have failed, so the rule waits for just one more scrape.
+      - alert: OrdoDependencyFailing
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="dependency_failing"}) > 0
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "Interfaces whose messages fail at a broken stage or receiver: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-dependency-is-failing
+
+      - alert: OrdoFailedInOutage
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="failed_in_outage"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Interfaces with messages that failed during an outage, and have not been sent again: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-dependency-is-failing
+
       - alert: OrdoReceiverUnreachable
         expr: max by (job, kind) (ordo_problem_interfaces{kind="destination_unreachable"}) > 0
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: "Interfaces that wait for an unreachable receiver: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-receiver-is-unreachable
+
+      - alert: OrdoMessageSuspendsDestination
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="message_suspends_destination"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Interfaces that wait behind one message, while their receiver accepts others: {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-receiver-is-unreachable
 
       - alert: OrdoStageSuspended

@@ -35,7 +35,7 @@ const CASES = {
   OrdoIdentityProviderUnavailable: [flag("ordo_identity_provider_unavailable")],
   OrdoNodeBehind: [['ordo_raft_applied_index{instance="b"}', "0+1000x30", "1000x30"]],
   OrdoDiskLow: [["ordo_disk_free_bytes", "5000x30", "1500x30"]],
-  OrdoNodeFull: [once('ordo_refusals_total{reason="NODE_FULL"}', 2)],
+  OrdoNodeFull: [counter('ordo_refusals_total{reason="NODE_FULL"}')],
   OrdoReplicasDiffer: [flag("ordo_state_differences")],
   OrdoClientsCutOff: [flag("ordo_clients_cut_off")],
   OrdoSettingsDiffer: [flag("ordo_settings_differing")],
@@ -54,7 +54,10 @@ const CASES = {
   OrdoHistoryConflict: [flag("ordo_history_conflict")],
   OrdoBackupOld: [["ordo_backup_age_seconds", "86000x30", "140000x30"]],
   OrdoQuarantine: [kind("quarantined")],
+  OrdoDependencyFailing: [kind("dependency_failing")],
+  OrdoFailedInOutage: [kind("failed_in_outage")],
   OrdoReceiverUnreachable: [kind("destination_unreachable")],
+  OrdoMessageSuspendsDestination: [kind("message_suspends_destination")],
   OrdoStageSuspended: [kind("stage_suspended"), kind("message_suspends_stage")],
   OrdoClientMissing: ["no_workers", "no_consumer"].map(kind),
   OrdoBridgeDown: [kind("bridge_down")],
@@ -104,14 +107,30 @@ const OTHERS = [
   ['ordo_bridge_forwarding_blocked{route="in",instance="b"}', "1x30"],
 ];
 
+const labeled = (series, labels) => (series.includes("{") ? series.replace("{", `{${labels},`) : `${series}{${labels}}`);
+
+/**
+ * Runs promtool's tests, with the rules evaluated at this interval.
+ * @param {import("node:test").TestContext} context
+ * @param {string} interval
+ * @param {object[]} tests
+ * @param {string} rules
+ */
+async function promtool(context, interval, tests, rules = read(RULES)) {
+  const workspace = new Workspace();
+  context.after(() => workspace.close());
+  const text = JSON.stringify({ rule_files: [workspace.write("rules.yml", rules)], evaluation_interval: interval, tests });
+  const { status, stdout, stderr } = await workspace.run("promtool", ["test", "rules", workspace.write("tests.yml", text)]);
+  assert.equal(status, 0, stdout + stderr);
+}
+
 /** A promtool test in which `failing` has its bad values, and exactly `alerts` fire. */
 function scenario(name, failing, alerts) {
   const all = [...Object.values(CASES).flat(), ...OTHERS];
-  const inJob = (series) => (series.includes("{") ? series.replace("{", '{job="ordo",') : `${series}{job="ordo"}`);
   return {
     name,
     interval: "1m",
-    input_series: all.map((it) => ({ series: inJob(it[0]), values: it === failing ? it[2] : it[1] })),
+    input_series: all.map((it) => ({ series: labeled(it[0], 'job="ordo"'), values: it === failing ? it[2] : it[1] })),
     promql_expr_test: [
       {
         expr: 'count by (alertname) (ALERTS{alertstate="firing"})',
@@ -127,11 +146,88 @@ test("each alert fires for its cause alone, and none in a healthy cluster", asyn
   assert.deepEqual(Object.keys(CASES), names);
   const tests = Object.entries(CASES).flatMap(([alert, cases]) => cases.map((it) => scenario(it[0], it, [alert])));
   tests.push(scenario("healthy", null, []));
-  const workspace = new Workspace();
-  context.after(() => workspace.close());
-  const file = workspace.write("tests.yml", JSON.stringify({ rule_files: [join(ROOT, RULES)], tests }));
-  const { status, stdout, stderr } = await workspace.run("promtool", ["test", "rules", file]);
-  assert.equal(status, 0, stdout + stderr);
+  await promtool(context, "1m", tests);
+});
+
+/** The interval of scrapes and evaluations that the manual asks for. */
+const SCRAPE_SECONDS = 15;
+
+/**
+ * The values of a case's series. A timeline has a character for each scrape: "." for healthy, "X" for bad, and "_" for a
+ * process that is down.
+ * @param {string[]} aCase
+ * @param {string} timeline
+ */
+function valuesOf([series, healthy, bad], timeline) {
+  let count = 0;
+  const values = [...timeline].map((state) => {
+    if (state === "_") {
+      count = 0;
+      return series === "up" ? 0 : "stale";
+    }
+    if (state === "X") count += 4;
+    return series.includes("_total") ? count : parseFloat(state === "X" ? bad : healthy);
+  });
+  return values.join(" ");
+}
+
+/**
+ * A promtool test of whether an alert fires at any time, with a timeline of its series for each process.
+ * @param {string} alert
+ * @param {string[]} aCase
+ * @param {string[]} timelines
+ * @param {boolean} fires
+ */
+function episode(alert, aCase, timelines, fires) {
+  const input_series = timelines.flatMap((timeline, process) =>
+    [aCase, ...OTHERS].map((it) => ({
+      series: labeled(it[0], `job="ordo",process="${process}"`),
+      values: valuesOf(it, it === aCase ? timeline : timeline.replaceAll("X", ".")),
+    })),
+  );
+  // promtool shows the expression of a failed test, with this comment.
+  const fired = `count_over_time(ALERTS{alertname="${alert}",alertstate="firing"}[1h])`;
+  const check = {
+    expr: `group(${fired}) # ${aCase[0]} ${timelines}`,
+    eval_time: `${(timelines[0].length - 1) * SCRAPE_SECONDS}s`,
+    exp_samples: fires ? [{ labels: "{}", value: 1 }] : [],
+  };
+  return { interval: `${SCRAPE_SECONDS}s`, input_series, promql_expr_test: [check] };
+}
+
+test("each critical alert fires for a lasting cause, but not for a blip or a rolling restart", async (context) => {
+  const critical = read(RULES).match(/^ +- alert: .+\n( {8}.+\n)+/gm).filter((rule) => /severity: "?critical/.test(rule));
+  assert.equal(critical.length, read(RULES).match(/severity: "?critical/g).length);
+  const padded = (timeline) => `....${timeline}${".".repeat(24)}`;
+  for (const rule of critical) {
+    const [, alert] = rule.match(/alert: (\w+)/);
+    assert.ok(CASES[alert]?.length > 0, `${alert} has no case`);
+    // An alert that is due within a minute can sit out only one scrape.
+    const isUrgent = alert === "OrdoDependencyFailing";
+    const blip = isUrgent ? "X" : "XXXX";
+    // Each process is down for a minute, which upsets the others, and is unwell when it returns.
+    const upset = isUrgent ? "X....." : "XX....";
+    const restart = [0, 1, 2].map((turn) => `${upset.repeat(turn)}____X.${upset.repeat(2 - turn)}`);
+    const tests = CASES[alert].flatMap((aCase) => [
+      episode(alert, aCase, [`....${"X".repeat(21)}`], true),
+      episode(alert, aCase, [padded(blip)], false),
+      episode(alert, aCase, restart.map(padded), false),
+    ]);
+    // Evaluating the other rules too would take most of the time.
+    await promtool(context, `${SCRAPE_SECONDS}s`, tests, `groups:\n  - name: one\n    rules:\n${rule}`);
+  }
+});
+
+// If the leader needs 10 s and its gauges 2 s, and the first scrape and its evaluation each come 15 s late, that is 57 s.
+test("a failing dependency fires at the second scrape that shows it", async (context) => {
+  const alert = "OrdoDependencyFailing";
+  await promtool(context, `${SCRAPE_SECONDS}s`, [episode(alert, CASES[alert][0], ["....XX"], true)]);
+});
+
+test("a full node fires after two minutes, and also if a sender tries only once a minute", async (context) => {
+  const timelines = ["....XXXXXXXX", "...X".repeat(8)];
+  const tests = timelines.map((timeline) => episode("OrdoNodeFull", CASES.OrdoNodeFull[0], [timeline], true));
+  await promtool(context, `${SCRAPE_SECONDS}s`, tests);
 });
 
 test("each alert links to a section of the troubleshooting page", () => {
