@@ -203,6 +203,12 @@ bugs! {
     NeverGivesWay,
     /// An id is known only for as long as it is in memory.
     IdsNotStored,
+    /// No interface has a breaker.
+    BreakerOff,
+    /// A try that began before an outage counts as an acceptance.
+    StaleAcceptanceCounts,
+    /// The breaker opens only if nothing passes.
+    PartialOutageIgnored,
 }
 
 impl Bug {
@@ -213,6 +219,9 @@ impl Bug {
             Self::PositionBeyondBranchCounts | Self::ArchiveSkipsAhead => Scenario::Disaster,
             Self::NeverGivesWay => Scenario::Partial,
             Self::IdsNotStored => Scenario::Members,
+            Self::BreakerOff | Self::StaleAcceptanceCounts | Self::PartialOutageIgnored => {
+                Scenario::Outages
+            }
             _ => Scenario::Faults,
         }
     }

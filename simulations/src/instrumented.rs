@@ -368,6 +368,7 @@ fn grant_at_once(view: View<'_>, event: &SubscribeEvent) -> Option<()> {
         interface: interface.id,
         destination: number,
         incarnation: interface.incarnation,
+        has_breaker: false,
     };
     event.push.send(granted).ok()
 }

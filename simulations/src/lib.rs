@@ -30,6 +30,7 @@ mod rules;
 mod run;
 mod shape;
 pub mod sim_host;
+mod site;
 pub mod sweep;
 mod workload;
 pub mod world;

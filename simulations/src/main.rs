@@ -86,9 +86,13 @@ fn run(args: &Args) -> Result<ExitCode> {
         args.history.is_none()
             || !matches!(
                 variant.scenario,
-                Scenario::Disaster | Scenario::Members | Scenario::Gateway | Scenario::Repairs
+                Scenario::Disaster
+                    | Scenario::Members
+                    | Scenario::Gateway
+                    | Scenario::Repairs
+                    | Scenario::Outages
             ),
-        "the scenarios disaster, members, gateway and repairs have no history file; --trace prints their events"
+        "the scenarios disaster, members, gateway, repairs and outages have no history file; --trace prints their events"
     );
     if let Some(seed) = args.seed {
         return one(args, seed, variant);

@@ -271,6 +271,14 @@ impl Rules for FaultyRules {
         }
     }
 
+    fn is_acceptance(&self, failed_index: u64, began_index: u64) -> bool {
+        has(Bug::StaleAcceptanceCounts) || Production.is_acceptance(failed_index, began_index)
+    }
+
+    fn little_passes(&self, listed: usize, breaker_failures: usize) -> bool {
+        !has(Bug::PartialOutageIgnored) && Production.little_passes(listed, breaker_failures)
+    }
+
     fn gives_way(&self) -> bool {
         !has(Bug::NeverGivesWay)
     }

@@ -4,8 +4,8 @@ use crate::bugs::Bug;
 use crate::commands;
 use crate::faults::Fault;
 use crate::world::{
-    DISASTER_COVERAGE, GATEWAY_COVERAGE, MEMBERS_COVERAGE, PARTIAL_COVERAGE, PROGRESS_COVERAGE,
-    RunOutcome, Scenario, Variant,
+    DISASTER_COVERAGE, GATEWAY_COVERAGE, MEMBERS_COVERAGE, OUTAGES_COVERAGE, PARTIAL_COVERAGE,
+    PROGRESS_COVERAGE, RunOutcome, Scenario, Variant,
 };
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::BTreeMap;
@@ -238,6 +238,7 @@ fn check_fault_coverage(total: &SweepTotal, scenario: Scenario) -> Result<()> {
         Scenario::Disaster => (DISASTER_COVERAGE, ENOUGH_DISASTERS),
         Scenario::Gateway => (GATEWAY_COVERAGE, ENOUGH_SEEDS),
         Scenario::Repairs => (ordo_oracle::repairs::COVERAGE, ENOUGH_SEEDS),
+        Scenario::Outages => (OUTAGES_COVERAGE, ENOUGH_SEEDS),
         Scenario::Members => (MEMBERS_COVERAGE, ENOUGH_SEEDS),
         Scenario::Partial => (PARTIAL_COVERAGE, ENOUGH_PARTIAL),
         Scenario::Progress => (PROGRESS_COVERAGE, ENOUGH_PARTIAL),

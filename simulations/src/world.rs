@@ -5,6 +5,7 @@ mod disaster;
 mod gateway;
 mod injection;
 mod members;
+mod outages;
 mod partial;
 mod progress;
 mod repairs;
@@ -39,6 +40,7 @@ use std::time::{Duration, SystemTime};
 use turmoil::Sim;
 
 pub(crate) use crate::hospital::COVERAGE as GATEWAY_COVERAGE;
+pub(crate) use crate::site::judge::COVERAGE as OUTAGES_COVERAGE;
 pub(crate) use disaster::COVERAGE as DISASTER_COVERAGE;
 pub(crate) use members::COVERAGE as MEMBERS_COVERAGE;
 pub(crate) use partial::COVERAGE as PARTIAL_COVERAGE;
@@ -79,6 +81,8 @@ pub enum Scenario {
     Gateway,
     /// An operator repairs incidents, and acts on what the repairs have made, while records expire.
     Repairs,
+    /// A stage or a receiver that many interfaces share breaks, or gets bad messages.
+    Outages,
 }
 
 /// Everything but the seed that determines a run.
@@ -227,6 +231,13 @@ pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
             let mut world = World::with_clients(seed, root, &notes, repairs::Analyst::open);
             (
                 catch_panic(&notes, || world.repair_incidents()),
+                world.now_ms(),
+            )
+        }
+        Scenario::Outages => {
+            let mut world = World::with_clients(seed, root, &notes, crate::site::Site::open);
+            (
+                catch_panic(&notes, || world.live_through_incident()),
                 world.now_ms(),
             )
         }

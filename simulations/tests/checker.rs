@@ -281,6 +281,7 @@ fn a_pause_must_end_with_what_was_tried() {
             turn: Turn(turn),
             outcome,
             chain: Vec::new(),
+            source: Default::default(),
         })]
     };
     let mut state = with_messages(1);

@@ -1,9 +1,10 @@
 //! Breaks real processes under load: [`kill`] crashes nodes, and [`operate`] runs the whole product as operators do,
-//! while its surroundings change.
+//! while its surroundings change. [`day()`] takes a whole site through outages of what it depends on.
 
 mod actions;
 mod browser;
 mod certificates;
+mod day;
 mod harms;
 mod hl7;
 mod kill;
@@ -14,6 +15,7 @@ mod site;
 mod status;
 
 pub use actions::Action;
+pub use day::{DayPlan, day};
 pub use harms::Harm;
 pub use kill::{Killed, kill};
 pub use operate::{TorturePlan, operate};

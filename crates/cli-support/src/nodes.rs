@@ -5,11 +5,13 @@
 
 mod console;
 mod node;
+mod ports;
 mod process;
 mod security;
 
 pub use console::Console;
-pub use node::{Node, free_addresses};
+pub use node::Node;
+pub use ports::{free_addresses, reserve};
 pub use process::Process;
 pub use security::{CertificateFiles, Security};
 
@@ -27,6 +29,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use self::node::START_MAX;
+use self::ports::Claims;
 use crate::connection::TOKEN_VARIABLE;
 
 const COUNT: u64 = 3;
@@ -62,6 +65,7 @@ pub struct Nodes {
     nodes: Vec<Node>,
     setup: Setup,
     security: Option<Security>,
+    _claims: Claims,
 }
 
 /// What is left of nodes that run on.
@@ -83,6 +87,8 @@ impl Nodes {
         let count = 3 * COUNT as usize;
         let mut random = rand::rng();
         let ports = (0..100 * count).map(|_| random.random_range(PORTS));
+        let mut claims = Claims::default();
+        let ports = ports.filter(|port| claims.claim(*port));
         let Some(addresses) = free_addresses(ports, count) else {
             bail!(
                 "no free ports on loopback from {} to {}",
@@ -107,6 +113,7 @@ impl Nodes {
             nodes,
             setup,
             security,
+            _claims: claims,
         })
     }
 

@@ -9,8 +9,9 @@ async fn main() -> anyhow::Result<()> {
     let producer = cluster.producer().start()?;
     let mut receipts = Vec::new();
     for line in std::io::stdin().lock().lines() {
+        let message = Message::new(line?).with_key("customer-7");
         // Waits for queue capacity, not for the response. Messages keep the order of these calls.
-        receipts.push(producer.enqueue("orders", Message::new(line?)).await?);
+        receipts.push(producer.enqueue("orders", message).await?);
     }
     for receipt in receipts {
         println!("accepted as {}", receipt.await?.sequence);

@@ -49,7 +49,7 @@ async fn track(work: Assignment, producer: Producer) -> Outcome {
     }
     let id = Uuid::new_v5(&Uuid::NAMESPACE_OID, number.as_bytes());
     let notice = Message::new(format!("shipped as {number}")).with_id(id);
-    match producer.send("MAIL", notice).await {
+    match producer.send("MAIL", notice.with_key(number)).await {
         Ok(_) => Outcome::complete(),
         Err(error) => Outcome::retry(error.to_string()),
     }

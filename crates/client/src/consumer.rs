@@ -63,6 +63,7 @@ impl Position {
 pub struct SubscribeTo {
     interface: String,
     destination: String,
+    receiver: String,
     credits: u32,
     credit_bytes: u32,
     position: Option<Position>,
@@ -76,6 +77,7 @@ impl SubscribeTo {
         Self {
             interface: name.into(),
             destination: String::new(),
+            receiver: String::new(),
             credits: 0,
             credit_bytes: 0,
             position: None,
@@ -87,6 +89,15 @@ impl SubscribeTo {
     #[must_use]
     pub fn destination(mut self, name: impl Into<String>) -> Self {
         self.destination = name.into();
+        self
+    }
+
+    /// Names the system that gets the messages, in at most 255 bytes. Subscriptions with the same name share one circuit
+    /// breaker, also across consumers. Viewers see it. Default: this consumer's subscriptions to destinations of the same
+    /// name share one.
+    #[must_use]
+    pub fn receiver(mut self, name: impl Into<String>) -> Self {
+        self.receiver = name.into();
         self
     }
 

@@ -10,6 +10,7 @@ mod audit;
 mod awaited;
 mod behind;
 mod bodies;
+mod breaker;
 mod cancel;
 mod chain;
 mod checkpoint;

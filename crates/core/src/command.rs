@@ -40,7 +40,7 @@ pub use repair::{
     RepairStep,
 };
 pub use restore::{MarkReceived, ReleaseInterfaces, Restore};
-pub use stage::{ChainedOutcome, ExpireDeadline, Loss, Outcome, ProbeStage, Report};
+pub use stage::{ChainedOutcome, ExpireDeadline, Loss, Outcome, ProbeStage, Report, ReportSource};
 
 use crate::ids::{ClusterTime, InterfaceId, WallTime};
 use crate::level::FeatureLevel;

@@ -7,13 +7,14 @@ use crate::ids::{DestinationNumber, StageNumber};
 use crate::level::FeatureLevel;
 use crate::limits::{
     ATTEMPTS_DEFAULT, ATTEMPTS_MAX, BACKLOG_DEFAULT, BACKOFF_MS_DEFAULT, BACKOFF_MS_MAX,
-    BACKOFF_MS_MAX_DEFAULT, DEAD_LETTER_BYTES_DEFAULT, DEAD_LETTERS_DEFAULT, DEADLINE_MS_DEFAULT,
-    DEADLINE_MS_MAX, DEDUP_HOURS, DEDUP_MESSAGES_DEFAULT, DEDUP_MESSAGES_MAX, DESTINATIONS_MAX,
-    HOLD_MS_MAX, IN_FLIGHT_DEFAULT, IN_FLIGHT_MAX, INDEXED_HEADERS_MAX, INTERFACE_NAME_BYTES_MAX,
-    KEEP_HOURS_MAX, KEPT_HEADERS_MAX, LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN, LOSSES_DEFAULT,
-    LOSSES_MAX, NAME_BYTES_MAX, PAUSE_MS_MAX, PAUSE_MS_MAX_DEFAULT, PAYLOAD_BYTES_DEFAULT,
-    PAYLOAD_BYTES_MAX, RECORD_HOURS_DEFAULT, SILENCE_MS_MAX, SILENCE_MS_MIN, STAGES_MAX,
-    WINDOW_DEFAULT, WINDOW_MAX, WORK_MS_MAX,
+    BACKOFF_MS_MAX_DEFAULT, BREAKER_FAILURES_MAX, BREAKER_FAILURES_MIN, DEAD_LETTER_BYTES_DEFAULT,
+    DEAD_LETTERS_DEFAULT, DEADLINE_MS_DEFAULT, DEADLINE_MS_MAX, DEDUP_HOURS,
+    DEDUP_MESSAGES_DEFAULT, DEDUP_MESSAGES_MAX, DESTINATIONS_MAX, HOLD_MS_MAX, IN_FLIGHT_DEFAULT,
+    IN_FLIGHT_MAX, INDEXED_HEADERS_MAX, INTERFACE_NAME_BYTES_MAX, KEEP_HOURS_MAX, KEPT_HEADERS_MAX,
+    LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN, LOSSES_DEFAULT, LOSSES_MAX, NAME_BYTES_MAX,
+    PAUSE_MS_MAX, PAUSE_MS_MAX_DEFAULT, PAYLOAD_BYTES_DEFAULT, PAYLOAD_BYTES_MAX,
+    RECORD_HOURS_DEFAULT, SILENCE_MS_MAX, SILENCE_MS_MIN, STAGES_MAX, WINDOW_DEFAULT, WINDOW_MAX,
+    WORK_MS_MAX,
 };
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -78,6 +79,9 @@ pub struct InterfaceConfig {
     /// The program that needs the interface; empty for none. Since feature level 5.
     #[serde(skip)]
     pub managed_by: String,
+    /// Failed messages at which the circuit breaker opens; 0 turns it off. Since feature level 8.
+    #[serde(skip)]
+    pub breaker_failures: u32,
     /// No setting: after a live change, apply keeps the stages of all lists here, by number. A free number has no name.
     #[serde(skip)]
     pub numbered_stages: Vec<StageConfig>,
@@ -208,6 +212,7 @@ impl Default for InterfaceConfig {
             kept_headers: Vec::new(),
             keep_original: false,
             managed_by: String::new(),
+            breaker_failures: 0,
             numbered_stages: Vec::new(),
         }
     }
@@ -412,7 +417,7 @@ impl InterfaceConfig {
         }
         compare!(changes, "", old, new: window backlog dedup_messages payload_bytes_max dead_letters_max
             dead_letter_bytes_max on_failure halt_after_failures hold_key keep_payload_hours keep_record_hours
-            index_message_ids silence_ms keep_original managed_by keep_id_hours);
+            index_message_ids silence_ms keep_original managed_by keep_id_hours breaker_failures);
         for new in &new.stages {
             let of = format!("{}: ", new.name);
             if let Some(old) = old.stages.iter().find(|old| old.name == new.name) {
@@ -491,6 +496,14 @@ impl InterfaceConfig {
                 allowed,
             ));
         }
+        if self.breaker_failures > 0 {
+            check_range!(
+                "",
+                self.breaker_failures,
+                BREAKER_FAILURES_MIN,
+                BREAKER_FAILURES_MAX
+            )?;
+        }
         if self.silence_ms > 0 {
             check_range!("", self.silence_ms, SILENCE_MS_MIN, SILENCE_MS_MAX)?;
         }
@@ -519,6 +532,7 @@ impl InterfaceConfig {
             (5, "managed_by", !self.managed_by.is_empty()),
             (5, "keep_original", self.keep_original),
             (7, "keep_id_hours", self.keep_id_hours != id_hours()),
+            (8, "breaker_failures, which the safe preset sets,", self.breaker_failures > 0),
         ];
         FeatureLevel::needed_by(settings)
     }

@@ -3,6 +3,7 @@
 //! Apply does no I/O and runs on every replica, so it cannot assign or deliver anything itself. An effect only points
 //! at a place in the state, and the leader reads there what to do. A late or duplicate effect is therefore harmless.
 
+use crate::breaker::DependencyId;
 use crate::ids::{DestinationNumber, InterfaceId, MessageId, Sequence, StageNumber};
 
 /// Tells the leader's loops where to look. Effects come at least once and can be derived afresh from the state
@@ -49,6 +50,13 @@ pub enum Effect {
         /// The interface.
         interface: InterfaceId,
     },
+    /// A message has got through a dependency for which others may wait. A new leader finds that out by a probe.
+    Passed {
+        /// The message's interface.
+        interface: InterfaceId,
+        /// The dependency.
+        dependency: DependencyId,
+    },
 }
 
 const _: () = assert!(size_of::<Effect>() <= 40, "nearly every command has one");
@@ -63,6 +71,7 @@ impl Effect {
             | Self::Released { interface }
             | Self::Destination { interface, .. }
             | Self::Order { interface, .. }
+            | Self::Passed { interface, .. }
             | Self::Interface { interface } => interface,
         }
     }

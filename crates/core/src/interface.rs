@@ -11,6 +11,7 @@ mod contents;
 mod dead_letter_groups;
 mod dead_letter_ids;
 mod dead_letters;
+mod dependencies;
 mod destination;
 mod details;
 mod dirty;
@@ -43,6 +44,7 @@ pub use dead_letter_groups::{
     normalize as normalize_reason,
 };
 pub use dead_letters::{DeadLetter, DeadLetterSummary, DeadLetters};
+pub use dependencies::{Standing, Trouble, Waiter};
 pub use destination::{
     Destination, DestinationDetails, DestinationExtension, Gap, GapPhase, Holder, OperatorHold,
     Refused, Renumbered, Try, TryKind,

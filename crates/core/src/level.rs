@@ -26,10 +26,12 @@ impl FeatureLevel {
     pub const V6: Self = Self(6);
     /// Version 0.6.
     pub const V7: Self = Self(7);
+    /// Version 0.7.
+    pub const V8: Self = Self(8);
     /// The level of a cluster that has never been raised.
     pub const BASE: Self = Self::V2;
     /// The highest level that this version supports.
-    pub const LATEST: Self = Self::V7;
+    pub const LATEST: Self = Self::V8;
 
     /// Selects from a table of levels, settings and whether they are in use.
     pub(crate) fn needed_by(

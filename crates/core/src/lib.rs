@@ -11,6 +11,7 @@ pub mod access;
 mod apply;
 mod audit;
 mod block_queue;
+mod breaker;
 mod command;
 mod config;
 mod dead_letter_store;
@@ -45,6 +46,7 @@ mod watch;
 
 pub use apply::{GIVEN_UP, note_text, split_note};
 pub use audit::{AuditChain, AuditHash, AuditHead, AuditRow};
+pub use breaker::{Breaker, Breakers, DependencyId, TriedMessage};
 pub use command::{
     AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, Cancel, ChainedOutcome,
     ChangeAccess, Command, Continue, CountUnmatched, CreateInterface, Decision, DeleteInterface,
@@ -54,9 +56,10 @@ pub use command::{
     LiftQuarantine, Loss, ManageRepair, MarkReceived, NewItem, NoteDelivery, Operate, Outcome,
     ProbeStage, QuarantineInterface, RaiseLevel, ReceiverReply, RecordAction, RedriveDeadLetter,
     RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairBasis, RepairChange, RepairCopy,
-    RepairMessages, RepairPart, RepairRedrive, RepairStep, ReplyChanges, Report, Reprocess, Resend,
-    ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, RunPosition, SetFirstSequence,
-    SetForwarding, SetProducerSequence, SkipDelivery, TrackReplies, UpdateInterface,
+    RepairMessages, RepairPart, RepairRedrive, RepairStep, ReplyChanges, Report, ReportSource,
+    Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, RunPosition,
+    SetFirstSequence, SetForwarding, SetProducerSequence, SkipDelivery, TrackReplies,
+    UpdateInterface,
 };
 pub use config::{
     ConfigError, DestinationConfig, InterfaceConfig, OnFailure, StageConfig,
@@ -80,8 +83,9 @@ pub use interface::{
     OrderItem, OrderRow, Outage, Producer, Quarantine, REPAIR_HOLD_REASON, Receiver, ReceiverAhead,
     Refused, RejectedMessages, Renumbered, RepairCheck, RepairHold, RepairProgress, RepairVerdict,
     Repairs, ReplyKey, ReplyKind, Restored, Setbacks, Settlement, Slot, StageLists, StageState,
-    StageUse, Status, Stopwatch, StoredRepair, SuspectMessage, TimeOrder, Try, TryKind,
-    Undelivered, UnfinishedRepair, Unlisted, UnmatchedRejections, Wait, WaitingCopy, WaitingPlace,
+    StageUse, Standing, Status, Stopwatch, StoredRepair, SuspectMessage, TimeOrder, Trouble, Try,
+    TryKind, Undelivered, UnfinishedRepair, Unlisted, UnmatchedRejections, Wait, Waiter,
+    WaitingCopy, WaitingPlace,
 };
 pub use interface::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace, normalize_reason,

@@ -115,6 +115,20 @@ pub const IDENTITIES_MAX: usize = 100_000;
 pub const GRANTS_PER_IDENTITY_MAX: usize = 256;
 /// Serial numbers of denied certificates.
 pub const DENIED_SERIALS_MAX: usize = 10_000;
+/// The `breaker_failures` of the safe preset.
+pub const BREAKER_FAILURES_DEFAULT: u32 = 5;
+/// The lowest `breaker_failures`. With 1, no bad message could ever fail.
+pub const BREAKER_FAILURES_MIN: u32 = 2;
+/// The highest `breaker_failures`, and the length of a breaker's lists.
+pub const BREAKER_FAILURES_MAX: u32 = 20;
+/// Most breakers. Beyond that, a new one replaces one that has had no failure for long.
+pub const BREAKERS_MAX: usize = 100_000;
+/// Time without a failure after which a breaker may be removed, in milliseconds.
+pub const BREAKER_KEPT_MS: u64 = 7 * 24 * 3_600_000;
+/// Most failed messages that are listed with a dependency's outages. The status shows the others by their reasons only.
+pub const CASUALTIES_MAX: usize = 10_000;
+/// Time between two probes of a dependency, in milliseconds.
+pub const PROBE_MS: u64 = 15_000;
 /// Bytes of the name that an operator gives.
 pub const ACTOR_BYTES_MAX: usize = 255;
 /// Items of one order that comes in parts.

@@ -91,6 +91,9 @@ impl Loader {
             (Key::Clock, Row::Clock(clock)) => self.state.clock = clock,
             (Key::Level, Row::Level(level)) => self.state.level = supported(level)?,
             (Key::Config(id), Row::Config(row)) => self.interface(id, *row)?,
+            (Key::Breaker(id), Row::Breaker(row)) => {
+                self.state.breakers.all.insert(id, *row);
+            }
             (Key::Restores, Row::Restores(row)) => self.state.restores = row,
             (Key::Restored(id), Row::Restored(row)) => self.get(id)?.restored = Some(row),
             (Key::Repairs(id), Row::Repairs(row)) => self.get(id)?.rare.repairs = *row,

@@ -5,6 +5,7 @@
 
 use crate::access::{RoleGrant, Token};
 use crate::audit::{AuditChain, AuditHead, AuditRow};
+use crate::breaker::{Breaker, DependencyId};
 use crate::command::{Header, RunPosition};
 use crate::config::InterfaceConfig;
 use crate::hours::FinishedHour;
@@ -45,6 +46,7 @@ pub enum Key {
     /// By identity.
     Grants(String),
     DeniedSerial(String),
+    Breaker(DependencyId),
     Config(InterfaceId),
     Restored(InterfaceId),
     Repairs(InterfaceId),
@@ -110,6 +112,7 @@ impl Key {
             | Self::Token(_)
             | Self::Grants(_)
             | Self::DeniedSerial(_)
+            | Self::Breaker(_)
             | Self::Watch(..)
             | Self::Audit(_) => None,
             Self::Config(id)
@@ -184,6 +187,8 @@ pub enum Row {
     Grants(Vec<RoleGrant>),
     /// Certificates with a serial number are denied.
     DeniedSerial,
+    /// The recent outcomes at a dependency. Since feature level 8.
+    Breaker(Box<Breaker>),
     /// What outages left behind in a stage.
     Stage(Box<StageState>),
     /// A destination's grant and checkpoint.

@@ -133,6 +133,19 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         probe == Some(given)
     }
 
+    /// Returns true if a message that has passed disproves a failure: its try began after that failure was applied
+    /// (guarantee 8). Both are log indexes.
+    #[must_use]
+    fn is_acceptance(&self, failed_index: u64, began_index: u64) -> bool {
+        failed_index <= began_index
+    }
+
+    /// Returns true if a breaker is open because so many first failures are still `listed` (guarantee 8).
+    #[must_use]
+    fn little_passes(&self, listed: usize, breaker_failures: usize) -> bool {
+        listed >= breaker_failures
+    }
+
     /// Returns true if a stage's deadlines stand still while it is suspended.
     #[must_use]
     fn stops_deadlines(&self) -> bool {

@@ -4,6 +4,7 @@
 //! read from the store. What is in memory anyway is written only when the store is about to be flushed: a message that
 //! is done by then has cost no row, however often it changed.
 
+use crate::breaker::{Breaker, DependencyId};
 use crate::interface::{Dirty, Interface, Saved, Slot, destination_number};
 use crate::mutation::{ConfigRow, CountersRow, Key, Mutation, Row, SessionRow};
 use crate::session::Session;
@@ -38,6 +39,13 @@ impl State {
     ) -> Result<(), E> {
         let mut mutations = self.take_readable_mutations(Vec::new());
         mutations.push(Mutation::Put(Key::Clock, Row::Clock(self.clock)));
+        for id in std::mem::take(&mut self.breakers.dirty) {
+            mutations.extend(
+                self.breakers
+                    .get(id)
+                    .map(|breaker| put_breaker(id, breaker)),
+            );
+        }
         for id in std::mem::take(&mut self.dirty) {
             if let Some(interface) = self.interfaces.get_mut(&id) {
                 take_changes(interface, usize::MAX, &mut mutations);
@@ -90,11 +98,20 @@ impl State {
     #[must_use]
     pub fn rows_in_memory(&self) -> Vec<Mutation> {
         let mut mutations = vec![Mutation::Put(Key::Clock, Row::Clock(self.clock))];
+        mutations.extend(
+            self.breakers
+                .iter()
+                .map(|(id, breaker)| put_breaker(id, breaker)),
+        );
         for interface in self.interfaces.values() {
             put_changes(interface, &Dirty::all(interface), &mut mutations);
         }
         mutations
     }
+}
+
+fn put_breaker(id: DependencyId, breaker: &Breaker) -> Mutation {
+    Mutation::Put(Key::Breaker(id), Row::Breaker(Box::new(breaker.clone())))
 }
 
 /// Takes the changes of one interface, but of its messages only `slots_max`. Returns true if there are more.

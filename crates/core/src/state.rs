@@ -6,6 +6,7 @@
 
 use crate::access::Access;
 use crate::audit::AuditChain;
+use crate::breaker::Breakers;
 use crate::command::RunPosition;
 use crate::dead_letter_store::{DeadLetterCache, DeadLetterStore};
 use crate::effect::Effect;
@@ -39,6 +40,7 @@ pub struct State {
     pub(crate) watch_hours: Hours,
     pub(crate) audit: AuditChain,
     pub(crate) access: Arc<Access>,
+    pub(crate) breakers: Breakers,
     pub(crate) mutations: Vec<Mutation>,
     /// Interfaces whose counters, slots or destinations changed since their mutations were taken.
     pub(crate) dirty: VecDeque<InterfaceId>,
@@ -223,6 +225,12 @@ impl State {
     #[must_use]
     pub const fn access(&self) -> &Arc<Access> {
         &self.access
+    }
+
+    /// The circuit breakers.
+    #[must_use]
+    pub const fn breakers(&self) -> &Breakers {
+        &self.breakers
     }
 
     /// An interface.

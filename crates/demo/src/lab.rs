@@ -12,20 +12,22 @@ mod records;
 
 use std::fmt::Display;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Shutdown, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{SinkExt, StreamExt};
+use ordo_cli_support::nodes::reserve;
 use ordo_gateway::mllp::{MllpCodec, MllpError, PAYLOAD_BYTES_MAX};
 use ordo_hl7::ack::{AckCode, ErrorCondition, Outcome, Refusal, acknowledge, reject_unreadable};
 use ordo_hl7::msh::Msh;
 use ordo_hl7::time::Hl7Time;
 use ordo_tls::{Acceptor, Io, Protocol, Settings};
+use socket2::SockRef;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio_util::codec::Framed;
 use tokio_util::sync::CancellationToken;
@@ -143,6 +145,8 @@ pub struct Lab {
     shared: Arc<Shared>,
     address: SocketAddr,
     running: Option<Running>,
+    /// Keeps the port while it is down. Only Linux lets the listener share it.
+    _reservation: Option<TcpSocket>,
 }
 
 struct Shared {
@@ -171,7 +175,8 @@ impl Lab {
     /// # Errors
     /// If it can't listen on the address, or can't use the TLS files.
     pub async fn start(config: LabConfig) -> io::Result<Self> {
-        let address = config.listen;
+        let reservation = reserve(config.listen)?;
+        let address = reservation.local_addr()?;
         let tls = config.tls.clone();
         let acceptor = tls.map(|settings| Acceptor::new(settings, Protocol::Mllp));
         let shared = Arc::new(Shared {
@@ -186,6 +191,7 @@ impl Lab {
             shared,
             address,
             running: None,
+            _reservation: cfg!(target_os = "linux").then_some(reservation),
         };
         lab.up().await?;
         Ok(lab)
@@ -210,7 +216,6 @@ impl Lab {
             return Ok(());
         }
         let listener = TcpListener::bind(self.address).await?;
-        self.address = listener.local_addr()?;
         let running = Running {
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -399,7 +404,7 @@ async fn accept(
 ) {
     loop {
         let accepted = tokio::select! {
-            () = stop.cancelled() => return,
+            () = stop.cancelled() => break,
             accepted = listener.accept() => accepted,
         };
         match accepted {
@@ -421,6 +426,8 @@ async fn accept(
             }
         }
     }
+    // Closing is not enough: a child that another thread is starting has a copy, which would listen until its `exec`.
+    let _ = SockRef::from(&listener).shutdown(Shutdown::Both);
 }
 
 async fn serve(shared: &Shared, stream: TcpStream) {

@@ -163,6 +163,24 @@ async fn disorder_loss_and_intruders_are_distinguished_from_skips() {
     assert_eq!(lab.judge("CHEM", &expected).lost.len(), 4);
 }
 
+/// Each child has a copy of this process's sockets until its `exec`.
+#[tokio::test]
+async fn its_port_is_found_free_and_used_again_while_another_thread_starts_children() {
+    let mut lab = Lab::start(LabConfig::default()).await.unwrap();
+    let children = std::thread::spawn(|| {
+        for _ in 0..200 {
+            std::process::Command::new("true").status().unwrap();
+        }
+    });
+    while !children.is_finished() {
+        lab.down().await;
+        let ports = [lab.address().port()].into_iter();
+        assert!(ordo_cli_support::nodes::free_addresses(ports, 1).is_some());
+        lab.up().await.unwrap();
+    }
+    children.join().unwrap();
+}
+
 #[tokio::test]
 async fn it_can_be_taken_down_and_up_again_on_its_port() {
     let mut lab = Lab::start(LabConfig::default()).await.unwrap();

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+/// Longest time between two probes of a receiver by the leader's circuit breaker.
+pub(crate) const PROBE_EVERY: Duration = Duration::from_secs(15);
+
 /// Doubles from `min` to `max`, until [`Backoff::reset`].
 #[derive(Debug, Clone)]
 pub(crate) struct Backoff {
@@ -29,6 +32,25 @@ impl Backoff {
     /// Returns the pause after `failures` earlier ones.
     pub(crate) fn after(&self, failures: u32) -> Duration {
         self.min.saturating_mul(1 << failures.min(31)).min(self.max)
+    }
+
+    /// Shortens a pause where the leader spaces the tries, so that it does not delay the recovery from an outage.
+    ///
+    /// Each message that passes makes the leader wake others. While the receiver `answers_others`, the pause therefore
+    /// still grows: in full if the try has left an `unanswered_copy` there, and otherwise to the time between two probes.
+    pub(crate) fn under_breaker(
+        &self,
+        pause: Duration,
+        answers_others: bool,
+        unanswered_copy: bool,
+    ) -> Duration {
+        if !answers_others {
+            self.min
+        } else if unanswered_copy {
+            pause
+        } else {
+            pause.min(PROBE_EVERY).max(self.min)
+        }
     }
 
     /// Starts over after a success; returns true if there had been failures.

@@ -15,11 +15,15 @@ mod socket;
 
 use std::time::Duration;
 
+use ordo_client::Delivery;
+
+use crate::backoff::PROBE_EVERY;
+
 pub(crate) use self::late_replies::{LateReplies, Reporter};
 pub(crate) use self::sender::{Sender, Shared, answer};
 
 /// Time after its pause for which an unsettled message is still counted as waiting here.
-pub(crate) const COMES_AGAIN_WITHIN: Duration = Duration::from_secs(10);
+const COMES_AGAIN_WITHIN: Duration = Duration::from_secs(10);
 /// Pause before a delivery that could not be begun is tried again.
 pub(crate) const BEGIN_AGAIN: Duration = Duration::from_millis(200);
 
@@ -47,4 +51,14 @@ pub(crate) fn is_withdrawn(
             || done.incarnation != message.incarnation
             || done.sequence >= message.sequence
     })
+}
+
+/// The time within which a message is expected again after an answer with this pause.
+pub(crate) fn comes_again_within(delivery: &Delivery, pause: Duration) -> Duration {
+    let wait = if delivery.has_breaker() {
+        pause.max(PROBE_EVERY)
+    } else {
+        pause
+    };
+    wait + COMES_AGAIN_WITHIN
 }

@@ -148,7 +148,7 @@ impl ChangePlan {
             .map(|interface| (interface.name.clone(), interface))
             .collect();
         for declared in file.interfaces {
-            if lets_keys_overtake(&declared.config) {
+            if !declared.is_safe() && lets_keys_overtake(&declared.config) {
                 let names = plan.ignored.entry(KEYS_HELD_IN_STAGES_ONLY).or_default();
                 names.push(declared.name.clone());
             }
@@ -211,6 +211,14 @@ impl ChangePlan {
 
     fn instance_of(&self, step: &Step) -> &str {
         self.instances.get(&step.name).map_or("", String::as_str)
+    }
+
+    /// True if it creates an interface for which the safe preset [is advisable](lacks_preset).
+    pub fn creates_without_preset(&self) -> bool {
+        self.steps.iter().any(|step| match &step.change {
+            Change::Create(request) => request.config.as_ref().is_some_and(lacks_preset),
+            _ => false,
+        })
     }
 
     /// The number of changes that it asks the cluster for.
@@ -382,6 +390,7 @@ impl ChangePlan {
     /// Updates an interface to its declaration, unless that deletes data only because the file omits a setting.
     fn redeclare(&mut self, interface: Interface, mut declared: Declaration, options: &Options) {
         if let Some(before) = &interface.config {
+            declared.expand_over(before);
             declared.config.paused |= before.paused && !declared.names("paused");
             declared.config.draining |= before.draining && !declared.names("draining");
             if !declared.names("managed_by") {
@@ -545,6 +554,11 @@ fn is_managed(interface: &Interface) -> bool {
         .as_ref()
         .is_some_and(|config| !config.managed_by().is_empty());
     is_marked || interface.name.starts_with("jms-bridge/")
+}
+
+/// True if an interface has no circuit breaker, and is not a program's own.
+pub fn lacks_preset(config: &InterfaceConfig) -> bool {
+    config.breaker_failures() == 0 && config.managed_by().is_empty()
 }
 
 fn lets_keys_overtake(config: &InterfaceConfig) -> bool {

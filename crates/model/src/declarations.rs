@@ -24,7 +24,7 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::settings::{self, Key};
+use crate::settings::{self, Key, preset, value};
 
 /// Most interfaces in one file.
 const INTERFACES_MAX: usize = 250_000;
@@ -62,6 +62,8 @@ pub struct Declaration {
     pub start: Start,
     /// The protocol's fields of the settings that the file gives it.
     named: Vec<&'static str>,
+    /// With `safe`, the settings that the file gives beside it.
+    beside_preset: Option<Box<InterfaceConfig>>,
 }
 
 /// Reads and checks a whole file. Every name in it must start with `prefix`.
@@ -139,18 +141,9 @@ impl Reader<'_> {
         if let Err(text) = self.check_name(name, line) {
             self.errors.add(line, "", &text);
         }
-        let named = entries
-            .iter()
-            .filter_map(|entry| entry.key.field())
-            .collect();
-        if let Some((config, start)) = self.resolve(line, entries) {
-            self.interfaces.push(Declaration {
-                name: name.to_owned(),
-                line,
-                config,
-                start,
-                named,
-            });
+        if let Some(declared) = self.resolve(line, entries) {
+            let name = name.to_owned();
+            self.interfaces.push(Declaration { name, ..declared });
         }
     }
 
@@ -183,19 +176,16 @@ impl Reader<'_> {
         }
     }
 
-    /// The complete configuration that the entries describe. Validation stops at the first error, so it is repeated
+    /// The declaration, without a name, that the entries describe. Validation stops at the first error, so it is repeated
     /// without the entry that caused it, to report all.
-    fn resolve(
-        &mut self,
-        line: usize,
-        mut entries: Vec<Rc<Entry>>,
-    ) -> Option<(InterfaceConfig, Start)> {
+    fn resolve(&mut self, line: usize, mut entries: Vec<Rc<Entry>>) -> Option<Declaration> {
         loop {
             let mut config = InterfaceConfig {
                 destinations: settings::defaults().destinations,
                 ..Default::default()
             };
             let mut start = Start::default();
+            let mut is_safe = false;
             let mut is_list_invalid = false;
             for entry in &entries {
                 let field = entry.key.field();
@@ -204,16 +194,35 @@ impl Reader<'_> {
                     continue;
                 }
                 let of_start = field.and_then(|field| start.set(field, &entry.text));
-                if let Err(text) =
-                    of_start.unwrap_or_else(|| entry.key.set(&mut config, &entry.text))
-                {
+                let set = of_start.unwrap_or_else(|| match field {
+                    Some("safe") => value::boolean(&entry.text).map(|safe| is_safe = safe),
+                    _ => entry.key.set(&mut config, &entry.text),
+                });
+                if let Err(text) = set {
                     self.errors.add(entry.line, &entry.place, &text);
                     is_list_invalid |= matches!(field, Some("stages" | "destinations"));
                 }
             }
             settings::raise_omitted(&mut config);
+            let named: Vec<_> = entries
+                .iter()
+                .filter_map(|entry| entry.key.field())
+                .collect();
+            let beside_preset = is_safe.then(|| Box::new(config.clone()));
+            if is_safe {
+                preset::make_safe(&mut config, &named);
+            }
             let error = match settings::completed(config.clone()) {
-                Ok(config) => return Some((config, start)),
+                Ok(config) => {
+                    return Some(Declaration {
+                        name: String::new(),
+                        line,
+                        config,
+                        start,
+                        named,
+                        beside_preset,
+                    });
+                }
                 Err(error) => error,
             };
             let Some(at) = entries
@@ -253,6 +262,21 @@ impl Lines {
 }
 
 impl Declaration {
+    /// True if the file gives it the safe preset.
+    pub(crate) fn is_safe(&self) -> bool {
+        self.beside_preset.is_some()
+    }
+
+    /// Expands the preset again for an interface that exists, which keeps its longer retentions and its policies.
+    pub(crate) fn expand_over(&mut self, current: &InterfaceConfig) {
+        if let Some(mut config) = self.beside_preset.as_deref().cloned() {
+            preset::inherit(&mut config, current, &self.named);
+            preset::make_safe(&mut config, &self.named);
+            // If the file's settings contradict the inherited ones, the leader refuses the update and names the field.
+            self.config = settings::completed(config.clone()).unwrap_or(config);
+        }
+    }
+
     /// True if the file gives a value for this field of the protocol, directly or by a template.
     pub(crate) fn names(&self, field: &str) -> bool {
         self.named.contains(&field)

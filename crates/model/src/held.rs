@@ -43,6 +43,8 @@ pub struct HeldRow {
     pub expired_orders: u64,
     /// Number of dead letters.
     pub dead_letters: u64,
+    /// In the list of a problem: true if the message has not failed, but waits for a failing dependency.
+    pub excused: bool,
     /// Numbers of interfaces that are held since a restore. One row stands for all of them.
     pub ingest_held: u64,
     /// Number of interfaces whose delivery is held since a restore.
@@ -94,6 +96,17 @@ impl From<proto::Held> for HeldRow {
             resend
         } else if wire.expired_orders > 0 {
             format!("ordo order list {} --expired", wire.interface)
+        } else if wire.is_dead_letter {
+            let options = destination_option(&wire.destination) + " --repeat-later" + &instance;
+            let sequence = format!(" {}", wire.sequence);
+            crate::command::about("dlq redrive", &wire.interface, &sequence, &options)
+        } else if wire.is_excused {
+            // It names no turn, which each probe raises.
+            let destination = destination_option(&wire.destination);
+            format!(
+                "ordo resolve {} {} retry{destination}{instance}",
+                wire.interface, wire.sequence
+            )
         } else if withheld {
             format!(
                 "ordo resolve {} retry --generation {}{instance}",
@@ -133,6 +146,8 @@ impl From<proto::Held> for HeldRow {
             turn: wire.turn,
             generation: wire.generation,
             expired_orders: wire.expired_orders,
+            dead_letters: wire.is_dead_letter.into(),
+            excused: wire.is_excused,
             ahead,
             ..Self::default()
         }
@@ -236,7 +251,7 @@ impl HeldRow {
         if self.expired_orders > 0 {
             return format!("orders: {}", self.expired_orders);
         }
-        if self.dead_letters > 0 {
+        if self.dead_letters > 0 && self.sequence == 0 {
             return format!("dead letters: {}", self.dead_letters);
         }
         let sequence = self.sequence;
@@ -265,6 +280,7 @@ impl Row for HeldRow {
 
     fn cells(&self) -> Vec<String> {
         let until = match self.ends_in_ms {
+            0 if self.excused => "a retry passes".to_owned(),
             0 => "resolved by an operator".to_owned(),
             ms => format!("skipped in {}", span(ms)),
         };

@@ -1,6 +1,7 @@
 //! The holds that a problem consists of, their reasons, and one decision about all of them.
 
 mod plan;
+mod redrive;
 
 pub use plan::{HoldAction, HoldFailure, HoldOutcome, HoldPlan, PlannedHold};
 
@@ -49,7 +50,7 @@ pub struct Holds {
     pub omitted: u64,
 }
 
-/// Holds whose reasons differ at most in numbers and ids. The held keys of one problem may have several reasons.
+/// Holds whose reasons differ at most in numbers and ids.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct HoldReason {
     /// Twelve hexadecimal digits that select these holds.
@@ -67,6 +68,15 @@ pub const fn is_decidable(kind: ProblemKind) -> bool {
     matches!(
         kind,
         ProblemKind::HeadHeld | ProblemKind::DestinationHeld | ProblemKind::KeysHeld
+    ) || is_outage(kind)
+}
+
+/// Returns true if such a problem is about a dependency. Beside holds, it then has plain dead letters and messages that
+/// wait for the circuit breaker.
+pub const fn is_outage(kind: ProblemKind) -> bool {
+    matches!(
+        kind,
+        ProblemKind::DependencyFailing | ProblemKind::FailedInOutage
     )
 }
 
@@ -76,11 +86,24 @@ type Heads = BTreeMap<String, (u64, u32)>;
 impl HoldSelection {
     /// Reads the holds or expired orders, and keeps the first `limit`.
     pub async fn read(&self, admin: &Admin, limit: usize) -> Result<Holds, PlanError> {
+        self.read_matching(admin, limit, |_| true).await
+    }
+
+    async fn read_matching(
+        &self,
+        admin: &Admin,
+        limit: usize,
+        is_wanted: impl Fn(&Held) -> bool,
+    ) -> Result<Holds, PlanError> {
         let (problem, heads) = self.find(admin).await?;
         let mut request = ListHeldRequest {
             prefix: problem.common_prefix.clone(),
             ..ListHeldRequest::default()
         };
+        let is_of_outage = is_outage(problem.kind());
+        if is_of_outage || problem.kind() == ProblemKind::KeysHeld {
+            request.problem_id.clone_from(&self.problem_id);
+        }
         let mut holds = Holds {
             problem,
             ..Holds::default()
@@ -93,7 +116,7 @@ impl HoldSelection {
                 None
             };
             for held in page.held {
-                if !self.selects(&holds.problem, &heads, &held) {
+                if !self.selects(&holds.problem, &heads, &held) || !is_wanted(&held) {
                 } else if holds.held.len() < limit {
                     holds.held.push(held);
                 } else {
@@ -104,13 +127,14 @@ impl HoldSelection {
             let Some(last) = last.filter(has_more) else {
                 return Ok(holds);
             };
-            request.after_destination = if last.key.is_empty() {
+            request.after_destination = if last.key.is_empty() && !is_of_outage {
                 String::new()
             } else {
                 last.destination
             };
             (request.after, request.after_key) = (last.interface, last.key);
             request.after_generation = last.generation;
+            request.after_sequence = last.sequence;
         }
     }
 
@@ -129,7 +153,7 @@ impl HoldSelection {
         let (problem, statuses) = found.ok_or_else(gone)?;
         if !is_decidable(problem.kind()) && problem.kind() != ProblemKind::OrdersExpired {
             return Err(PlanError::WrongKind(format!(
-                "problem {id} is not about held messages, held keys or expired orders; see `ordo status` for its commands"
+                "problem {id} is not about held messages, held keys, expired orders or an outage; see `ordo status` for its commands"
             )));
         }
         let examples = statuses
@@ -151,6 +175,8 @@ impl HoldSelection {
             return false;
         };
         let is_of_problem = match problem.kind() {
+            // The leader has selected them. One receiver may serve destinations with different names.
+            kind if is_outage(kind) => return self.selects_reason(&held.reason),
             ProblemKind::KeysHeld => is_of_key(held),
             ProblemKind::OrdersExpired => held.expired_orders > 0,
             // A message that has failed since the leader's survey may have another reason.

@@ -53,6 +53,8 @@ pub struct Interface {
     pub on_failure: String,
     /// Number of consecutive failures after which it is held; 0 for never.
     pub halt_after_failures: u32,
+    /// Number of failing messages at which the circuit breaker opens; 0 if it is off.
+    pub breaker_failures: u32,
     /// Number of consecutive failed messages.
     pub failures_in_a_row: u32,
     /// True if a failed message holds back the later ones with its key.
@@ -199,6 +201,7 @@ impl From<proto::Interface> for Interface {
             suspensions: wire.suspensions.into_iter().map(Suspension::from).collect(),
             on_failure: on_failure_text(config.on_failure.as_ref()),
             halt_after_failures: config.halt_after_failures,
+            breaker_failures: config.breaker_failures.unwrap_or(0),
             failures_in_a_row: wire.failures_in_a_row,
             hold_key: config.hold_key,
             held_keys: wire.held_keys,
@@ -399,6 +402,7 @@ impl Card for Interface {
             ),
             ("suspended", lines(&self.suspensions, Suspension::sentence)),
             ("on failure", self.policy()),
+            ("breaker", self.breaker()),
             ("keys held", unless_zero(self.held_keys)),
             ("sequences", self.sequences()),
             ("released", format!("through {}", self.watermark)),
@@ -590,6 +594,14 @@ impl Interface {
             text.push_str("; with a key: hold that key");
         }
         text
+    }
+
+    /// Describes the circuit breaker; empty if it is off.
+    fn breaker(&self) -> String {
+        match self.breaker_failures {
+            0 => String::new(),
+            failures => format!("opens at {failures} failing messages"),
+        }
     }
 
     /// Describes how long what is finished is kept.

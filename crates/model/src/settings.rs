@@ -1,6 +1,7 @@
 //! An interface's settings as text: their keys, and how their values are read and written.
 
 mod part;
+pub mod preset;
 pub(crate) mod value;
 
 pub use part::Part;
@@ -44,6 +45,7 @@ settings! {
     on_failure, on_failure: on_failure_text(config.on_failure.as_ref()),
         config.on_failure = Some(on_failure(&value::lowercase_words(text))?);
     halt_after_failures, halt_after_failures: config.halt_after_failures, config.halt_after_failures = value::count(text, 0)?;
+    breaker_failures, breaker_failures: config.breaker_failures(), set_breaker_failures(config, value::count(text, 0)?);
     hold_key, hold_key: config.hold_key, config.hold_key = value::boolean(text)?;
     window, window: config.window, config.window = value::count(text, 1)?;
     backlog, backlog: config.backlog, config.backlog = value::count(text, 1)?;
@@ -67,8 +69,8 @@ settings! {
     draining, draining: config.draining, config.draining = value::boolean(text)?;
 }
 
-/// The keys that are no part of a configuration, and act only at creation.
-const START_KEYS: [&str; 2] = ["held", "first_sequence"];
+/// The keys that are no part of a configuration: the preset, and those that act only at creation.
+const OTHER_KEYS: [&str; 3] = ["safe", "held", "first_sequence"];
 
 /// The default of every setting, with one stage.
 static DEFAULTS: LazyLock<InterfaceConfig> = LazyLock::new(|| {
@@ -116,7 +118,7 @@ impl Key {
         let mut all = SETTINGS
             .iter()
             .copied()
-            .chain(START_KEYS.map(|key| (key, key)));
+            .chain(OTHER_KEYS.map(|key| (key, key)));
         let found = all.find_map(|(key, field)| {
             let spelling = [key, field]
                 .into_iter()
@@ -206,7 +208,7 @@ impl Key {
         }
     }
 
-    /// Sets the value of a key that is not in [`START_KEYS`].
+    /// Sets the value of a key that is not in [`OTHER_KEYS`].
     pub(crate) fn set(&self, config: &mut InterfaceConfig, text: &str) -> Result<(), String> {
         match self {
             Self::Stage(name, key) => set_in(&mut config.stages, name, key, text),
@@ -216,13 +218,13 @@ impl Key {
     }
 }
 
-/// The keys of an interface's own settings, followed by those that act only at creation.
+/// The keys of an interface's own settings, followed by the preset and those that act only at creation.
 pub fn keys() -> impl Iterator<Item = &'static str> {
     SETTINGS
         .iter()
         .copied()
         .map(|(key, _)| key)
-        .chain(START_KEYS)
+        .chain(OTHER_KEYS)
 }
 
 /// A key as people write it in a heading, in its usual form: `Hold Key` is `hold_key`.
@@ -273,6 +275,14 @@ pub fn set_kept_headers(config: &mut InterfaceConfig, names: &[String]) {
 pub fn set_keep_original(config: &mut InterfaceConfig, keep: bool) {
     if config.keep_original() != keep {
         config.keep_original = Some(keep);
+    }
+}
+
+/// Sets the circuit breaker's threshold. As with [`set_kept_headers`], an unchanged configuration stays equal to the one
+/// that a node sent.
+pub fn set_breaker_failures(config: &mut InterfaceConfig, failures: u32) {
+    if config.breaker_failures() != failures {
+        config.breaker_failures = Some(failures);
     }
 }
 

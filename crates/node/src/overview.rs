@@ -4,6 +4,8 @@
 mod activity;
 mod cause;
 mod findings;
+mod key_holds;
+mod outages;
 mod problems;
 mod query;
 mod sessions;
@@ -14,7 +16,8 @@ mod tests;
 
 pub(crate) use activity::{Reading, SAMPLE_EVERY};
 pub(crate) use cause::{ProblemId, Reason};
-pub(crate) use findings::missing_text;
+pub(crate) use findings::{Member, missing_text};
+pub(crate) use outages::{Casualties, dependency_name};
 pub(crate) use problems::{Listed, problems_of, totals_of};
 pub(crate) use query::Query;
 pub(crate) use standstills::{Sampling, Standstills};

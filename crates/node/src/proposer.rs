@@ -38,7 +38,7 @@ use ordo_core::{
 use ordo_wire::lease::BootClock;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -136,6 +136,8 @@ pub(crate) struct SharedProposer {
     pub(crate) period_runs: AtomicBool,
     /// True if a quorum still follows this leader, but a saturated network link delays its acknowledgments.
     is_link_full: AtomicBool,
+    /// The last log index that this node has applied.
+    applied_index: AtomicU64,
     pub(crate) wall: WallClock,
     wall_steps: Mutex<WallSteps>,
     pub(crate) metrics: Arc<Metrics>,
@@ -178,6 +180,7 @@ impl Proposer {
             level,
             period_runs: AtomicBool::new(false),
             is_link_full: AtomicBool::new(false),
+            applied_index: AtomicU64::new(0),
             wall,
             wall_steps: Mutex::default(),
             metrics,
@@ -287,6 +290,16 @@ impl Proposer {
         self.shared.level.applied(level);
         let gauges = &self.shared.metrics.raft;
         gauges.feature_level.set(level.0.into());
+    }
+
+    /// Notes how far this node has applied the log.
+    pub(crate) fn index_applied(&self, index: u64) {
+        self.shared.applied_index.store(index, Ordering::Relaxed);
+    }
+
+    /// The last applied log index, by which streams record when a try begins.
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.shared.applied_index.load(Ordering::Relaxed)
     }
 
     /// While this is set, a lapsed lease closes no streams: their clients would send everything again over the same link.

@@ -116,6 +116,7 @@ impl TestState {
             turn,
             outcome,
             chain: Vec::new(),
+            source: Default::default(),
         }));
     }
 

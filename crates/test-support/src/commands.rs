@@ -35,6 +35,7 @@ pub fn grant(interface: InterfaceId) -> Command {
         consumer: ConsumerId(interface.0),
         name: "his".to_owned(),
         position: None,
+        receiver: String::new(),
     })
 }
 
@@ -61,6 +62,7 @@ pub fn report(interface: InterfaceId, sequence: u64, outcome: Outcome) -> Comman
         turn: Turn(1),
         outcome,
         chain: Vec::new(),
+        source: Default::default(),
     })
 }
 
@@ -83,6 +85,7 @@ pub fn answer(interface: InterfaceId, sequence: u64, kind: AnswerKind) -> Comman
         sequence: Sequence(sequence),
         kind,
         reply: None,
+        began_index: 0,
     })
 }
 

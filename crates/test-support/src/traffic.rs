@@ -97,5 +97,6 @@ fn complete(interface: InterfaceId, sequence: Sequence, stage: u8) -> Command {
         turn: Turn(u32::from(stage) + 1),
         outcome: completed_for(&[]),
         chain: Vec::new(),
+        source: Default::default(),
     })
 }

@@ -183,6 +183,7 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
         silence_ms: config.silence_ms.unwrap_or(0),
         kept_headers: config.kept_headers.unwrap_or_default().names,
         keep_original: config.keep_original.unwrap_or(false),
+        breaker_failures: config.breaker_failures.unwrap_or(0),
         keep_id_hours: or(
             config.keep_id_hours.unwrap_or(0),
             limits::DEDUP_HOURS as u32,
@@ -297,6 +298,7 @@ pub fn interface_config_to_proto(config: &InterfaceConfig) -> v1::InterfaceConfi
             names: config.kept_headers.clone(),
         }),
         keep_original: config.keep_original.then_some(true),
+        breaker_failures: Some(config.breaker_failures).filter(|failures| *failures > 0),
         keep_id_hours: Some(config.keep_id_hours)
             .filter(|hours| u64::from(*hours) != limits::DEDUP_HOURS),
         managed_by: Some(config.managed_by.clone()).filter(|manager| !manager.is_empty()),

@@ -17,6 +17,7 @@ pub mod limits;
 pub mod mask;
 pub mod migration;
 pub mod order;
+mod preset;
 pub mod reason_id;
 pub mod request;
 pub mod shape;

@@ -12,7 +12,7 @@ use ordo_core::limits::{
 use ordo_core::{
     AnswerKind, ChainedOutcome, ConsumerId, DestinationNumber, Digest, Edit, Incarnation, Ingest,
     InterfaceConfig, InterfaceId, MessageId, MessageKey, Outcome, ProducerSession, Report,
-    Sequence, StageNumber, Turn,
+    ReportSource, Sequence, StageNumber, Turn,
 };
 use std::mem::take;
 use std::num::NonZeroU64;
@@ -43,6 +43,8 @@ pub struct Subscription {
     pub name: String,
     /// The last position that its receiver has stored.
     pub position: Option<(InterfaceId, Incarnation, Sequence)>,
+    /// Its name for its receiver; may be empty.
+    pub receiver: String,
 }
 
 /// Reads a UUID from 16 bytes.
@@ -353,6 +355,7 @@ pub fn report_of(
         turn: Turn(report.turn),
         outcome,
         chain,
+        source: ReportSource::default(),
     })
 }
 
@@ -513,6 +516,7 @@ pub fn subscription_of(subscribe: v1::Subscribe) -> Result<Subscription, Failure
         ))
     });
     Ok(Subscription {
+        receiver: name_of("receiver", subscribe.receiver)?,
         interface,
         destination,
         consumer,

@@ -256,7 +256,11 @@ impl Failure {
 
 impl From<&Refusal> for Failure {
     fn from(refusal: &Refusal) -> Self {
-        Self::new(reason_of(refusal), refusal.to_string())
+        let text = match refusal {
+            Refusal::Trimmed(_) => format!("{refusal} (setting: keep_payload)"),
+            _ => refusal.to_string(),
+        };
+        Self::new(reason_of(refusal), text)
     }
 }
 

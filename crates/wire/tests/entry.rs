@@ -141,6 +141,7 @@ fn config() -> impl Strategy<Value = InterfaceConfig> {
             keep_original: false,
             managed_by: Default::default(),
             numbered_stages: Vec::new(),
+            breaker_failures: failures % 21,
         },
     )
 }
@@ -239,6 +240,10 @@ fn reports() -> impl Strategy<Value = Command> {
             turn: Turn(place.3),
             outcome,
             chain,
+            source: ordo_core::ReportSource {
+                began_index: place.3.into(),
+                prefix_bytes: place.3 as u8,
+            },
         })
     });
     let loss = (place(), ".{0,8}", any::<(bool, bool, bool)>()).prop_map(
@@ -252,6 +257,7 @@ fn reports() -> impl Strategy<Value = Command> {
                 timed_out,
                 excused,
                 chain,
+                prefix_bytes: u8::from(chain) * 7,
             })
         },
     );
@@ -282,6 +288,7 @@ fn deliveries() -> impl Strategy<Value = Command> {
                 interface,
                 destination,
                 consumer: ConsumerId(consumer),
+                receiver: name.repeat(2),
                 name,
                 position,
             })
@@ -323,6 +330,7 @@ fn deliveries() -> impl Strategy<Value = Command> {
                 sequence,
                 kind,
                 reply: reply_for(epoch),
+                began_index: sequence.0 / 2,
             })
         },
     );
@@ -406,6 +414,7 @@ fn decision() -> impl Strategy<Value = Decision> {
             is_original: false,
         })),
         Just(Decision::TimeUp),
+        Just(Decision::BypassBreaker),
     ]
 }
 
@@ -948,7 +957,7 @@ fn text(command: &Command) -> String {
     };
     let contents = |decision: &Decision| match decision {
         Decision::Edit(edit) => Some((edit.payload.clone(), pairs(&edit.headers))),
-        Decision::Retry | Decision::Skip | Decision::TimeUp => None,
+        Decision::Retry | Decision::Skip | Decision::TimeUp | Decision::BypassBreaker => None,
     };
     match command {
         Command::Ingest(c) => format!(

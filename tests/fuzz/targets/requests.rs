@@ -246,6 +246,7 @@ impl Node {
                 consumer: wanted.consumer,
                 name: wanted.name,
                 position: wanted.position.map(position),
+                receiver: String::new(),
             }));
         }
         for answer in request.answers {
@@ -260,6 +261,7 @@ impl Node {
                 sequence: Sequence(answer.sequence),
                 kind,
                 reply: None,
+                began_index: 0,
             }));
         }
     }

@@ -14,6 +14,9 @@ enum Command {
     /// Operate a secured cluster with backups, a gateway and a web server while their surroundings change, and check that
     /// what Ordo reports is true.
     Operate(torture::TorturePlan),
+    /// Take a whole site through four outages and a rolling restart, and check what its laboratories filed and what the
+    /// status said.
+    Day(torture::DayPlan),
     /// Kill one, two or three of three nodes under load, restart them, and check every guarantee.
     Kill {
         /// Number of cycles, in each of which one, two or three nodes are killed.
@@ -61,18 +64,21 @@ enum Command {
     },
 }
 
+/// Drops the run at a signal, which ends its processes.
+async fn until_signal(run: impl Future<Output = Result<()>>) -> Result<()> {
+    let mut terminated = signal(SignalKind::terminate())?;
+    tokio::select! {
+        result = run => result,
+        _ = terminated.recv() => bail!("terminated"),
+        _ = tokio::signal::ctrl_c() => bail!("interrupted"),
+    }
+}
+
 #[tokio::main]
 async fn main() -> Result<()> {
     match Command::parse() {
-        Command::Operate(plan) => {
-            // Dropping the run ends its processes.
-            let mut terminated = signal(SignalKind::terminate())?;
-            tokio::select! {
-                result = torture::operate(&plan) => result?,
-                _ = terminated.recv() => bail!("terminated"),
-                _ = tokio::signal::ctrl_c() => bail!("interrupted"),
-            }
-        }
+        Command::Operate(plan) => until_signal(torture::operate(&plan)).await?,
+        Command::Day(plan) => until_signal(torture::day(&plan)).await?,
         Command::Kill { cycles, seed } => {
             let begin = std::time::Instant::now();
             let killed = torture::kill(cycles, seed, |done, killed| {

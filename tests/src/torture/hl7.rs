@@ -93,22 +93,35 @@ fn order(number: u64) -> Bytes {
 async fn send(gateway: SocketAddr, stop: CancellationToken) -> Result<u64> {
     let mut sent = 0;
     let mut connection = None;
-    let mut is_repeat = false;
-    while is_repeat || !stop.is_cancelled() {
-        if connection.is_none() {
-            connection = Sender::connect(gateway).await.ok();
-        }
-        let reply = match &mut connection {
-            Some(connection) => connection.send(&order(sent + 1)).await.ok(),
-            None => None,
-        };
-        is_repeat = true;
-        match reply {
-            Some((code, _)) if code == "AA" => (sent, is_repeat) = (sent + 1, false),
-            Some((code, text)) => ensure!(code == "AE", "an order got {code}: {text}"),
-            None => connection = None,
-        }
-        tokio::time::sleep(if is_repeat { POLL } else { PAUSE }).await;
+    while !stop.is_cancelled() {
+        sent += 1;
+        submit(&mut connection, &[gateway], &order(sent)).await?;
+        tokio::time::sleep(PAUSE).await;
     }
     Ok(sent)
+}
+
+/// Sends an order until it is acknowledged. Without a connection, it takes the first gateway that listens.
+pub async fn submit(
+    connection: &mut Option<Sender>,
+    gateways: &[SocketAddr],
+    order: &Bytes,
+) -> Result<()> {
+    loop {
+        for gateway in gateways {
+            if connection.is_none() {
+                *connection = Sender::connect(*gateway).await.ok();
+            }
+        }
+        let reply = match connection {
+            Some(connection) => connection.send(order).await.ok(),
+            None => None,
+        };
+        match reply {
+            Some((code, _)) if code == "AA" => return Ok(()),
+            Some((code, text)) => ensure!(code == "AE", "an order got {code}: {text}"),
+            None => *connection = None,
+        }
+        tokio::time::sleep(POLL).await;
+    }
 }

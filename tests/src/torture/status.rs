@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The JSON output of `ordo status`.
-pub struct Status(Value);
+pub struct Status(pub(super) Value);
 
 /// The last entry that the repository is said to restore.
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +84,12 @@ impl Status {
         })
     }
 
-    fn problems(&self) -> &[Value] {
+    pub fn critical(&self) -> Vec<&Value> {
+        let problems = self.problems().iter();
+        problems.filter(|it| it["severity"] == "critical").collect()
+    }
+
+    pub fn problems(&self) -> &[Value] {
         self.0["problems"].as_array().map_or(&[], Vec::as_slice)
     }
 

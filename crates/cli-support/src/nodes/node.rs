@@ -1,7 +1,7 @@
 //! One local node: its addresses, files and process. The end-to-end tests build their clusters from it too.
 
 use std::fs::File;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -116,16 +116,4 @@ impl Node {
     pub fn output(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
-}
-
-/// Finds `count` different loopback addresses that nobody listens on, among `ports`.
-pub fn free_addresses(ports: impl Iterator<Item = u16>, count: usize) -> Option<Vec<SocketAddr>> {
-    let mut candidates = ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-    let mut found = Vec::new();
-    while found.len() < count {
-        let address = candidates
-            .find(|address| !found.contains(address) && TcpListener::bind(address).is_ok())?;
-        found.push(address);
-    }
-    Some(found)
 }

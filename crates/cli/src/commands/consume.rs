@@ -74,6 +74,10 @@ pub struct Args {
     /// Consumer name shown in status output.
     #[arg(long, default_value = "ordo-consume")]
     name: String,
+    /// Name of the system that gets the messages, at most 255 bytes. Consumers that give the same name share one circuit
+    /// breaker. If omitted, this consumer has its own.
+    #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
+    receiver: Option<String>,
 }
 
 /// Handling of messages.
@@ -102,8 +106,10 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     } else {
         args.destination
     };
-    let mut subscription =
-        consumer.subscribe(SubscribeTo::interface(&args.interface).destination(&destination));
+    let to = SubscribeTo::interface(&args.interface)
+        .destination(&destination)
+        .receiver(args.receiver.unwrap_or_default());
+    let mut subscription = consumer.subscribe(to);
     let mut waiter = Waiter {
         admin: cluster.admin().timeout(PATIENCE),
         interface: args.interface,

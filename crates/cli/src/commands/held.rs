@@ -24,7 +24,8 @@ pub struct Args {
     /// List the holds of all interfaces. This is the default.
     #[arg(long, conflicts_with_all = ["prefix", "prefix_option", "problem"])]
     all: bool,
-    /// List only the holds of this problem, as shown by `ordo status`.
+    /// List only the holds of this problem, as shown by `ordo status`. For an outage: the messages that failed in it, and
+    /// the first that waits on each interface.
     #[arg(long, value_name = "ID", value_parser = args::not_blank)]
     problem: Option<String>,
     /// With --problem: only the holds with this reason, as shown by `ordo resolve --dry-run`.
@@ -55,7 +56,11 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         output::note(&no_such_prefix(&prefix));
     }
     let has_holds = held.iter().any(|held| {
-        held.expired_orders == 0 && held.ahead.is_none() && held.receiver_behind.is_none()
+        !held.is_dead_letter
+            && !held.is_excused
+            && held.expired_orders == 0
+            && held.ahead.is_none()
+            && held.receiver_behind.is_none()
     });
     let restore = HeldRow::of_restore(&prefix, &interfaces);
     let is_held = |interface: &&Interface| {

@@ -10,11 +10,11 @@ mod release;
 mod settings;
 mod update;
 
+use std::io::{self, IsTerminal};
+
 use anyhow::{Result, bail};
 use clap::builder::RangedU64ValueParser;
-use ordo_client::proto::{
-    self, CreateInterfaceRequest, FailureAction, FailurePolicy, InterfaceConfig,
-};
+use ordo_client::proto::{self, CreateInterfaceRequest, InterfaceConfig};
 use ordo_client::{Admin, Reason};
 use ordo_model::changes::{self, Options, State};
 use ordo_wire::limits::FIRST_SEQUENCE_MAX;
@@ -25,7 +25,6 @@ use self::export::Export;
 use self::first_sequences::SetFirstSequences;
 use self::hand_back::HandBack;
 use self::list::List;
-use self::parts::Part;
 use self::release::Release;
 use self::settings::Settings;
 use self::update::Update;
@@ -252,7 +251,11 @@ async fn create(admin: &Admin, create: Create) -> Result<Interface> {
         ..Default::default()
     };
     create.settings.apply(&mut given)?;
-    let preferred = with_key_holds(given.clone());
+    create.settings.apply_preset(&mut given);
+    let mut preferred = given.clone();
+    if given.hold_key {
+        preferred.hold_keys_at_destinations();
+    }
     let is_implied = preferred != given;
     let request = |config| CreateInterfaceRequest {
         name: create.name.clone(),
@@ -273,22 +276,20 @@ async fn create(admin: &Admin, create: Create) -> Result<Interface> {
         created => created?,
     };
     create.settings.note_limits(&given);
+    if !create.settings.safe && changes::lacks_preset(&given) {
+        advise_preset(&format!(
+            "run `ordo interface update {} --safe`",
+            create.name
+        ));
+    }
     Ok(created.into())
 }
 
-/// With `hold_key`, selects `hold key` for the destinations that name no policy.
-fn with_key_holds(mut config: InterfaceConfig) -> InterfaceConfig {
-    if !config.hold_key {
-        return config;
+/// Recommends the safe preset to a person; scripts see nothing.
+pub fn advise_preset(how: &str) {
+    if io::stderr().is_terminal() {
+        output::note(&format!(
+            "note: so that messages wait out an outage instead of failing, {how}"
+        ));
     }
-    if config.destinations.is_empty() {
-        config.destinations.push(Part::named("default".to_owned()));
-    }
-    for destination in &mut config.destinations {
-        destination.on_failure.get_or_insert(FailurePolicy {
-            action: FailureAction::HoldKey.into(),
-            hold_ms: 0,
-        });
-    }
-    config
 }

@@ -75,7 +75,7 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
             0 => "no message matches; nothing was sent",
             _ if has_nothing => "every selected message was left out; nothing was sent",
             _ => {
-                "some originals are not kept, so nothing was sent; to go on without them, confirm a dry run"
+                "some originals are not kept (settings: keep_payload, keep_original), so nothing was sent; to go on without them, confirm a dry run"
             }
         };
         bail!(NotFound(text.to_owned()));
@@ -125,7 +125,7 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
         ExpectedPlan::offer(output, &plan.id);
     } else if not_kept > 0 && is_unseen {
         let text = format!(
-            "not sent, because no longer kept: {}",
+            "not sent, because no longer kept: {} (setting: keep_payload)",
             counted(not_kept, "message")
         );
         bail!(refused(Failure::new(Reason::Trimmed, text)));

@@ -75,6 +75,10 @@ pub enum Decision {
     /// Retry the message with a new payload or new headers.
     #[command(override_usage = "ordo resolve [INTERFACE] [SEQUENCE] edit [OPTIONS]")]
     Edit(Edit),
+    /// For messages that wait for a failing dependency, but are really bad: try all that the interface has now without
+    /// the circuit breaker, so that they can fail. Needs feature level 8.
+    #[command(override_usage = "ordo resolve [INTERFACE] [SEQUENCE] bypass [OPTIONS]")]
+    Bypass,
 }
 
 /// New contents. What is not given stays as it is; for a destination, as the message itself has it.
@@ -100,6 +104,11 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let is_of_one_key = !args.bulk.is_given()
         && args.sequence.is_none()
         && (args.key.is_some() || args.generation.is_some());
+    if is_of_one_key && matches!(args.decision, Decision::Bypass) {
+        bail!(UsageError(
+            "bypass takes a sequence or --problem, not a key".to_owned()
+        ));
+    }
     if !is_of_one_key || matches!(args.decision, Decision::Skip) {
         if args.repeat_later {
             bail!(UsageError(
@@ -131,7 +140,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let missing = || UsageError("specify an interface, or --problem".to_owned());
     let interface = interface.ok_or_else(missing)?;
     let admin = match (sequence, &decision) {
-        (Some(_), Decision::Retry | Decision::Skip) => expected.on(&admin, &interface),
+        (Some(_), Decision::Retry | Decision::Skip | Decision::Bypass) => {
+            expected.on(&admin, &interface)
+        }
         _ => expected.pin(&admin, &interface, false).await?,
     };
     if in_order.is_wanted() {
@@ -183,7 +194,7 @@ impl Failed {
         let kind = decision.kind();
         let edit = match decision {
             Decision::Edit(edit) => Some(self.edited(admin, edit).await?),
-            Decision::Retry | Decision::Skip => None,
+            Decision::Retry | Decision::Skip | Decision::Bypass => None,
         };
         let request = ResolveMessageRequest {
             interface: self.interface.clone(),
@@ -267,6 +278,10 @@ impl Failed {
             _ => "",
         };
         match (decision, destination.as_str(), answer.released) {
+            (proto::Decision::BypassBreaker, destination, _) => format!(
+                "{interface} #{sequence} and the other waiting messages are being tried{} without the circuit breaker",
+                for_destination(destination)
+            ),
             (proto::Decision::Skip, "", 0) => format!(
                 "{interface} #{sequence} was skipped: a skip marker takes its place once everything before it is released"
             ),
@@ -312,7 +327,7 @@ async fn resolve_key(
         Decision::Edit(edit) => {
             Some(edited_dead_letter(admin, interface, held.sequence, destination, edit).await?)
         }
-        Decision::Retry | Decision::Skip => None,
+        Decision::Retry | Decision::Skip | Decision::Bypass => None,
     };
     let is_from_original = edit.as_ref().is_some_and(|edit| edit.from_original);
     if held.behind > 0 && is_from_original {
@@ -511,7 +526,10 @@ pub fn merged(mut headers: Vec<Header>, changes: Vec<Header>) -> Vec<Header> {
 }
 
 fn word(decision: proto::Decision) -> String {
-    crate::views::word(decision.as_str_name(), "DECISION_")
+    match decision {
+        proto::Decision::BypassBreaker => "bypass".to_owned(),
+        _ => crate::views::word(decision.as_str_name(), "DECISION_"),
+    }
 }
 
 impl Decision {
@@ -519,6 +537,7 @@ impl Decision {
         match self {
             Self::Retry => proto::Decision::Retry,
             Self::Skip => proto::Decision::Skip,
+            Self::Bypass => proto::Decision::BypassBreaker,
             Self::Edit(_) => proto::Decision::Edit,
         }
     }

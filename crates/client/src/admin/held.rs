@@ -28,7 +28,6 @@ impl Admin {
             let last = all.last();
             let request = ListHeldRequest {
                 prefix: prefix.to_owned(),
-                limit: 0,
                 after: last.map(|held| held.interface.clone()).unwrap_or_default(),
                 after_key: last.map(|held| held.key.clone()).unwrap_or_default(),
                 after_destination: last
@@ -36,6 +35,7 @@ impl Admin {
                     .map(|held| held.destination.clone())
                     .unwrap_or_default(),
                 after_generation: last.map_or(0, |held| held.generation),
+                ..ListHeldRequest::default()
             };
             let page = self.list_held(request).await?;
             let more = page.more && !page.held.is_empty();

@@ -13,7 +13,8 @@ use ordo_wire::v1::{
 };
 
 impl Admin {
-    /// Creates an interface. Values that are 0 or empty in `config` get their defaults.
+    /// Creates an interface. Values that are 0 or empty in `config` get their defaults. [`InterfaceConfig::safe`] adds
+    /// the recommended settings.
     ///
     /// # Errors
     /// See [`CallError`]; the same goes for all calls below.

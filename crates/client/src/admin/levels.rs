@@ -140,11 +140,13 @@ pub(super) fn needed_to_create(request: &CreateInterfaceRequest) -> Needed {
 }
 
 pub(super) fn needed_to_update(request: &UpdateInterfaceRequest) -> Needed {
-    if request.live {
-        Some((LEVEL_6, "a live change of stages"))
-    } else if request.update_mask.is_some() {
-        Some((LEVEL_6, "update_mask"))
-    } else {
-        request.config.as_ref().and_then(needed_level)
-    }
+    let all = [
+        request.config.as_ref().and_then(needed_level),
+        request
+            .update_mask
+            .as_ref()
+            .map(|_| (LEVEL_6, "update_mask")),
+        request.live.then_some((LEVEL_6, "a live change of stages")),
+    ];
+    all.into_iter().flatten().max_by_key(|(level, _)| *level)
 }

@@ -239,6 +239,14 @@ impl Delivery {
         self.received.wire.repeats
     }
 
+    /// Returns true if the interface has the circuit breaker. The leader then spaces the tries during an outage, so the
+    /// pause of [`Answer::Unavailable`] need not grow. While the breaker is open, a retry counts no attempt, and a rejected
+    /// message comes again.
+    #[must_use]
+    pub fn has_breaker(&self) -> bool {
+        self.received.grant.has_breaker
+    }
+
     /// The message, or the marker in its place.
     #[must_use]
     pub fn content(&self) -> Content<'_> {

@@ -41,6 +41,7 @@ pub(super) struct Grant {
     pub(super) epoch: u64,
     pub(super) interface_id: Uuid,
     pub(super) incarnation: u32,
+    pub(super) has_breaker: bool,
 }
 
 /// A delivery, with everything needed to answer it.
@@ -160,6 +161,7 @@ impl SubscriptionState {
             credits: self.to.credits,
             credit_bytes: self.to.credit_bytes,
             is_relay: self.to.is_relay,
+            receiver: self.to.receiver.clone(),
             position: position.map(Position::to_wire),
         }
     }
@@ -187,10 +189,12 @@ impl SubscriptionState {
             epoch: granted.epoch,
             interface_id: uuid_of(&granted.interface_id),
             incarnation: granted.incarnation,
+            has_breaker: granted.has_breaker,
         };
         if state.grant.is_some_and(|held| held.epoch >= grant.epoch) {
             return;
         }
+        let is_renewal = state.grant.is_none() && grant.epoch == state.epoch + 1;
         let same = state.handled.filter(|handled| grant.covers(handled));
         // After a restore, what is in hand comes again under another position, or is lost.
         if same.is_none() && state.epoch < grant.epoch {
@@ -202,7 +206,7 @@ impl SubscriptionState {
         state.received = granted.checkpoint;
         state.acked = granted.checkpoint;
         if let Some(relay) = &mut state.relay {
-            relay.finish_through(granted.checkpoint);
+            relay.granted(granted, is_renewal);
         }
         state
             .replies
@@ -588,6 +592,7 @@ mod tests {
         epoch: 1,
         interface_id: Uuid::from_bytes([5; 16]),
         incarnation: 1,
+        has_breaker: false,
     };
 
     fn reply(sequence: u64) -> AnswerAck {
@@ -603,6 +608,7 @@ mod tests {
             checkpoint,
             interface_id: vec![5; 16].into(),
             incarnation: 1,
+            has_breaker: false,
         });
     }
 
@@ -738,6 +744,7 @@ mod tests {
             checkpoint: 4,
             interface_id: vec![5; 16].into(),
             incarnation: 77,
+            has_breaker: false,
         });
         assert!(subscription.is_revoked(1) && !subscription.is_revoked(epoch));
         assert_eq!(subscription.stands(FIRST, 7), Stands::Gone);

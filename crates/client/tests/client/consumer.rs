@@ -29,6 +29,7 @@ fn granted(subscription: u32, epoch: u64, checkpoint: u64) -> DeliverResponse {
             checkpoint,
             interface_id,
             incarnation: 1,
+            has_breaker: false,
         }),
     )
 }

@@ -43,7 +43,7 @@ impl CommandContext<'_> {
         context.check_answer(number, command.epoch, sequence)?;
         let reply = command.reply.take();
         match &command.kind {
-            AnswerKind::Ack => context.ack(number, sequence, reply),
+            AnswerKind::Ack => context.ack(number, sequence, reply, command.began_index),
             kind => context.interrupt(number, sequence, kind.clone(), reply)?,
         }
         Ok(Reply::Answered {
@@ -113,12 +113,14 @@ impl InterfaceContext<'_> {
         number: DestinationNumber,
         through: Sequence,
         reply: Option<Box<ReceiverReply>>,
+        began_index: u64,
     ) {
         let checkpoint = self.destination(number).checkpoint;
         let moved = self.rules.checkpoint(checkpoint, through);
         if moved == checkpoint {
             return;
         }
+        self.count_ack(number, moved, reply.as_deref(), began_index);
         self.note_acknowledged(number, moved);
         self.acknowledge(number, moved, Decider::Receiver, reply.as_deref());
         if let Some(reply) = reply {
@@ -157,7 +159,7 @@ impl InterfaceContext<'_> {
                 && before.is_some_and(|attempts| attempts.sent > 0);
             self.count_attempt(number, sent && !is_late, kind);
         }
-        let applied = self.apply_interruption(number, sequence, kind);
+        let applied = self.apply_interruption(number, sequence, kind, reply.as_deref());
         match (&applied, attempt.zip(reply)) {
             (Ok(()), Some(((_, kind), reply))) => self.keep_reply(number, sequence, kind, *reply),
             (Ok(()), None) => {}
@@ -171,7 +173,11 @@ impl InterfaceContext<'_> {
         number: DestinationNumber,
         sequence: Sequence,
         kind: AnswerKind,
+        reply: Option<&ReceiverReply>,
     ) -> Result<(), Refusal> {
+        if self.excuse_answer(number, sequence, &kind, reply)? {
+            return Ok(());
+        }
         match kind {
             AnswerKind::Ack => Ok(()),
             AnswerKind::Behind {
@@ -203,6 +209,7 @@ impl InterfaceContext<'_> {
                     TryKind::Unavailable
                 };
                 self.postpone(number, after_ms, kind, reason);
+                self.count_unavailable_at(number, sequence, after_ms, reply);
                 if after_ms == HOLD_MS {
                     self.tell_held(sequence, Some(number));
                 }
@@ -375,6 +382,7 @@ impl InterfaceContext<'_> {
             let by = RejectedBy::Failure;
             return self.reject_delivery(number, sequence, (cause, reason), attempts, by);
         }
+        self.count_failure_at(number, sequence);
         let at_ms = self.interface.time_ms(self.clock.cluster_time);
         let place = self.interface.destination_name(number).to_owned();
         self.event(sequence, EventKind::DeliveryHeld, place, reason.clone());
@@ -402,6 +410,9 @@ impl InterfaceContext<'_> {
             let count = self.interface.dead_letters.len();
             let bytes = self.interface.dead_letter_bytes;
             return Err(Refusal::DeadLettersFull { count, bytes });
+        }
+        if by == RejectedBy::Failure {
+            self.count_failure_at(number, sequence);
         }
         let Some(slot) = self.interface.slot_mut(sequence) else {
             self.broken(UNFINISHED);

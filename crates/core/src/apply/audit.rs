@@ -344,6 +344,7 @@ const fn decision(decision: &Decision) -> &'static str {
         Decision::Skip => "skip",
         Decision::Edit(_) => "edit",
         Decision::TimeUp => "expire",
+        Decision::BypassBreaker => "bypass",
     }
 }
 

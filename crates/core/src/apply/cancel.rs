@@ -98,6 +98,7 @@ impl InterfaceContext<'_> {
             sequence,
             stage,
             turn,
+            source: Default::default(),
         });
         self.cancelled(DeadLetterKey::of(sequence));
         if matches!(status, Status::Failed(_)) {

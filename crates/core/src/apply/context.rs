@@ -5,6 +5,7 @@
 //! handlers need not do either.
 
 use super::steps::Steps;
+use crate::breaker::Breakers;
 use crate::dead_letter_store::{DeadLetterCache, DeadLetterStore};
 use crate::effect::Effect;
 use crate::ids::{DestinationNumber, InterfaceId, Sequence, StageNumber};
@@ -45,6 +46,7 @@ pub(super) struct InterfaceContext<'a> {
     pub(super) interface: &'a mut Interface,
     pub(super) clock: &'a ClockRow,
     pub(super) totals: &'a mut Totals,
+    pub(super) breakers: &'a mut Breakers,
     pub(super) timings: &'a mut Timings,
     /// Number of interfaces that there are.
     pub(super) interfaces: usize,
@@ -104,6 +106,7 @@ impl CommandContext<'_> {
             interface,
             clock: &self.state.clock,
             totals: &mut self.state.totals,
+            breakers: &mut self.state.breakers,
             timings: &mut self.state.timings,
             interfaces,
             mutations: &mut self.state.mutations,

@@ -38,8 +38,11 @@ impl CommandContext<'_> {
         let now = context.clock.cluster_time;
         context.end_ahead_hold(number);
         context.end_behind_hold(number);
-        if context.destination(number).suspended_until > now {
+        let destination = context.known_destination(number)?;
+        if destination.suspended_until > now {
             context.deliver_again(number);
+        } else if context.interface.destination_waiter(destination).is_some() {
+            context.end_wait_at(number);
         }
         let turn = context.destination(number).turn;
         Ok(Reply::Decided { turn })

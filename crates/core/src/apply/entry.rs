@@ -78,6 +78,11 @@ impl State {
         }
         context.save_outdated_checks();
         context.expire_audit_rows();
+        self.breakers.tidy(|(id, key)| {
+            self.interfaces
+                .get(&id)
+                .is_some_and(|interface| interface.is_unresolved(key))
+        });
         self.put_watched(index);
         self.clock.wall_time = latest;
         replies

@@ -29,6 +29,7 @@ impl CommandContext<'_> {
             }
             None => {}
         }
+        context.set_dependency(number, command.consumer, &command.receiver);
         let destination = &mut context.interface.destinations[usize::from(number.0)];
         destination.epoch = context.rules.next_epoch(destination.epoch);
         destination.holder = Some(Holder {

@@ -416,6 +416,7 @@ impl InterfaceContext<'_> {
             sequence,
             stage,
             turn,
+            source: Default::default(),
         });
     }
 

@@ -12,7 +12,7 @@
 use super::chain::InChain;
 use super::dead_letter::Failure;
 use super::{CommandContext, InterfaceContext};
-use crate::command::{Header, Loss, Outcome, Report};
+use crate::command::{Header, Loss, Outcome, Report, ReportSource};
 use crate::ids::{DestinationNumber, DestinationSet, MessageKey, Sequence, StageNumber, Turn};
 use crate::interface::{FailCause, Slot, Status, header_bytes};
 use crate::invariants::IN_A_STAGE;
@@ -33,6 +33,7 @@ pub(super) struct Assigned {
     pub(super) sequence: Sequence,
     pub(super) stage: StageNumber,
     pub(super) turn: Turn,
+    pub(super) source: ReportSource,
 }
 
 impl CommandContext<'_> {
@@ -42,6 +43,7 @@ impl CommandContext<'_> {
             sequence: command.sequence,
             stage: command.stage,
             turn: command.turn,
+            source: command.source,
         };
         if !command.chain.is_empty() && context.level >= FeatureLevel::V4 {
             return context.report_chain(assigned, &mut command.outcome, &mut command.chain);
@@ -56,6 +58,10 @@ impl CommandContext<'_> {
             sequence: command.sequence,
             stage: command.stage,
             turn: command.turn,
+            source: ReportSource {
+                began_index: 0,
+                prefix_bytes: command.prefix_bytes,
+            },
         };
         if command.chain && context.level >= FeatureLevel::V4 {
             context.lose_chain(assigned, command.reason, command.timed_out)?;
@@ -79,6 +85,7 @@ impl InterfaceContext<'_> {
         outcome: &mut Outcome,
         in_chain: Option<InChain>,
     ) -> Result<(), Refusal> {
+        let awaited = self.awaited_by(assigned);
         match outcome {
             Outcome::Complete {
                 payload,
@@ -103,6 +110,14 @@ impl InterfaceContext<'_> {
                 reason,
             } => return self.unavailable(assigned, *after_ms, *generation, take(reason)),
         }
+        if outcome.is_complete() {
+            self.count_completion(assigned);
+        }
+        if let Some(awaited) = awaited
+            && !matches!(outcome, Outcome::Retry { .. } | Outcome::Reject { .. })
+        {
+            self.wake_behind(assigned, awaited, outcome.is_complete());
+        }
         // Any outcome of a probe other than `unavailable`, even `retry` or `reject`, shows that the outage is over.
         self.probe_succeeded(assigned);
         self.clear_suspect(assigned);
@@ -120,6 +135,7 @@ impl InterfaceContext<'_> {
             sequence,
             stage,
             turn,
+            ..
         } = assigned;
         let rules = self.rules;
         let interface = &mut *self.interface;
@@ -138,10 +154,14 @@ impl InterfaceContext<'_> {
         })
     }
 
-    /// Like [`Self::pending_mut`], for every report but `complete`: only the current turn's counts.
+    /// Like [`Self::pending_mut`], for every report but `complete`: only the current turn's counts. It ends the message's
+    /// wait for the circuit breaker.
     pub(super) fn current_mut(&mut self, assigned: Assigned) -> Result<&mut Slot, Refusal> {
         let rules = self.rules;
-        self.pending_mut(assigned, |slot| rules.is_current(slot.turn, assigned.turn))
+        let now = self.clock.cluster_time;
+        let slot = self.pending_mut(assigned, |slot| rules.is_current(slot.turn, assigned.turn))?;
+        slot.end_wait(now);
+        Ok(slot)
     }
 
     fn complete(
@@ -261,6 +281,9 @@ impl InterfaceContext<'_> {
     /// A probe's `retry` counts too, because a worker that finds the outage still going on reports `unavailable`
     /// instead.
     fn retry(&mut self, assigned: Assigned, reason: String, jitter: u16) -> Result<(), Refusal> {
+        if self.excuse_report(assigned, &reason, Some(jitter))? {
+            return Ok(());
+        }
         let now = self.clock.cluster_time;
         let config = Arc::clone(&self.interface.config);
         let sequence = assigned.sequence;
@@ -282,7 +305,7 @@ impl InterfaceContext<'_> {
             reason.clone(),
         );
         self.again_or_fail(
-            sequence,
+            assigned,
             self.rules.exhausted(attempts, stage.max_attempts),
             FailCause::Attempts,
             reason,
@@ -313,7 +336,7 @@ impl InterfaceContext<'_> {
         };
         self.event(sequence, kind, stage.name.clone(), reason.clone());
         self.again_or_fail(
-            sequence,
+            assigned,
             self.rules.exhausted(losses, stage.max_losses),
             FailCause::Losses,
             reason,
@@ -340,12 +363,14 @@ impl InterfaceContext<'_> {
 
     fn again_or_fail(
         &mut self,
-        sequence: Sequence,
+        assigned: Assigned,
         exhausted: bool,
         cause: FailCause,
         reason: String,
     ) {
+        let sequence = assigned.sequence;
         if exhausted {
+            self.count_failure_in_stage(assigned);
             self.fail(sequence, Failure { cause, reason })
         } else {
             self.interface.touch_slot(sequence);
@@ -354,6 +379,9 @@ impl InterfaceContext<'_> {
     }
 
     fn reject(&mut self, assigned: Assigned, reason: String) -> Result<(), Refusal> {
+        if self.excuse_report(assigned, &reason, None)? {
+            return Ok(());
+        }
         let sequence = assigned.sequence;
         let slot = self.current_mut(assigned)?;
         slot.turn = slot.turn.next();
@@ -365,6 +393,7 @@ impl InterfaceContext<'_> {
             self.stage_name(stage),
             reason.clone(),
         );
+        self.count_failure_in_stage(assigned);
         self.fail(
             sequence,
             Failure {

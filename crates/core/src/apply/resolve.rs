@@ -33,8 +33,8 @@ impl CommandContext<'_> {
 impl InterfaceContext<'_> {
     /// Applies a decision about an unreleased message, and returns the message's turn afterward.
     ///
-    /// The message must have failed, with two exceptions: `Retry` also ends the wait of a delayed message, and `Skip`
-    /// also fails the suspect message of a stage (see `note_suspect`).
+    /// The message must have failed, with three exceptions: `Retry` also ends the wait of a delayed message, `Skip`
+    /// also fails the suspect message of a stage (see `note_suspect`), and `BypassBreaker` is about an excused one.
     fn resolve_failed(
         &mut self,
         sequence: Sequence,
@@ -52,7 +52,7 @@ impl InterfaceContext<'_> {
         if matches!(decision, Decision::Skip) && self.skip_suspect(sequence) {
             return Ok(current.next());
         }
-        if !matches!(status, Status::Failed(_)) {
+        if !matches!(status, Status::Failed(_)) && !matches!(decision, Decision::BypassBreaker) {
             return Err(Refusal::NotFailed(sequence));
         }
         match decision {
@@ -66,6 +66,7 @@ impl InterfaceContext<'_> {
                 self.index(sequence, terms);
                 self.redrive_in_place(at);
             }
+            Decision::BypassBreaker => self.bypass_in_stage(sequence)?,
             Decision::Skip => self.give_up(sequence, GivenUp::ByOperator),
             Decision::TimeUp => {
                 self.check_time_is_up(sequence)?;
@@ -249,6 +250,7 @@ impl InterfaceContext<'_> {
         let attempts = destination.attempts;
         match command.decision {
             Decision::Retry => self.deliver_again(number),
+            Decision::BypassBreaker => self.bypass_at(number, sequence)?,
             Decision::Edit(edit) => {
                 self.edit_head(number, sequence, edit)?;
                 self.deliver_again(number);

@@ -14,7 +14,7 @@
 use super::dead_letter::Failure;
 use super::report::Assigned;
 use super::{CommandContext, InterfaceContext};
-use crate::command::{ExpireDeadline, ProbeStage};
+use crate::command::{ExpireDeadline, ProbeStage, ReportSource};
 use crate::effect::Effect;
 use crate::ids::{Sequence, StageNumber, Turn};
 use crate::interface::{FailCause, GivenUp, Outage, Slot, SuspectMessage};
@@ -54,6 +54,7 @@ impl CommandContext<'_> {
         outage.probe = Some((sequence, turn.next()));
         context.stage_changed(stage);
         if let Some(slot) = context.interface.slot_mut(sequence) {
+            slot.end_wait(now);
             slot.turn = turn.next();
         }
         context.interface.touch_slot(sequence);
@@ -72,6 +73,7 @@ impl CommandContext<'_> {
             sequence,
             stage,
             turn: command.turn,
+            source: ReportSource::default(),
         };
         let rules = context.rules;
         let slot = context.pending_mut(assigned, |slot| {
@@ -100,13 +102,15 @@ impl InterfaceContext<'_> {
         let time_ms = self.interface.stage_time_ms(assigned.stage, now);
         let stage = self.interface.config.stage(assigned.stage);
         let deadline_ms = stage.map_or(u64::MAX, |stage| stage.deadline_ms);
-        let slot = self.current_mut(assigned)?;
         if after_ms > deadline_ms {
+            let rules = self.rules;
+            self.pending_mut(assigned, |slot| rules.is_current(slot.turn, assigned.turn))?;
             return Err(Refusal::DeferredTooLong {
                 after_ms,
                 deadline_ms,
             });
         }
+        let slot = self.current_mut(assigned)?;
         slot.turn = slot.turn.next();
         slot.set_back(|by| by.not_before = now.after_ms(after_ms));
         let details = slot.details_mut();
@@ -139,12 +143,9 @@ impl InterfaceContext<'_> {
         else {
             return false;
         };
-        if let Some(slot) = self
-            .interface
-            .slot_mut(sequence)
-            .filter(|slot| slot.not_before > now)
-        {
-            slot.set_back(|by| by.not_before = now);
+        if let Some(slot) = self.interface.slot_mut(sequence) {
+            slot.end_wait(now);
+            slot.set_back(|by| by.not_before = by.not_before.min(now));
         }
         self.end_pause(stage);
         let reason = "an operator ended its delay".to_owned();
@@ -188,6 +189,7 @@ impl InterfaceContext<'_> {
         if self.level >= FeatureLevel::V7 {
             self.note_suspect(assigned, is_first_try, &reason);
         }
+        self.count_unavailable_in_stage(assigned, &reason);
         let stage = assigned.stage;
         let rules = self.rules;
         let state = self.interface.stages.get(&stage);
@@ -195,6 +197,7 @@ impl InterfaceContext<'_> {
         let is_open = state.is_none_or(|state| state.outage.is_none());
         if self.report_probe(assigned, false) {
             self.lengthen_pause(stage, after_ms, Some(reason));
+            self.await_dependency_in_stage(assigned, after_ms);
         } else if is_open && rules.is_current_outage(current, generation) {
             let place = self.stage_name(stage);
             self.event(
@@ -204,6 +207,7 @@ impl InterfaceContext<'_> {
                 reason.clone(),
             );
             self.suspend(stage, after_ms, reason);
+            self.await_dependency_in_stage(assigned, after_ms);
         }
         self.interface.touch_slot(assigned.sequence);
         self.work(assigned.sequence);
@@ -280,8 +284,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Makes a dead letter of a suspect message that an operator skips, and has its stage probed at once. Returns false
-    /// for any other message.
+    /// Makes a dead letter of a suspect or excused message that an operator skips, and has its stage probed at once.
+    /// Returns false for any other message.
     pub(super) fn skip_suspect(&mut self, sequence: Sequence) -> bool {
         let Some(slot) = self.interface.slot(sequence) else {
             return false;
@@ -290,9 +294,12 @@ impl InterfaceContext<'_> {
             sequence,
             stage: slot.stage,
             turn: slot.turn,
+            source: ReportSource::default(),
         };
         let suspect = self.interface.suspect_message(assigned.stage);
-        if suspect.is_none_or(|suspect| suspect.sequence != sequence) {
+        if suspect.is_none_or(|suspect| suspect.sequence != sequence)
+            && slot.current_waiter().is_none()
+        {
             return false;
         }
         let holds_key = self.interface.config.hold_key && slot.key().is_some();
@@ -320,7 +327,10 @@ impl InterfaceContext<'_> {
     fn end_pause(&mut self, stage: StageNumber) {
         if self.interface.outage(stage).is_some() {
             let state = self.interface.rare.stages.get_mut(&stage);
-            if let Some(outage) = state.and_then(|state| state.outage.as_mut()) {
+            if let Some(state) = state
+                && let Some(outage) = &mut state.outage
+            {
+                state.standing.waiter = None;
                 outage.until = outage.until.min(self.clock.cluster_time);
             }
             self.stage_changed(stage);

@@ -39,6 +39,8 @@ pub enum Decision {
     Edit(Edit),
     /// The time for which it was held is over. Proposed by the leader.
     TimeUp,
+    /// It waits for the circuit breaker, but is bad, as the interface's other messages may be. Since feature level 8.
+    BypassBreaker,
 }
 
 /// New contents of a message, in the place of all that it had.

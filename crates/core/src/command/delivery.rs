@@ -20,6 +20,8 @@ pub struct Grant {
     pub name: String,
     /// The last position that the receiver has stored, which counts as an acknowledgement.
     pub position: Option<(Incarnation, Sequence)>,
+    /// The consumer's name for its receiver; empty for none. Since feature level 8.
+    pub receiver: String,
 }
 
 /// Ends a grant: the consumer left, or was silent for too long.
@@ -53,6 +55,8 @@ pub struct Answer {
     pub kind: AnswerKind,
     /// The receiver's reply to this very sequence, unless it was a plain acceptance. Since feature level 5.
     pub reply: Option<Box<ReceiverReply>>,
+    /// The last applied log index when the try began; 0 if that is unknown. Since feature level 8.
+    pub began_index: u64,
 }
 
 /// What a consumer knows about its receiver's reply.

@@ -23,6 +23,17 @@ pub struct Report {
     pub outcome: Outcome,
     /// The results of the chained stages that the worker ran next, in order. Ignored below feature level 4.
     pub chain: Vec<ChainedOutcome>,
+    /// Who ran the stage, and since when. Since feature level 8.
+    pub source: ReportSource,
+}
+
+/// What the circuit breaker needs to know of the try behind a report.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReportSource {
+    /// The last applied log index when the assignment was sent; 0 if that is unknown.
+    pub began_index: u64,
+    /// The length of the worker's prefix of the interface's name.
+    pub prefix_bytes: u8,
 }
 
 impl Report {
@@ -135,6 +146,8 @@ pub struct Loss {
     /// True if the assignment had a chain, so that any of its stages may be the cause: no loss is counted, and the
     /// message runs stage by stage from now on. Ignored below feature level 4.
     pub chain: bool,
+    /// The length of the worker's prefix of the interface's name. Since feature level 8.
+    pub prefix_bytes: u8,
 }
 
 /// Tries a suspended stage with one message, after the pause. Proposed by the leader, which assigns only that message then.

@@ -3,14 +3,15 @@
 //! The attempts are replicated, so that a new leader neither resets their count nor sends during a pause. What only a
 //! failing destination needs is boxed, which keeps the others small.
 
-use super::{Contents, DestinationReplies, FailCause, Receiver, RepairHold};
+use super::{Contents, DestinationReplies, FailCause, Receiver, RepairHold, Standing};
+use crate::breaker::DependencyId;
 use crate::ids::{ClusterTime, ConsumerId, DestinationNumber, Epoch, Sequence, Turn, WallTime};
 use crate::limits::{RENUMBERINGS_MAX, TRIES_MAX, TRY_REASON_BYTES_MAX};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::{Deref, RangeInclusive};
 
 const _: () = assert!(
-    size_of::<Destination>() == 136,
+    size_of::<Destination>() == 144,
     "rare fields belong in its details"
 );
 
@@ -40,6 +41,9 @@ pub struct Destination {
     /// The last message that a consumer has acknowledged, or 0 if its receiver need not have any. Since feature level 7.
     #[serde(skip)]
     pub last_acknowledged: Sequence,
+    /// The receiver of its last grant. Since feature level 8.
+    #[serde(skip)]
+    pub dependency: DependencyId,
     /// What most destinations have not. It is read without naming this field.
     #[serde(serialize_with = "put_details", deserialize_with = "read_details")]
     pub details: Option<Box<DestinationDetails>>,
@@ -94,6 +98,9 @@ pub struct DestinationExtension {
     /// Only its repair ends it. Since feature level 7.
     #[serde(skip)]
     pub repair_hold: Option<RepairHold>,
+    /// Since feature level 8.
+    #[serde(skip)]
+    pub standing: Standing,
 }
 
 /// Sequences whose messages a receiver has acknowledged and lost.
@@ -165,6 +172,7 @@ static NONE: DestinationDetails = DestinationDetails {
         replies: DestinationReplies::NONE,
         gap: None,
         repair_hold: None,
+        standing: Standing::NONE,
     },
 };
 
@@ -353,6 +361,7 @@ impl Destination {
                     since: details.since,
                     extension: DestinationExtension {
                         losses: 0,
+                        standing: details.extension.standing.for_next_head(),
                         ..std::mem::take(&mut details.extension)
                     },
                     ..DestinationDetails::default()

@@ -187,6 +187,7 @@ mod tests {
                 consumer: ConsumerId(Uuid::nil()),
                 name: String::new(),
                 position: None,
+                receiver: String::new(),
             }),
             Command::Ingest(Ingest {
                 interface,
@@ -211,6 +212,7 @@ mod tests {
                     key: None,
                 },
                 chain: Vec::new(),
+                source: Default::default(),
             }),
             Command::Answer(Answer {
                 interface,
@@ -219,6 +221,7 @@ mod tests {
                 sequence,
                 kind: AnswerKind::Ack,
                 reply: None,
+                began_index: 0,
             }),
         ];
         let entry = Entry {

@@ -3,6 +3,7 @@
 //! Most messages pass at most three stages without a setback, which fits into 16 bytes within the slot. Only the others
 //! allocate the long form.
 
+use super::Waiter;
 use crate::ids::{ClusterTime, DeadLetterKey, DestinationSet, Turn};
 use smallvec::SmallVec;
 use std::fmt;
@@ -36,6 +37,7 @@ pub(crate) struct Long {
     pub(crate) outages_before: u32,
     pub(crate) setbacks: Setbacks,
     pub(crate) is_unchained: bool,
+    pub(crate) waiter: Option<Box<Waiter>>,
 }
 
 /// What went wrong with a message, or delays it. These are read as if they were fields of its [`Slot`](super::Slot).
@@ -62,8 +64,9 @@ impl Setbacks {
 
 impl Long {
     /// Notes that the message enters a stage in this turn: nothing that happened in one before counts any more.
-    pub(crate) const fn enter_stage(&mut self, turn: Turn) {
+    pub(crate) fn enter_stage(&mut self, turn: Turn) {
         self.turn_entered = turn;
+        self.waiter = None;
         self.setbacks = Setbacks {
             rejected: self.setbacks.rejected,
             ..Setbacks::NONE
@@ -80,7 +83,8 @@ impl Long {
             outages_before: self.outages_before.try_into().ok()?,
             times,
         };
-        let is_plain = self.redrive_of.is_none() && self.setbacks == Setbacks::NONE;
+        let is_plain =
+            self.redrive_of.is_none() && self.setbacks == Setbacks::NONE && self.waiter.is_none();
         (is_plain && !self.is_unchained && self.turn_entered == short.turn_entered())
             .then_some(short)
     }
@@ -128,6 +132,14 @@ impl SlotHistory {
         }
     }
 
+    #[inline]
+    pub(crate) fn waiter(&self) -> Option<Waiter> {
+        match self {
+            Self::Short { .. } => None,
+            Self::Long(long) => long.waiter.as_deref().copied(),
+        }
+    }
+
     pub(crate) fn to_long(&self) -> Long {
         Long {
             redrive_of: self.redrive_of().copied(),
@@ -136,6 +148,7 @@ impl SlotHistory {
             outages_before: self.outages_before(),
             setbacks: *self.setbacks(),
             is_unchained: self.is_unchained(),
+            waiter: self.waiter().map(Box::new),
         }
     }
 

@@ -83,6 +83,8 @@ impl From<SlotRow> for Slot {
             },
             // The store has it as the row's version.
             is_unchained: false,
+            // The store has it before the row.
+            waiter: None,
         };
         Self {
             message_id: row.message_id,

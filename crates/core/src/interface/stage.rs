@@ -3,6 +3,7 @@
 //! Deadlines must not run during an outage or a pause. They are measured on a clock that can be stopped, so stopping
 //! them changes one value instead of every waiting message.
 
+use super::Standing;
 use crate::ids::{ClusterTime, Sequence, Turn, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,9 @@ pub struct StageState {
     /// Since feature level 7, and stored as the row's extension.
     #[serde(skip)]
     pub suspect: Option<SuspectMessage>,
+    /// Since feature level 8.
+    #[serde(skip)]
+    pub standing: Standing,
 }
 
 /// The first message of a stage that was reported `unavailable` and has had no other outcome since.

@@ -159,13 +159,16 @@ impl Interface {
         key.is_none_or(|key| self.parked_count(scope, key) < PARKED_MAX)
     }
 
-    /// True if an unreleased message waits for a time to pass before it is assigned: it was deferred, backs off, or its
-    /// stage is suspended.
+    /// True if an unreleased message waits for a time to pass before it is assigned: it was deferred, backs off, waits for
+    /// the circuit breaker, or its stage is suspended.
     #[must_use]
     pub fn is_delayed(&self, slot: &Slot, now: ClusterTime) -> bool {
         let outage = self.outage(slot.stage);
         slot.status == Status::Pending
-            && (slot.not_before > now || outage.is_some_and(|outage| outage.until > now))
+            && (slot.not_before > now
+                || slot.current_waiter().is_some()
+                || self.stage_waiter(slot.stage).is_some()
+                || outage.is_some_and(|outage| outage.until > now))
     }
 
     /// True if one more refusal halts a destination under a configuration, whatever its `on_failure` says.

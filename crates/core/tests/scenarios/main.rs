@@ -1,5 +1,6 @@
 //! Scripted scenarios, by subject. `ordo_test_support::state_machine::scenario` describes their language.
 
+mod breaker;
 mod browsing;
 mod chains;
 mod corrections;

@@ -74,6 +74,9 @@ pub struct Messages {
     pub by_interface: [Vec<DemoMessage>; INTERFACES.len()],
     /// Orders that something happens to; only generated ones have that.
     story: Option<Story>,
+    /// True if the interfaces get the safe preset and keys. Any number of the user's files may be invalid on purpose, and
+    /// nobody would be there to say so.
+    pub are_safe: bool,
 }
 
 /// Places of the orders that something happens to, on their interfaces.
@@ -116,6 +119,7 @@ impl Messages {
         Ok(Self {
             by_interface,
             story: None,
+            are_safe: false,
         })
     }
 
@@ -156,10 +160,11 @@ impl Messages {
         Self {
             by_interface,
             story,
+            are_safe: true,
         }
     }
 
-    /// Returns true if something happens to some of the orders: a worker's crash, a held interface, and a held key.
+    /// Returns true if something happens to some of the orders: a worker's crash, an outage, a held interface, and a held key.
     pub fn have_story(&self) -> bool {
         self.story.is_some()
     }

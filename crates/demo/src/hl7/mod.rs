@@ -2,8 +2,9 @@
 //!
 //! It runs three real node processes, an MLLP gateway, two workers for each stage and two simulated laboratories.
 //! Orders go in on four interfaces, and much goes wrong: the leader is killed, a laboratory goes away for a while,
-//! workers crash on one order, and two others hold back those behind them until an operator has corrected them. In the
-//! end the laboratories' records are compared with what the cluster says of every sequence.
+//! a stage fails for every message until its service is back, workers crash on one order, and two others hold back those
+//! behind them until an operator has corrected them. In the end the laboratories' records are compared with what the
+//! cluster says of every sequence.
 
 mod faults;
 mod feed;
@@ -11,6 +12,7 @@ mod follower;
 mod identities;
 mod messages;
 mod operator;
+mod outage;
 mod participants;
 mod report;
 mod routing;
@@ -47,12 +49,12 @@ pub const INTERFACES: [(&str, &str); 4] = [
 const INTENSIVE: usize = 1;
 /// Index of the interface on which everything waits behind an order that failed.
 const SURGERY: usize = 2;
-/// Index of the interface on which only the orders of the same patient do.
+/// Index of the interface on which orders of the same patient do, until an operator corrects it.
 const WARDS: usize = 3;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Total number of messages to generate. With fewer than 40, no worker crashes and no message is held.
+    /// Total number of messages to generate. With fewer than 40, no worker crashes, no stage breaks and no message is held.
     #[arg(long, value_name = "COUNT", default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     messages: u64,
     /// Messages per second, across all interfaces.
@@ -191,11 +193,12 @@ fn leave(nodes: Nodes, console: Option<&Console>, output: Output) -> Result<()> 
          {ordo} status\n  \
          {ordo} cluster status\n  \
          {ordo} interface list\n  \
+         {ordo} held\n  \
          {ordo} dlq list {one}\n  \
          {ordo} message list {one}\n  \
          {ordo} message show {one} 1\n  \
          {ordo} why {two}\n  \
-         {ordo} interface create mine && echo hello | {ordo} produce mine && {ordo} consume mine --count 1\n  \
+         {ordo} interface create mine --safe && echo hello | {ordo} produce mine && {ordo} consume mine --count 1\n  \
          {ordo} work --stage validate enrich route\n  \
          {ordo} gateway --listen {one}=127.0.0.1:2575\n\n\
          To stop it:\n\n  kill {pids}; rm -r {directory}"

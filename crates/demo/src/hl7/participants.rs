@@ -21,15 +21,16 @@ use tokio_util::sync::CancellationToken;
 use super::follower::Event;
 use super::identities::{Identities, MllpTls};
 use super::messages::Messages;
+use super::outage::Directory;
 use super::routing::LABS;
 use super::workers::{Post, worker_name};
-use super::{Args, INTERFACES, SURGERY, WARDS};
+use super::{Args, INTERFACES, SURGERY};
 use crate::lab::{Lab, LabAnswer, LabConfig};
 use crate::stages::DEMO_STAGES;
 
 /// Time for which an order that failed holds the others, if nobody decides before.
 const HOLD_MS: u64 = 10 * 60 * 1_000;
-/// Field by which the wards' orders belong together.
+/// Field by which orders belong together.
 const PATIENT_FIELD: &str = "PID-3.1";
 /// Shortest and longest pause before the gateway tries a laboratory again.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
@@ -56,9 +57,9 @@ impl Participants {
         admin: &Admin,
         args: &Args,
         messages: &Messages,
+        directory: &Directory,
         events: &UnboundedSender<Event>,
     ) -> Result<Self> {
-        let has_story = messages.have_story();
         let mllp = identities.mllp.as_ref();
         let mut labs = <[Vec<Lab>; LABS.len()]>::default();
         for (lab, addresses) in labs.iter_mut().enumerate() {
@@ -68,9 +69,12 @@ impl Participants {
                 addresses.push(opened.with_context(|| format!("starting {}", LABS[lab]))?);
             }
         }
-        let gateway = Gateway::start(gateway_config(&labs, has_story, mllp), &identities.gateway)
-            .await
-            .context("starting the gateway")?;
+        let gateway = Gateway::start(
+            gateway_config(&labs, messages.are_safe, mllp),
+            &identities.gateway,
+        )
+        .await
+        .context("starting the gateway")?;
         let mut workers = JoinSet::new();
         let stop_workers = CancellationToken::new();
         for (stage, name) in DEMO_STAGES.iter().enumerate() {
@@ -81,6 +85,7 @@ impl Participants {
                     name: worker_name(name, number),
                     pace: (!args.no_faults).then_some(args.seed),
                     deadly: messages.deadly(),
+                    directory: directory.clone(),
                     events: events.clone(),
                 };
                 workers.spawn(post.work(stop_workers.clone()));
@@ -116,20 +121,20 @@ impl Participants {
 }
 
 /// Creates the interfaces.
-pub async fn create_interfaces(admin: &Admin, has_story: bool) -> Result<()> {
+pub async fn create_interfaces(admin: &Admin, messages: &Messages) -> Result<()> {
     for (index, (name, _)) in INTERFACES.iter().enumerate() {
-        create_interface(admin, name, interface_config(index, has_story)).await?;
+        create_interface(admin, name, interface_config(index, messages)).await?;
     }
     Ok(())
 }
 
 /// The fields by which an order is found and listed: control id, message type and patient.
 const HEADER_FIELDS: [&str; 3] = ["MSH-10", "MSH-9", PATIENT_FIELD];
-/// Time for which delivered orders can be read, searched and resent.
+/// Time for which delivered orders can be read, searched and resent without the safe preset.
 const KEEP_PAYLOAD_HOURS: u32 = 24;
 
-/// With a story, one interface waits for an operator if an order fails, and on another only the orders of its patient do.
-fn interface_config(index: usize, has_story: bool) -> proto::InterfaceConfig {
+/// With a story, one interface waits for an operator if an order fails, and on the others only the orders of its patient do.
+fn interface_config(index: usize, messages: &Messages) -> proto::InterfaceConfig {
     let stages = DEMO_STAGES.map(|stage| proto::StageConfig {
         name: stage.to_owned(),
         ..Default::default()
@@ -143,16 +148,20 @@ fn interface_config(index: usize, has_story: bool) -> proto::InterfaceConfig {
         hold_ms: HOLD_MS,
     };
     let names = Vec::from(HEADER_FIELDS.map(str::to_owned));
-    proto::InterfaceConfig {
+    let config = proto::InterfaceConfig {
         stages: stages.into(),
         destinations: destinations.into(),
-        on_failure: (has_story && index == SURGERY).then_some(hold),
-        hold_key: has_story && index == WARDS,
+        on_failure: (messages.have_story() && index == SURGERY).then_some(hold),
         indexed_headers: names.clone(),
         kept_headers: Some(proto::KeptHeaders { names }),
         keep_original: Some(true),
         keep_payload_hours: KEEP_PAYLOAD_HOURS,
         ..Default::default()
+    };
+    if messages.are_safe {
+        config.safe()
+    } else {
+        config
     }
 }
 
@@ -179,7 +188,7 @@ async fn wait_for_consumers(admin: &Admin) -> Result<()> {
         .context("the destinations were not assigned to the gateway in time")?
 }
 
-fn gateway_config(labs: &[Vec<Lab>], has_story: bool, mllp: Option<&MllpTls>) -> GatewayConfig {
+fn gateway_config(labs: &[Vec<Lab>], has_keys: bool, mllp: Option<&MllpTls>) -> GatewayConfig {
     let free = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut listen = INTERFACES.map(|(name, _)| ListenConfig {
         tls: mllp.map(|mllp| mllp.listen.clone()).unwrap_or_default(),
@@ -190,9 +199,7 @@ fn gateway_config(labs: &[Vec<Lab>], has_story: bool, mllp: Option<&MllpTls>) ->
             .messages
             .headers
             .extend(HEADER_FIELDS.into_iter().filter_map(KeyField::parse));
-    }
-    if has_story {
-        listen[WARDS].messages.key = KeyField::parse(PATIENT_FIELD);
+        listen.messages.key = KeyField::parse(PATIENT_FIELD).filter(|_| has_keys);
     }
     let mut send = Vec::new();
     for (index, (destination, addresses)) in LABS.iter().zip(labs).enumerate() {

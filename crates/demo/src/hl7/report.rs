@@ -13,6 +13,7 @@ use super::faults::Faults;
 use super::feed::Fed;
 use super::follower::{Fate, SeenInterface};
 use super::messages::{DemoMessage, same_effects};
+use super::outage::StageOutage;
 use super::routing::{LABS, is_for};
 use super::security::SecurityReport;
 use crate::lab::Lab;
@@ -31,6 +32,7 @@ pub struct Report {
     /// Times from the gateway's acknowledgement to a laboratory.
     from_accepted: Option<Latency>,
     faults: Option<Faults>,
+    stage_outage: Option<StageOutage>,
     /// Only with `--secure`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub security: Option<SecurityReport>,
@@ -142,6 +144,7 @@ impl Report {
             from_sent: Latency::of(from_sent),
             from_accepted: Latency::of(from_accepted),
             faults,
+            stage_outage: None,
             security: None,
         }
     }
@@ -168,6 +171,14 @@ impl Report {
         self.clean = self.problems.is_empty();
     }
 
+    /// Adds the outage of a stage, in which no message may have failed.
+    pub fn add_outage(&mut self, outage: StageOutage) {
+        let failed = ("failed in the outage", outage.failed as u64, "allowed", 0);
+        self.problems.extend(differences("route", &[failed]));
+        self.clean = self.problems.is_empty();
+        self.stage_outage = Some(outage);
+    }
+
     /// Returns true if nothing is out of order, lost or duplicated in effect, and all counts agree.
     pub fn is_clean(&self) -> bool {
         self.clean
@@ -188,6 +199,13 @@ impl Report {
             sum(|hospital| hospital.refused),
             sum(|hospital| hospital.early),
         );
+        if let Some(StageOutage { messages, failed }) = self.stage_outage {
+            writeln!(
+                text,
+                "{messages} got errors while route was broken, and {failed} of them failed."
+            )
+            .expect("a String takes everything");
+        }
         if with_latency {
             let figures = [
                 ("sent → delivered (MLLP to MLLP)", &self.from_sent),

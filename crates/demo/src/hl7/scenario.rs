@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, bail};
+use futures_util::FutureExt;
 use ordo_cli_support::nodes::Nodes;
 use ordo_client::proto::Interface;
 use ordo_client::{Admin, Cluster, Credentials};
@@ -18,6 +19,7 @@ use super::follower::{Event, Follower};
 use super::identities::{Identities, OPERATOR, READER, VIEWER};
 use super::messages::Messages;
 use super::operator::Operator;
+use super::outage::Directory;
 use super::participants::{Participants, create_interfaces};
 use super::report::{Evidence, Report};
 use super::routing::LABS;
@@ -42,7 +44,7 @@ pub async fn play(
         nodes.addresses().join(", ")
     ));
     let admin = admin_of(&cluster);
-    create_interfaces(&admin, messages.have_story()).await?;
+    create_interfaces(&admin, messages).await?;
     let identities = Identities::create(nodes, &cluster, &admin).await;
     let identities = identities.context("creating identities and granting their roles")?;
     let anonymous_refusal = introduce_security(nodes, screen).await?;
@@ -52,14 +54,16 @@ pub async fn play(
     let hospital = hospital.map(|settings| Connector::new(settings, Protocol::Mllp));
     let hospital = hospital.transpose()?;
     let (events, happened) = mpsc::unbounded_channel();
+    let total = messages.count();
+    // Between the kill of the leader and the laboratory's absence.
+    let directory = Directory::new(messages.have_story().then_some(total as usize * 2 / 5));
     let mut participants =
-        Participants::start(&identities, &admin, args, messages, &events).await?;
+        Participants::start(&identities, &admin, args, messages, &directory, &events).await?;
     let endpoints = participants.endpoints();
     for (index, ((name, _), endpoint)) in INTERFACES.iter().zip(&endpoints).enumerate() {
-        let failure = failure_text(index, messages.have_story());
+        let failure = failure_text(index, messages);
         screen.note(&format!("{name}: MLLP at {endpoint}; {failure}"));
     }
-    let total = messages.count();
     screen.note(&format!(
         "{total} messages, {} per second: validate, enrich and route (two workers each), then {}",
         args.rate,
@@ -99,7 +103,7 @@ pub async fn play(
             let held = operator.correct(INTERFACES[SURGERY].0, 3);
             // The other orders of the patient.
             let held_key = operator.correct(INTERFACES[WARDS].0, 2);
-            tokio::try_join!(held, held_key)?;
+            tokio::try_join!(held, held_key, directory.play(screen).map(Ok))?;
         }
         anyhow::Ok(())
     };
@@ -130,7 +134,11 @@ pub async fn play(
         error = pass_on(identities.viewer.watch("", "0"), &events) => return Err(error),
     };
 
+    let outage = directory.outage(&seen);
     let mut report = Report::new(seen.from_sent, seen.from_accepted, faults);
+    if let Some(outage) = outage {
+        report.add_outage(outage);
+    }
     for (index, state) in interfaces.iter().enumerate() {
         let evidence = Evidence {
             messages: &messages.by_interface[index],
@@ -177,10 +185,12 @@ async fn introduce_security(nodes: &Nodes, screen: &Screen) -> Result<Option<Str
 }
 
 /// Says what an order that fails does to the others of its interface.
-fn failure_text(index: usize, has_story: bool) -> &'static str {
+fn failure_text(index: usize, messages: &Messages) -> &'static str {
     match index {
-        SURGERY if has_story => "a failed order blocks later orders until an operator resolves it",
-        WARDS if has_story => "a failed order blocks later orders for the same patient",
+        SURGERY if messages.have_story() => {
+            "a failed order blocks later orders until an operator resolves it"
+        }
+        _ if messages.are_safe => "a failed order blocks later orders for the same patient",
         _ => "a failed order is skipped",
     }
 }

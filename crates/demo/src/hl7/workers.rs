@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::INTERFACES;
 use super::follower::Event;
+use super::outage::{self, Directory};
 use super::routing::{LABS, is_for};
 use crate::stages::{DEMO_STAGES, StageResult, demo_stage, outcome_of};
 
@@ -36,6 +37,8 @@ pub struct Post {
     pub pace: Option<u64>,
     /// Id of the order that no worker survives which enriches it.
     pub deadly: Option<Uuid>,
+    /// The service that the stage `route` depends on.
+    pub directory: Directory,
     /// Takes what happens.
     pub events: UnboundedSender<Event>,
 }
@@ -78,6 +81,9 @@ impl Post {
             });
             crash.cancel();
             return pending().await;
+        }
+        if stage_name == "route" && !self.directory.call(id).await {
+            return Outcome::retry(outage::ERROR);
         }
         let payload = assignment.payload();
         let result = stage(payload);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use axum::http::Method;
 use ordo_client::Admin;
-use ordo_client::proto::{DeadLetter, DeadLetterCause};
+use ordo_client::proto::{DeadLetter, DeadLetterCause, Decision, ResolveKeyRequest};
 use tokio::time::sleep;
 
 use super::super::screen::Screen;
@@ -15,7 +15,7 @@ use super::carrier::Shipment;
 use super::json_client::JsonClient;
 use super::stages::SHIPMENT;
 
-/// Finds dead letters, has the carrier search for the parcels of those whose deadline has passed, and redrives them.
+/// Finds dead letters, has the carrier search for the parcels of those whose deadline has passed, and retries their keys.
 pub struct Staff<'a> {
     admin: Admin,
     carrier: &'a JsonClient,
@@ -64,6 +64,11 @@ impl<'a> Staff<'a> {
 
     async fn look_after(&self, dead_letter: DeadLetter) -> Result<()> {
         let sequence = dead_letter.sequence;
+        let mut holds = self.admin.all_held(ORDERS).await?.into_iter();
+        // Its key is held once the orders before it are released.
+        let Some(held) = holds.find(|held| held.sequence == sequence) else {
+            return Ok(());
+        };
         let origin = dead_letter.origin;
         let reason = dead_letter.reason.clone();
         let is_late = dead_letter.cause() == DeadLetterCause::Deadline;
@@ -84,8 +89,14 @@ impl<'a> Staff<'a> {
             search.await?;
             found = format!("Bob's Post has found its parcel {number}, and ");
         }
-        let redriven = self.admin.redrive_dead_letter(ORDERS, sequence, "", false);
-        let redriven = redriven.await?.sequence;
+        let request = ResolveKeyRequest {
+            interface: held.interface,
+            key: held.key,
+            generation: held.generation,
+            decision: Decision::Retry.into(),
+            ..ResolveKeyRequest::default()
+        };
+        let redriven = self.admin.resolve_key(request).await?.first_sequence;
         self.screen.note(&format!(
             "order #{origin}: {reason}; {found}it is redriven as #{redriven}"
         ));

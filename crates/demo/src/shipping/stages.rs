@@ -58,7 +58,7 @@ pub async fn create_interfaces(admin: &Admin, day: Duration) -> Result<()> {
             stages,
             ..Default::default()
         };
-        create_interface(admin, name, config).await?;
+        create_interface(admin, name, config.safe()).await?;
     }
     Ok(())
 }
@@ -140,7 +140,9 @@ impl Clerk {
         };
         let id = notice_id(assignment);
         self.board.ship(shipment.order, id);
-        let message = Message::new(json!(notice).to_string()).with_id(id);
+        let message = Message::new(json!(notice).to_string())
+            .with_id(id)
+            .with_key(notice.order.to_string());
         match self.producer.send(SHIPPED, message).await {
             Ok(_) => Outcome::complete(),
             Err(error) => Outcome::retry(error.to_string()),

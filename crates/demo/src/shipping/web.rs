@@ -73,6 +73,8 @@ async fn begin(
     check(&customer).map_err(|error| UsageError(format!("{error:#}")))?;
     let request = BeginOrderRequest {
         interface: ORDERS.to_owned(),
+        // With the customer as the key, a lost parcel would hold back their other orders.
+        key: id.to_string().into(),
         order_id: bytes_of(id),
         ..Default::default()
     };

@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use http::{HeaderValue, Uri};
 use ordo_server::config::Table;
 use serde::Deserialize;
@@ -167,6 +168,18 @@ impl WebhookUrl {
         let host = self.url.host_str().unwrap_or_default();
         let port = self.url.port_or_known_default().unwrap_or_default();
         format!("{host}:{port}")
+    }
+
+    /// Its name as a receiver: the address and a hash, because the path and the query may hold a secret.
+    pub(crate) fn receiver(&self) -> String {
+        let hash = digest(&SHA256, self.url.as_str().as_bytes());
+        let start = hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
+        // A name has at most 255 bytes.
+        format!(
+            "{:.238}#{:016x}",
+            self.address(),
+            u64::from_be_bytes(*start)
+        )
     }
 
     /// Returns true if it uses TLS.

@@ -54,6 +54,7 @@ pub(super) struct Job {
     pub(super) edits: u32,
     pub(super) attempts: u32,
     pub(super) repeats: u32,
+    pub(super) has_breaker: bool,
     pub(super) header: Header,
 }
 
@@ -110,6 +111,8 @@ struct Receiver {
     is_refusing: bool,
     /// Some interfaces were paused because it could not be reached.
     was_down: bool,
+    /// The number of messages that it has accepted or refused.
+    answers: u64,
     /// When the newest message that it has accepted was begun.
     accepted_begun_at: Option<Instant>,
     /// The first two messages for which it has reported an internal error since it last accepted one.

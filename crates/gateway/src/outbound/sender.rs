@@ -24,7 +24,7 @@ use super::late_replies::{LateReplies, persistently};
 use super::machine::{ConnectionId, InterfaceId, Job, Machine, Output};
 use super::resubscribe::Resubscribe;
 use super::socket::{Event, Socket};
-use super::{COMES_AGAIN_WITHIN, CUT_OFF, REVOKED};
+use super::{CUT_OFF, REVOKED, comes_again_within};
 use crate::config::{Await, OutboundConfig, SendConfig};
 use crate::denials::Denials;
 use crate::metrics::{ConnectionGauge, Direction, Metrics, Waiting};
@@ -179,6 +179,7 @@ impl Sender {
     fn subscribe(&self, id: InterfaceId, name: &str, pause: Duration) -> BoxStream<'_, Subscribed> {
         let to = SubscribeTo::interface(name)
             .destination(&self.to.destination)
+            .receiver(&self.to.address)
             .relay();
         let subscribed = async move {
             if !pause.is_zero() {
@@ -270,6 +271,7 @@ impl<'a> Driver<'a> {
                     edits: message.edits,
                     attempts: delivery.attempts(),
                     repeats: delivery.repeats(),
+                    has_breaker: delivery.has_breaker(),
                     header,
                 };
                 self.machine().deliver(id, job);
@@ -449,7 +451,7 @@ impl Source {
         match (&given, &self.waiting) {
             // If it does not come again by then, another gateway has it.
             (Answer::Retry { after, .. } | Answer::Unavailable { after, .. }, Some(waiting)) => {
-                waiting.ends_after(*after + COMES_AGAIN_WITHIN)
+                waiting.ends_after(comes_again_within(&delivery, *after))
             }
             _ => self.waiting = None,
         }

@@ -1,5 +1,6 @@
 //! Signs requests and posts them to one URL.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -37,6 +38,8 @@ pub(crate) struct EndpointFiles {
 /// One URL, with its connections.
 pub(crate) struct Endpoint {
     pub(super) config: WebhookConfig,
+    /// The number of deliveries that it has accepted or refused.
+    pub(super) answers: AtomicU64,
     files: EndpointFiles,
     tcp: Tcp,
     /// One for each request in flight, which also bounds the connections.
@@ -106,6 +109,7 @@ impl Endpoint {
             },
             slots: Semaphore::new(config.concurrency as usize),
             idle: Mutex::default(),
+            answers: AtomicU64::new(0),
             config,
             files,
             metrics,

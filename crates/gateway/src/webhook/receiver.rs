@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -25,7 +26,7 @@ use crate::metrics::{Direction, Waiting};
 use crate::outbound::directory::listings;
 use crate::outbound::resubscribe::Resubscribe;
 use crate::outbound::{
-    self, BEGIN_AGAIN, COMES_AGAIN_WITHIN, CUT_OFF, REVOKED, Shared, is_withdrawn,
+    self, BEGIN_AGAIN, CUT_OFF, REVOKED, Shared, comes_again_within, is_withdrawn,
 };
 
 /// What the senders of one `[[send]]` share.
@@ -40,6 +41,8 @@ struct Sender {
     to: Arc<Receiver>,
     interface: String,
     backoff: Backoff,
+    /// The number of the endpoint's answers when it became unavailable to this sender.
+    answers_before: Option<u64>,
     /// The message that was tried and is not settled.
     head: Option<Head>,
     /// The destination is on hold.
@@ -86,6 +89,7 @@ impl Receiver {
             to: Arc::clone(self),
             interface: interface.to_owned(),
             backoff: Backoff::new(self.shared.limits.pause_min, self.shared.limits.pause_max),
+            answers_before: None,
             head: None,
             is_held: false,
             reply: None,
@@ -117,8 +121,9 @@ impl Sender {
     async fn run(mut self) {
         let mut resubscribe = Resubscribe::new(self.to.shared.denials.clone());
         loop {
-            let to =
-                SubscribeTo::interface(&self.interface).destination(&self.to.config.destination);
+            let to = SubscribeTo::interface(&self.interface)
+                .destination(&self.to.config.destination)
+                .receiver(self.to.endpoint.config.url.receiver());
             let mut delivered = false;
             let subscription = self.to.shared.consumer.subscribe(to.relay());
             let Err(error) = self.deliver_all(subscription, &mut delivered).await else {
@@ -210,7 +215,7 @@ impl Sender {
         let Some(answer) = answer else {
             return Ok(newer.or((!is_void).then_some(delivery)));
         };
-        self.record(&answer);
+        self.record(&delivery, &answer);
         outbound::answer(&newer.unwrap_or(delivery), answer, self.reply.take());
         Ok(None)
     }
@@ -253,10 +258,15 @@ impl Sender {
     }
 
     async fn responded(&mut self, delivery: &Delivery, response: &Response) -> Answer {
-        let endpoint = &self.to.endpoint;
+        let to = Arc::clone(&self.to);
+        let endpoint = &to.endpoint;
         let address = endpoint.address();
         let status = response.status.as_u16();
         let meaning = endpoint.answer(response);
+        if meaning != OnStatus::Unavailable {
+            endpoint.answers.fetch_add(1, Ordering::Relaxed);
+            self.answers_before = None;
+        }
         if meaning != OnStatus::Unavailable && self.backoff.reset() {
             tracing::info!(
                 interface = self.interface,
@@ -298,7 +308,7 @@ impl Sender {
                 Answer::retry(after, endpoint.reason(response))
             }
             OnStatus::Unavailable => {
-                let after = endpoint.pause(response, self.backoff.next());
+                let after = endpoint.pause(response, self.next_pause(delivery, false));
                 Answer::unavailable_sent(after, endpoint.reason(response))
             }
             OnStatus::Hold if endpoint.meaning(response) == OnStatus::Ack => hold(
@@ -339,7 +349,7 @@ impl Sender {
         let interface = delivery.interface();
         let destination = delivery.destination();
         let sequence = delivery.sequence();
-        let after = self.backoff.next();
+        let after = self.next_pause(delivery, sent);
         tracing::warn!(
             interface,
             destination,
@@ -374,6 +384,19 @@ impl Sender {
         }
     }
 
+    /// Counts a failure, and returns the pause after it.
+    fn next_pause(&mut self, delivery: &Delivery, unanswered_copy: bool) -> Duration {
+        let answers = self.to.endpoint.answers.load(Ordering::Relaxed);
+        let answers_others = answers > *self.answers_before.get_or_insert(answers);
+        let pause = self.backoff.next();
+        if delivery.has_breaker() {
+            self.backoff
+                .under_breaker(pause, answers_others, unanswered_copy)
+        } else {
+            pause
+        }
+    }
+
     /// Updates the metrics before a try.
     fn begin(&mut self, position: Position) {
         let metrics = &self.to.shared.metrics;
@@ -396,13 +419,14 @@ impl Sender {
     }
 
     /// Updates the metrics after a try.
-    fn record(&mut self, answer: &Answer) {
+    fn record(&mut self, delivery: &Delivery, answer: &Answer) {
         if matches!(answer, Answer::Unavailable { .. }) {
             self.to.shared.metrics.unavailable(&self.interface);
         }
         match (answer, &self.head) {
             (Answer::Retry { after, .. } | Answer::Unavailable { after, .. }, Some(head)) => {
-                head.waiting.ends_after(*after + COMES_AGAIN_WITHIN);
+                head.waiting
+                    .ends_after(comes_again_within(delivery, *after));
             }
             _ => self.head = None,
         }

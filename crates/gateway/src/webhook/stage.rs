@@ -1,6 +1,6 @@
 //! Works on a stage by posting each assignment to an HTTP endpoint.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -51,8 +51,8 @@ pub(crate) struct Stage {
     interface_prefix: String,
     endpoint: Endpoint,
     pause_min: Duration,
-    /// Consecutive rejections of each interface that has any.
-    rejections: Mutex<HashMap<Uuid, u32>>,
+    /// The sequences that were rejected in a row, fewer than `rejects_max`, of each interface that has any.
+    rejections: Mutex<HashMap<Uuid, BTreeSet<u64>>>,
     /// Time of the last warning about an ignored body.
     warned_at: Mutex<Option<Instant>>,
     abort: CancellationToken,
@@ -169,7 +169,7 @@ impl Stage {
                 "ignoring the body of a response, so the payload stays as it is; respond with 200 to replace it, or with 204 to keep it (logged once a minute)"
             );
         }
-        let earlier = self.count(assignment.interface_id(), meaning);
+        let earlier = self.count(assignment.interface_id(), assignment.sequence(), meaning);
         let pause = endpoint.pause(&response, self.pause_min);
         match meaning {
             OnStatus::Ack => check_whole(&response, endpoint.config.require_outcome)
@@ -208,8 +208,9 @@ impl Stage {
         is_due
     }
 
-    /// Records a response. For a rejection, returns the number of consecutive ones before it.
-    fn count(&self, interface_id: Uuid, meaning: OnStatus) -> u32 {
+    /// Records a response. For a rejection, returns the number of other messages that were rejected in a row. A message
+    /// counts once, however often the circuit breaker has it tried.
+    fn count(&self, interface_id: Uuid, sequence: u64, meaning: OnStatus) -> u32 {
         let mut counts = self
             .rejections
             .lock()
@@ -217,14 +218,19 @@ impl Stage {
         if meaning == OnStatus::Ack {
             counts.remove(&interface_id);
         }
-        if meaning != OnStatus::Reject {
+        if meaning != OnStatus::Reject || self.endpoint.config.rejects_max == 0 {
             return 0;
         }
         if counts.len() > COUNTED_MAX {
             counts.clear();
         }
-        let count = counts.entry(interface_id).or_default();
-        std::mem::replace(count, count.saturating_add(1))
+        let rejected = counts.entry(interface_id).or_default();
+        rejected.remove(&sequence);
+        let others = u32::try_from(rejected.len()).unwrap_or(u32::MAX);
+        if !self.endpoint.is_too_many(others) {
+            rejected.insert(sequence);
+        }
+        others
     }
 }
 

@@ -404,6 +404,7 @@ impl Side {
             checkpoint,
             interface_id: vec![5; 16].into(),
             incarnation: 1,
+            has_breaker: false,
         }));
         let delivery = |(content, sequence)| Delivery {
             sequence,

@@ -51,13 +51,16 @@ pub struct Problem {
     pub stage: String,
     /// The destination that it is at; empty for none.
     pub destination: String,
+    /// For a failing dependency: the name of the receiver, or the prefix of the interfaces that the stage's workers serve.
+    pub dependency: String,
     /// The reason that a worker or consumer gave for one of the interfaces.
     pub reason: String,
     /// Number of affected interfaces; 0 for a problem of the cluster.
     pub interfaces: u64,
     /// Number of messages that wait because of it.
     pub waiting: u64,
-    /// Number of dead letters, held keys, expired orders or late rejections; 0 for other kinds.
+    /// Number of dead letters, held keys, expired orders, late rejections or messages that failed in an outage;
+    /// 0 for other kinds.
     pub count: u64,
     /// When it began, in milliseconds since 1970; 0 if that is unknown.
     pub since_ms: u64,
@@ -115,7 +118,7 @@ impl Problem {
                 ProblemKind::DeadLetters => word(wire.cause().as_str_name(), "DEAD_LETTER_CAUSE_"),
                 _ => String::new(),
             },
-            advice: remedies::advice(kind).to_owned(),
+            advice: remedies::advice(&wire).to_owned(),
             commands: remedies::of(&wire, prefix),
             troubleshooting: match kind {
                 ProblemKind::DeadLetters if remedies::is_of_error_queue(&wire.reason) => {
@@ -127,6 +130,7 @@ impl Problem {
             id: wire.id,
             stage: wire.stage,
             destination: wire.destination,
+            dependency: wire.dependency,
             reason: wire.reason,
             interfaces: wire.interfaces,
             waiting: wire.waiting,
@@ -142,7 +146,10 @@ impl Problem {
 const fn troubleshooting(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Quarantined => "quarantine",
-        ProblemKind::DestinationUnreachable => "a-receiver-is-unreachable",
+        ProblemKind::DependencyFailing | ProblemKind::FailedInOutage => "a-dependency-is-failing",
+        ProblemKind::DestinationUnreachable | ProblemKind::MessageSuspendsDestination => {
+            "a-receiver-is-unreachable"
+        }
         ProblemKind::StageSuspended | ProblemKind::MessageSuspendsStage => "a-stage-is-suspended",
         ProblemKind::NoWorkers | ProblemKind::NoConsumer => "no-worker-or-consumer-is-connected",
         ProblemKind::HeadHeld

@@ -36,8 +36,23 @@ pub(super) fn is_of_error_queue(reason: &str) -> bool {
 }
 
 /// What to do that no command does.
-pub(super) const fn advice(kind: ProblemKind) -> &'static str {
-    match kind {
+pub(super) fn advice(problem: &proto::Problem) -> &'static str {
+    match problem.kind() {
+        ProblemKind::DependencyFailing if problem.waiting > 0 => {
+            "Fix the cause. The waiting messages use no attempts, and are retried automatically."
+        }
+        ProblemKind::DependencyFailing => {
+            "Fix the cause. Messages fail until then, unless their interface has a circuit breaker (--safe)."
+        }
+        ProblemKind::FailedInOutage => {
+            "These messages may be valid. Ordo does not send them again by itself."
+        }
+        ProblemKind::MessageSuspendsDestination => {
+            "Each failure suspends the destination, and uses no attempt. Later messages are not delivered meanwhile."
+        }
+        ProblemKind::DestinationUnreachable if problem.has_answered => {
+            "Check the receiver. Delivery is retried automatically."
+        }
         ProblemKind::Quarantined => "This is a bug in Ordo. Keep the nodes' logs for a report.",
         ProblemKind::DestinationUnreachable => {
             "Check the receiver and the network. Delivery is retried automatically."
@@ -173,6 +188,7 @@ impl Commands<'_> {
                     .collect()
             }
             ProblemKind::KeysHeld => self.decide_all(),
+            ProblemKind::DependencyFailing | ProblemKind::FailedInOutage => self.of_outage(),
             ProblemKind::HeadHeld | ProblemKind::DestinationHeld if !self.is_single => {
                 self.decide_all()
             }
@@ -229,7 +245,7 @@ impl Commands<'_> {
             ProblemKind::ShadowUnread => {
                 vec![self.for_first("See how many copies wait", "interface show", "")]
             }
-            ProblemKind::MessageSuspendsStage => {
+            ProblemKind::MessageSuspendsStage | ProblemKind::MessageSuspendsDestination => {
                 [why()].into_iter().chain(self.skip_suspect()).collect()
             }
             ProblemKind::NoWorkers => vec![workers()],
@@ -372,8 +388,9 @@ impl Commands<'_> {
     fn skip_suspect(&self) -> Option<Remedy> {
         let first = &self.first;
         let rest = format!(
-            " {} skip{}",
+            " {} skip{}{}",
             first.sequence,
+            option("destination", &self.problem.destination),
             instance::option(&first.instance)
         );
         let purpose = "If the message itself is at fault, make it a dead letter";
@@ -424,15 +441,46 @@ impl Commands<'_> {
             .then(|| self.for_first("Retry the message", "resolve", &rest))
     }
 
-    /// The decisions about all holds of the problem, and their list.
-    fn decide_all(&self) -> Vec<Remedy> {
+    fn selection(&self) -> HoldSelection {
         let only = self.is_single.then(|| self.first.interface.clone());
-        let selection = HoldSelection {
+        HoldSelection {
             problem_id: self.problem.id.clone(),
             prefix: self.prefix.to_owned(),
             interface: only.unwrap_or_default(),
             reason_id: String::new(),
+        }
+    }
+
+    /// The list comes first, because neither decision is right before someone knows the cause.
+    fn of_outage(&self) -> Vec<Remedy> {
+        let mut selection = self.selection();
+        if selection.interface.starts_with('-') {
+            selection.prefix = std::mem::take(&mut selection.interface);
+        }
+        let list = format!("ordo held{}", self.group());
+        let mut remedies = vec![Remedy::new("List the messages with their reasons", list)];
+        let mut offer = |purpose: &str, action: HoldAction| {
+            let command = selection.command(action);
+            remedies.extend(command.map(|command| Remedy::new(purpose, command)));
         };
+        if self.problem.count > 0 {
+            offer(
+                "Once the cause is fixed, send the failed messages (--dry-run shows the effect on order)",
+                HoldAction::Retry,
+            );
+        }
+        if self.problem.waiting > 0 {
+            offer(
+                "Only if the waiting messages are really bad, let them fail",
+                HoldAction::Bypass,
+            );
+        }
+        remedies
+    }
+
+    /// The decisions about all holds of the problem, and their list.
+    fn decide_all(&self) -> Vec<Remedy> {
+        let selection = self.selection();
         let retry = selection.command(HoldAction::Retry).map(|command| {
             let purpose = "Once the cause is fixed, retry them (--dry-run shows their reasons)";
             Remedy::new(purpose, command)

@@ -36,7 +36,7 @@ pub(super) fn sentence(problem: &proto::Problem, now_ms: u64) -> String {
 /// Returns true if the problem's reason is an example of failures that may differ in their error codes.
 pub(super) fn has_similar_reasons(problem: &proto::Problem) -> bool {
     let failures = match problem.kind() {
-        ProblemKind::DeadLetters => problem.count,
+        ProblemKind::DeadLetters | ProblemKind::KeysHeld => problem.count,
         ProblemKind::HeadHeld | ProblemKind::DestinationHeld | ProblemKind::DestinationRetrying => {
             problem.interfaces
         }
@@ -74,6 +74,24 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
     let has = |noun: &str| format!("{who} {have} {}{place}", counted(problem.count, noun));
     match problem.kind() {
         ProblemKind::Quarantined => format!("{who} {are} quarantined"),
+        ProblemKind::DependencyFailing => {
+            let failed = match problem.count {
+                0 => String::new(),
+                count => format!(", with {}", counted(count, "failed message")),
+            };
+            format!(
+                "{} has been failing{lasting} on {who}{failed}",
+                dependency(problem)
+            )
+        }
+        ProblemKind::FailedInOutage => format!(
+            "{who} {have} {} that failed during an outage of {}",
+            counted(problem.count, "message"),
+            dependency(problem)
+        ),
+        ProblemKind::DestinationUnreachable if problem.has_answered => {
+            at_destination("unavailable")
+        }
         ProblemKind::DestinationUnreachable => at_destination("unreachable"),
         ProblemKind::DestinationRetrying => at_destination("retrying a message"),
         ProblemKind::DestinationHeld => at_destination("held after a refused message"),
@@ -103,7 +121,7 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
         }
         ProblemKind::RepairDiffers => has("difference") + " between a repair and its preview",
         ProblemKind::StageSuspended => in_stage("suspended"),
-        ProblemKind::MessageSuspendsStage => {
+        ProblemKind::MessageSuspendsStage | ProblemKind::MessageSuspendsDestination => {
             let message = match &problem.examples[..] {
                 [only] => format!("message #{}", only.sequence),
                 _ => "a message".to_owned(),
@@ -138,6 +156,16 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
         ProblemKind::Unspecified => {
             format!("{who} {have} a problem{place} that only a later version of ordo can describe")
         }
+    }
+}
+
+/// Formats as `stage enrich`, `stage enrich for lab/*`, `receiver lis:2575` or `destination lab`.
+fn dependency(problem: &proto::Problem) -> String {
+    match (problem.stage.as_str(), problem.dependency.as_str()) {
+        ("", "") => format!("destination {}", problem.destination),
+        ("", receiver) => format!("receiver {receiver}"),
+        (stage, "") => format!("stage {stage}"),
+        (stage, prefix) => format!("stage {stage} for {prefix}*"),
     }
 }
 

@@ -10,7 +10,7 @@ use crate::settings::{hours_text, id_hours, kept_headers};
 pub struct Loss {
     /// The setting's field in the protocol.
     pub(super) field: &'static str,
-    /// False if the data stays, and only cannot be searched.
+    /// False if the stored data stays.
     pub(super) deletes: bool,
     /// The change and what goes, such as "keep_payload 7d → 0 deletes all kept payloads".
     pub text: String,
@@ -90,6 +90,12 @@ pub fn losses(interface: &Interface, new: &InterfaceConfig, options: &Options) -
     if old.keep_original() && !new.keep_original() {
         let text = "keep_original true → false lets the stages overwrite new messages, which then cannot be reprocessed";
         add("keep_original", false, text.to_owned());
+    }
+    if old.breaker_failures() > 0 && new.breaker_failures() == 0 {
+        let from = old.breaker_failures();
+        let text =
+            format!("breaker_failures {from} → 0 lets an outage fail every message that meets it");
+        add("breaker_failures", false, text);
     }
     if old.index_message_ids && !new.index_message_ids {
         let text = "index_ids true → false ends the search by id for messages that deduplication has forgotten";

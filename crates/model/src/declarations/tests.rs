@@ -67,6 +67,7 @@ fn unusual() -> InterfaceConfig {
         keep_payload_hours: 36,
         keep_record_hours: 720,
         keep_id_hours: None,
+        breaker_failures: Some(7),
         indexed_headers: vec![
             "=a, \"b\"\n;=c".into(),
             "é\u{202e}\u{200f}\u{9b}\x1b".into(),

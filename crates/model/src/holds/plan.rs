@@ -1,13 +1,13 @@
-//! Retrying or skipping many holds: first a plan that records their turns and generations, then its execution.
+//! One decision about many holds: first a plan that records their turns and generations, then its execution.
 
-use ordo_client::proto::{Decision, ProblemKind, ResolveKeyRequest, ResolveMessageRequest};
+use ordo_client::proto::{Decision, Held, ProblemKind, ResolveKeyRequest, ResolveMessageRequest};
 use ordo_client::{Admin, CallError};
 use ordo_format::Row;
 use ordo_wire::units::counted;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{HOLDS_MAX, HoldReason, HoldSelection, Holds, is_decidable, reason_id};
+use super::{HOLDS_MAX, HoldReason, HoldSelection, Holds, is_decidable, is_outage, reason_id};
 use crate::resend::{RepairPlan, Selected};
 use crate::resume::PlanError;
 use crate::{calls, instance, unless_zero};
@@ -25,10 +25,12 @@ pub enum HoldAction {
     Retry,
     /// Continue without it, and keep it as a dead letter.
     Skip,
+    /// For messages that wait for a failing dependency: try them without the circuit breaker, so that bad ones fail.
+    Bypass,
 }
 
 /// The holds that an action will end. Those that begin after the plan was made are left alone.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct HoldPlan {
     /// The decision.
     pub decision: HoldAction,
@@ -46,6 +48,11 @@ pub struct HoldPlan {
     pub reasons: Vec<HoldReason>,
     /// What the decision does to the order of messages, for people.
     pub effects: Vec<String>,
+    /// Sends those of `holds` that are `redriven`.
+    #[serde(skip)]
+    pub(super) redrive: Option<RepairPlan>,
+    #[serde(skip)]
+    kind: ProblemKind,
 }
 
 /// A hold as it was read. Its key is not included.
@@ -68,6 +75,8 @@ pub struct PlannedHold {
     pub behind: u64,
     /// The id of its reason.
     pub reason_id: String,
+    /// True if it is sent as by `ordo dlq redrive --repeat-later`.
+    pub redriven: bool,
 }
 
 /// What became of a plan. `selected` is the sum of `resolved`, `failed`, `unknown` and `unfinished`.
@@ -77,7 +86,7 @@ pub struct HoldOutcome {
     pub decision: HoldAction,
     /// Number of selected holds.
     pub selected: u64,
-    /// Number of those that were retried or skipped.
+    /// Number of those that were retried, skipped or exempted from the circuit breaker.
     pub resolved: u64,
     /// Number of those that were left unchanged by an error, such as another decision since the plan was made.
     pub failed: u64,
@@ -90,6 +99,8 @@ pub struct HoldOutcome {
     /// The error that stopped the work, or else that of the first failure.
     #[serde(skip)]
     pub error: Option<CallError>,
+    #[serde(skip)]
+    noun: &'static str,
 }
 
 /// A hold whose call ended with an error.
@@ -109,16 +120,35 @@ impl HoldAction {
         match self {
             Self::Retry => "retry",
             Self::Skip => "skip",
+            Self::Bypass => "bypass",
+        }
+    }
+
+    /// What it does, to be followed by a number of holds or messages.
+    pub const fn verb(self) -> &'static str {
+        match self {
+            Self::Retry | Self::Skip => self.word(),
+            Self::Bypass => "bypass the circuit breaker for",
+        }
+    }
+
+    const fn applies_to(self, held: &Held) -> bool {
+        match self {
+            Self::Retry => !held.is_excused,
+            Self::Skip => !held.is_excused && !held.is_dead_letter,
+            Self::Bypass => held.is_excused,
         }
     }
 }
 
 impl HoldSelection {
     /// Reads the holds for a plan, without their keys. It fails if there are none, and changes nothing.
-    pub async fn decidable(&self, admin: &Admin) -> Result<Holds, PlanError> {
+    pub async fn decidable(&self, admin: &Admin, action: HoldAction) -> Result<Holds, PlanError> {
         let id = &self.problem_id;
         let admin = admin.clone().without_contents();
-        let mut holds = self.read(&admin, HOLDS_MAX).await?;
+        let mut holds = self
+            .read_matching(&admin, HOLDS_MAX, |held| action.applies_to(held))
+            .await?;
         if !is_decidable(holds.problem.kind()) {
             return Err(PlanError::WrongKind(format!(
                 "problem {id} is about expired orders, which are finished or abandoned; see `ordo order`"
@@ -133,6 +163,13 @@ impl HoldSelection {
             return Ok(holds);
         }
         Err(PlanError::NotFound(match self.reason_id.as_str() {
+            "" if action == HoldAction::Bypass => {
+                format!("no message of problem {id} waits for a circuit breaker; see `ordo status`")
+            }
+            "" if is_outage(holds.problem.kind()) => format!(
+                "problem {id} has no failed message to {}; `ordo held --problem {id}` lists what it has",
+                action.word()
+            ),
             "" => {
                 format!("the holds of problem {id} have just ended or changed; see `ordo status`")
             }
@@ -142,13 +179,22 @@ impl HoldSelection {
 }
 
 impl HoldPlan {
+    /// What the elements of `holds` are called. A bypass covers all that waits in one place of an interface.
+    pub const fn noun(&self) -> &'static str {
+        match self.decision {
+            HoldAction::Bypass => "queue",
+            HoldAction::Retry if is_outage(self.kind) => "failed message",
+            HoldAction::Retry | HoldAction::Skip => "hold",
+        }
+    }
+
     /// Says if the retry of a held key passes a later message that was delivered, as after an earlier resend.
     pub async fn risks(&self, admin: &Admin) -> Result<Vec<String>, CallError> {
         let mut failed = Vec::new();
         for hold in self
             .holds
             .iter()
-            .filter(|hold| hold.generation > 0 && hold.sequence > 0)
+            .filter(|hold| hold.generation > 0 && hold.sequence > 0 && !hold.redriven)
         {
             Selected::dead_letter(
                 &hold.interface,
@@ -158,15 +204,22 @@ impl HoldPlan {
             )
             .add_to(&mut failed);
         }
-        if failed.is_empty() || self.decision == HoldAction::Skip {
-            return Ok(Vec::new());
+        let mut risks = self
+            .redrive
+            .as_ref()
+            .map(RepairPlan::warnings)
+            .unwrap_or_default();
+        if !failed.is_empty() && self.decision == HoldAction::Retry {
+            risks.extend(
+                RepairPlan::of_plain_redrive(admin, failed, false)
+                    .await?
+                    .risks(),
+            );
         }
-        Ok(RepairPlan::of_plain_redrive(admin, failed, false)
-            .await?
-            .risks())
+        Ok(risks)
     }
 
-    /// The plan for what [`HoldSelection::decidable`] has read.
+    /// The plan for holds without plain dead letters; see [`Self::prepare`].
     pub fn new(holds: Holds, decision: HoldAction) -> Self {
         let by_interface = holds.held.chunk_by(|a, b| a.interface == b.interface);
         let interfaces = by_interface.count() as u64;
@@ -185,6 +238,7 @@ impl HoldPlan {
             turn: held.turn,
             generation: held.generation,
             behind: held.behind,
+            redriven: held.is_dead_letter,
         });
         Self {
             decision,
@@ -197,13 +251,17 @@ impl HoldPlan {
             effects: effects(holds.problem.kind(), decision)
                 .map(str::to_owned)
                 .into(),
+            redrive: None,
+            kind: holds.problem.kind(),
         }
     }
 
     /// Decides about each hold that is still at its turn or generation, and calls `progress` after each. It goes on after
     /// a refusal, and stops if the cluster does not answer.
-    pub async fn run(&self, admin: &Admin, progress: &(dyn Fn() + Sync)) -> HoldOutcome {
-        let decide = |place: usize| decide(admin, &self.holds[place], self.decision);
+    pub async fn run(&mut self, admin: &Admin, progress: &(dyn Fn() + Sync)) -> HoldOutcome {
+        // The dead letters go first, since a held destination would otherwise send later messages before them.
+        let redriven = self.run_redrive(admin).await;
+        let decide = |place: usize| redriven.decide(admin, &self.holds[place], self.decision);
         self.run_with(decide, progress).await
     }
 
@@ -221,6 +279,7 @@ impl HoldPlan {
             unfinished: 0,
             failures: Vec::new(),
             error: None,
+            noun: self.noun(),
         };
         let record = |place: usize, result| {
             progress();
@@ -234,6 +293,18 @@ impl HoldPlan {
 
 const fn effects(kind: ProblemKind, action: HoldAction) -> [&'static str; 3] {
     let order = match (kind, action) {
+        (_, HoldAction::Bypass) => {
+            "All messages that these interfaces have now are tried in that stage or at that destination without the \
+             circuit breaker. Later ones are protected again."
+        }
+        (kind, HoldAction::Retry) if is_outage(kind) => {
+            "A failed message that blocks its interface or destination is retried in place. Any other is requeued at \
+             the tail, followed by the later messages of its key."
+        }
+        (kind, HoldAction::Skip) if is_outage(kind) => {
+            "The messages behind each failed one continue without it. Those of a held key are requeued at the tail \
+             in order."
+        }
         (ProblemKind::KeysHeld, HoldAction::Retry) => {
             "Each failed message is requeued at the tail, followed by the other waiting messages of its key. The \
              order within each key is kept, but not the order between keys."
@@ -256,23 +327,39 @@ const fn effects(kind: ProblemKind, action: HoldAction) -> [&'static str; 3] {
         }
     };
     let afterward = match action {
+        HoldAction::Bypass => "If the dependency is still broken, valid messages fail too.",
+        HoldAction::Retry if is_outage(kind) => {
+            "If the dependency is still broken, they may fail again."
+        }
         HoldAction::Retry => "A message that fails again is held again.",
         HoldAction::Skip => {
             "Each skipped message is kept as a dead letter. A later redrive delivers it after the messages that went \
              ahead."
         }
     };
-    let scope = "A hold that has begun or changed since it was read is left alone.";
+    let scope = match action {
+        HoldAction::Bypass => {
+            "An interface that has begun to wait since the list was read is left alone."
+        }
+        HoldAction::Retry | HoldAction::Skip => {
+            "A hold that has begun or changed since it was read is left alone."
+        }
+    };
     [order, afterward, scope]
 }
 
-async fn decide(admin: &Admin, hold: &PlannedHold, action: HoldAction) -> Result<(), CallError> {
+pub(super) async fn decide(
+    admin: &Admin,
+    hold: &PlannedHold,
+    action: HoldAction,
+) -> Result<(), CallError> {
     let interface = hold.interface.clone();
     let destination = hold.destination.clone();
     let admin = admin.clone().for_instance(&interface, &hold.instance);
     let decision = match action {
         HoldAction::Retry => Decision::Retry,
         HoldAction::Skip => Decision::Skip,
+        HoldAction::Bypass => Decision::BypassBreaker,
     };
     if hold.generation > 0 {
         let request = ResolveKeyRequest {
@@ -331,8 +418,9 @@ impl HoldOutcome {
         let done = match self.decision {
             HoldAction::Retry => "retried",
             HoldAction::Skip => "skipped",
+            HoldAction::Bypass => "bypassed the circuit breaker for",
         };
-        let selected = counted(self.selected, "hold");
+        let selected = counted(self.selected, self.noun);
         let others = calls::other_outcomes(&[
             (self.failed, "failed"),
             (self.unknown, "with an unknown outcome"),

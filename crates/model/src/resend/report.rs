@@ -121,7 +121,9 @@ pub const fn reason_text(reason: RepairReason) -> &'static str {
             "they were edited for their destination, and that version is not kept"
         }
         RepairReason::Replaced => "a newer version has replaced them",
-        RepairReason::NotKept => "their payload or original is no longer kept",
+        RepairReason::NotKept => {
+            "their payload or original is no longer kept (settings: keep_payload, keep_original)"
+        }
         RepairReason::EditsFull => "they have reached the limit of edits",
         RepairReason::SentAgain => "the same messages have been resent or reprocessed before",
         RepairReason::Delivered => "a destination has them already, or may have",

@@ -2,7 +2,7 @@
 
 use super::Context;
 use crate::leader::LeaderView;
-use crate::overview::Survey;
+use crate::overview::{Casualties, Survey};
 use ordo_core::Interface;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,6 +64,20 @@ impl Context {
         self.in_slices(work, step).await
     }
 
+    /// The messages that have failed in outages.
+    pub(crate) async fn casualties(&self) -> Option<Casualties> {
+        let casualties = self.ask(|view| Casualties::begin(&view)).await?;
+        let step = |casualties: &mut Casualties, view: &LeaderView<'_>, slice: Slice| {
+            while casualties.read_next(view) {
+                if slice.is_over() {
+                    return false;
+                }
+            }
+            true
+        };
+        self.in_slices(casualties, step).await
+    }
+
     /// A recent survey that reflects every operator action applied so far; `None` where this node does not lead.
     pub(crate) async fn survey(&self) -> Option<Arc<Survey>> {
         let count_decisions = |view: LeaderView<'_>| view.leads().then(|| view.decision_count());
@@ -79,9 +93,10 @@ impl Context {
         }
         let allowed = self.admission.dead_letter_cap.allowed();
         let standstills = self.overview.standstills.borrow().clone();
-        let survey = self
+        let mut survey = self
             .ask(move |view| Survey::new(&view, allowed, standstills))
             .await?;
+        survey.casualties = self.casualties().await?;
         let survey = self.visit_interfaces(survey, Survey::add).await?;
         // Without the leader's loops every stage would seem to lack workers.
         self.ask(count_decisions).await??;

@@ -10,7 +10,7 @@ use crate::ids::{DestinationKey, SubscriptionKey};
 use ordo_core::limits::PASSED_AT_ONCE;
 use ordo_core::{
     ClusterTime, ConsumerId, Destination, DestinationNumber, Epoch, FeatureLevel, Incarnation,
-    Interface, Sequence, Slot,
+    Interface, Sequence, Slot, Turn,
 };
 use ordo_wire::convert::skip_reason;
 use ordo_wire::v1::Reason;
@@ -58,6 +58,8 @@ pub(crate) struct DeliveryQueue {
     pub(super) is_changed: bool,
     /// Messages that the destination had delivered and skipped at the last look, for the metrics.
     pub(super) counted: (u64, u64),
+    /// The destination's turn in which its receiver's line woke it last.
+    pub(super) woken_in: Option<Turn>,
 }
 
 /// A consumer's subscription.
@@ -66,6 +68,7 @@ pub(crate) struct Subscriber {
     pub(super) key: SubscriptionKey,
     pub(super) consumer: ConsumerId,
     pub(super) name: String,
+    pub(super) receiver: String,
     pub(super) credits: u32,
     credit_bytes: u32,
     is_relay: bool,
@@ -127,6 +130,7 @@ impl DeliveryQueue {
             proposing: false,
             is_changed: false,
             counted,
+            woken_in: None,
         }
     }
 
@@ -239,6 +243,7 @@ impl DeliveryQueue {
             interface: self.key.interface,
             destination: self.key.destination,
             incarnation: interface.incarnation,
+            has_breaker: interface.has_breaker(),
         };
         // A send error can be ignored: a stream that has ended notifies the releaser itself.
         let _ = subscriber.push.send(granted);
@@ -422,6 +427,7 @@ impl Subscriber {
             key: event.key,
             consumer: event.consumer,
             name: event.name,
+            receiver: event.receiver,
             credits: event.credits,
             credit_bytes: event.credit_bytes,
             is_relay: event.is_relay,
@@ -538,6 +544,7 @@ mod tests {
             position: None,
             last_seen: LastSeen::now(),
             push,
+            receiver: String::new(),
         };
         let mut queue = DeliveryQueue::new(key, "", (0, 0), Sequence::ZERO, Instant::now());
         queue.line_up(Subscriber::new(event));

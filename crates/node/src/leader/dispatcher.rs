@@ -10,9 +10,12 @@ use super::frames::{Assignment, WorkPush, WorkerId};
 use super::losses::RecentLosses;
 use super::memory::release_memory;
 use super::now::Now;
+use super::probes::Probes;
 use super::ready_queues::{Check, Cursor, ReadyQueues};
+use super::retries::Retries;
 use super::round_robin::RoundRobin;
 use super::stage_timers::StageTimers;
+use super::stage_waiters::StageWaiter;
 use super::workers::{Held, Worker};
 use crate::fixed_map::FixedMap;
 use crate::ids::{MessageRef, SessionId};
@@ -47,6 +50,8 @@ pub(crate) struct Lost {
     pub(crate) excused: bool,
     /// True if the assignment had a chain.
     pub(crate) chain: bool,
+    /// The length of the worker's prefix, from feature level 8 on.
+    pub(crate) prefix_bytes: u8,
 }
 
 /// Assigns messages to workers, and watches their leases.
@@ -73,6 +78,8 @@ pub(crate) struct Dispatcher {
     /// Messages that must not be assigned before a certain time.
     pub(super) delayed: BTreeSet<(ClusterTime, MessageRef)>,
     pub(super) stage_timers: StageTimers,
+    pub(super) probes: Probes<StageWaiter>,
+    pub(super) retries: Retries,
     /// Next deadline of each worker: its first lease to end, or the end of its grace.
     pub(super) deadlines: Deadlines<ClusterTime, SessionId>,
     pub(super) opens_at: Instant,
@@ -102,6 +109,8 @@ impl Dispatcher {
             held: FixedMap::default(),
             delayed: BTreeSet::new(),
             stage_timers: StageTimers::default(),
+            probes: Probes::default(),
+            retries: Retries::default(),
             deadlines: Deadlines::default(),
             opens_at: now.instant + LEADER_GRACE,
             dirty: Vec::new(),
@@ -181,6 +190,7 @@ impl Dispatcher {
         for (number, _) in interface.config.all_stages() {
             self.stage_changed(state, interface.id, number, now);
         }
+        self.review_waiters(state, interface.id, now);
     }
 
     /// Looks at every PENDING message of an interface. There may be millions when this node begins to lead, so those
@@ -198,6 +208,7 @@ impl Dispatcher {
             let is_ready = |slot: &&Slot| {
                 slot.status == Status::Pending
                     && slot.losses == 0
+                    && slot.last_waiter().is_none()
                     && slot.not_before <= now.cluster
                     && !self.held.contains_key(&message)
                     && !StageTimers::concern(interface, slot)
@@ -246,10 +257,28 @@ impl Dispatcher {
             Some(held) if held.turn == slot.turn => return,
             Some(held) => {
                 lost_by = held.losing.then_some(held.worker);
+                if slot.attempts > 0 || slot.current_waiter().is_some() {
+                    self.retries.note_failure(message, held.worker);
+                }
                 self.free(message);
             }
             None => {}
         }
+        if !self.message_waits(interface, message, slot) {
+            self.enqueue(interface, message, slot, lost_by, now);
+        }
+    }
+
+    /// Queues a PENDING message that does not wait for its dependency, or has been woken.
+    #[inline]
+    pub(super) fn enqueue(
+        &mut self,
+        interface: &Interface,
+        message: MessageRef,
+        slot: &Slot,
+        lost_by: Option<WorkerId>,
+        now: Now,
+    ) {
         self.stage_timers.wait(interface, message, slot, now);
         if slot.not_before > now.cluster {
             self.delayed.insert((slot.not_before, message));
@@ -468,7 +497,14 @@ impl Dispatcher {
         let more = !self.touched.is_empty() || !self.woken.is_empty();
         let more = (opens.is_none() && more).then_some(now.cluster);
         let stages = if opens.is_none() {
-            self.stage_timers.next()
+            [
+                self.stage_timers.next(),
+                self.probes.next(),
+                self.retries.next(),
+            ]
+            .into_iter()
+            .flatten()
+            .min()
         } else {
             None
         };
@@ -491,6 +527,7 @@ impl Dispatcher {
         if now.instant < self.opens_at {
             return;
         }
+        self.wake_waiters(state, now);
         self.look_at_stages(state, now);
         self.end_reservations(now);
         self.assign_isolated(state, now, true);
@@ -509,6 +546,7 @@ impl Dispatcher {
 
     /// Fills all workers, in turns. Where there is too much to give out, the next round goes on.
     fn fill_all(&mut self, state: &State, now: Now) {
+        self.assign_retries(state, now);
         let most = self.held.len() + ASSIGNED_AT_ONCE;
         while self.held.len() < most
             && let Some((queue, prefix)) = self.woken.pop_front()
@@ -517,6 +555,7 @@ impl Dispatcher {
                 self.woken.push_back((queue, prefix));
             }
         }
+        self.assign_retries(state, now);
     }
 
     /// Gives one worker with this prefix its share of what is ready in the stage. Returns false if no worker had
@@ -534,12 +573,13 @@ impl Dispatcher {
             held: &self.held,
         };
         let share = ready.share(BATCH_MAX as usize).max(batch).min(capacity);
-        let taken = ready.take(&check, prefix, share);
+        let mut taken = ready.take(&check, prefix, share);
         self.steps += taken.steps;
         self.delayed.extend(taken.delayed);
         if taken.messages.is_empty() {
             return false;
         }
+        self.divert_retries(state, queue, &mut taken.messages, session, now);
         self.assign(state, queue, &taken.messages, session, now);
         let Some(worker) = self.workers.get_mut(&session) else {
             return true;
@@ -628,7 +668,7 @@ impl Dispatcher {
 
     /// True while a period runs that outlives this leader, so that the log has to carry cluster time on.
     pub(crate) fn is_waiting(&self) -> bool {
-        !self.delayed.is_empty() || self.stage_timers.is_waiting()
+        !self.delayed.is_empty() || self.stage_timers.is_waiting() || self.probes.next().is_some()
     }
 }
 

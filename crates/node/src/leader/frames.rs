@@ -212,6 +212,8 @@ pub struct SubscribeEvent {
     pub last_seen: Arc<LastSeen>,
     /// Channel into its stream.
     pub push: UnboundedSender<DeliverPush>,
+    /// The consumer's name for its receiver; may be empty.
+    pub receiver: String,
 }
 
 /// A frame for a consumer's stream.
@@ -238,6 +240,8 @@ pub enum DeliverPush {
         destination: DestinationNumber,
         /// The interface's incarnation.
         incarnation: Incarnation,
+        /// True if the interface has the circuit breaker on.
+        has_breaker: bool,
     },
     /// Something has changed that a relay has to know.
     Update(ordo_wire::v1::RelayUpdate),

@@ -182,6 +182,17 @@ impl LeaderView<'_> {
             .unwrap_or_default()
     }
 
+    /// The name that a destination's active consumer gives its receiver.
+    #[must_use]
+    pub fn receiver_of(&self, key: DestinationKey) -> Option<&str> {
+        let queue = self.loops?.1.queue_of(key)?;
+        let receiver = &queue
+            .subscribers
+            .get(queue.at(queue.active.as_ref()?.subscription)?)?
+            .receiver;
+        (!receiver.is_empty()).then_some(receiver)
+    }
+
     /// Why a relay's delivery takes too long, if it says so.
     pub(crate) fn delay_of(&self, key: DestinationKey) -> Option<&str> {
         let (_, releaser) = self.loops?;

@@ -258,6 +258,10 @@ pub(super) fn follow_effect(
             };
             dispatcher.work(state, message, now);
         }
+        Effect::Passed { dependency, .. } => {
+            dispatcher.probes.passed(dependency);
+            releaser.probes.passed(dependency);
+        }
         Effect::Order { interface, order } => releaser.order(state, interface, order),
         Effect::Stage { interface, stage } => {
             dispatcher.stage_changed(state, interface, stage, now)
@@ -346,6 +350,7 @@ pub(super) fn command_of(lost: &Lost) -> Command {
         timed_out: lost.timed_out,
         excused: lost.excused,
         chain: lost.chain,
+        prefix_bytes: lost.prefix_bytes,
     })
 }
 
@@ -353,6 +358,7 @@ impl Observer for Loops {
     type Event = Event;
 
     fn applied(&mut self, view: View<'_>, batch: &ApplyBatch) {
+        self.proposer.index_applied(view.applied_index);
         self.proposer.level_applied(view.state.level());
         self.gate.follow(view.state.access());
         self.gate.restores.follow(view.state);

@@ -127,6 +127,11 @@ impl Dispatcher {
             timed_out,
             excused,
             chain: held.chain,
+            prefix_bytes: if state.level() >= FeatureLevel::V8 {
+                u8::try_from(worker.prefix.len()).unwrap_or(0)
+            } else {
+                0
+            },
         });
         None
     }

@@ -119,7 +119,7 @@ impl Dispatcher {
     }
 
     /// Proposes the probe of a stage whose pause is over. Returns the time of the next look; there is none while a probe
-    /// is out, or until a message is ready.
+    /// is out, while the stage waits for its dependency, or until a message is ready.
     fn try_stage(
         &mut self,
         state: &State,
@@ -129,7 +129,10 @@ impl Dispatcher {
     ) -> Option<ClusterTime> {
         let outage = interface.outage(stage)?;
         let name = interface.stage_name(stage);
-        if interface.is_work_stopped() || interface.probe(stage).is_some() {
+        if interface.is_work_stopped()
+            || interface.probe(stage).is_some()
+            || self.stage_waits(interface, stage)
+        {
             return None;
         }
         if outage.until > now.cluster {

@@ -274,6 +274,18 @@ impl ReadyQueues {
         taken
     }
 
+    /// Returns true if a message that was taken earlier may still be assigned.
+    pub(super) fn may_assign(&self, check: &Check<'_>, message: MessageRef) -> bool {
+        self.open(check, message.interface)
+            .is_some_and(|(interface, share)| {
+                share.includes(message.sequence)
+                    && matches!(
+                        verdict(&self.name, check, interface, message.sequence),
+                        Verdict::Assign(_)
+                    )
+            })
+    }
+
     /// An interface of which something may be assigned.
     fn open<'a>(&self, check: &Check<'a>, id: InterfaceId) -> Option<(&'a Interface, Assignable)> {
         let interface = check.state.interface(id)?;

@@ -11,6 +11,7 @@ use super::frames::{DeliverPush, SubscribeEvent};
 use super::holds::Holds;
 use super::memory::READ_AHEAD;
 use super::now::Now;
+use super::probes::Probes;
 use super::reply_index::ReplyIndex;
 use super::subscriptions::Subscriptions;
 use crate::fixed_map::FixedMap;
@@ -42,7 +43,8 @@ const NEXT_TICK: Duration = Duration::from_millis(1);
 /// Delivers released messages to consumers, and manages their grants.
 #[derive(Debug, Default)]
 pub(crate) struct Releaser {
-    queues: FixedMap<DestinationKey, DeliveryQueue>,
+    pub(super) probes: Probes<DestinationKey>,
+    pub(super) queues: FixedMap<DestinationKey, DeliveryQueue>,
     subscriptions: Subscriptions,
     /// The last sequence that may have been sent to a destination that has no queue now, if not everything up to there
     /// was acknowledged.
@@ -96,7 +98,9 @@ impl Releaser {
                 releaser.replies.follow(key, destination.awaited());
                 if destination.holder.is_some() {
                     let queue = releaser.queue(interface, key, now);
-                    if interface.sends_to(destination, now.cluster) {
+                    if interface.sends_to(destination, now.cluster)
+                        && interface.destination_waiter(destination).is_none()
+                    {
                         // The previous leader may have sent everything that is sendable under this epoch.
                         queue.last_sent = (destination.epoch, interface.sendable_through(number));
                     }
@@ -155,7 +159,7 @@ impl Releaser {
     }
 
     /// Notes that a queue, if there is one, may have something to send.
-    fn note_change(&mut self, key: DestinationKey) {
+    pub(super) fn note_change(&mut self, key: DestinationKey) {
         if let Some(queue) = self.queues.get_mut(&key) {
             queue.list(&mut self.changed);
         }
@@ -185,6 +189,7 @@ impl Releaser {
         self.holds.follow(state, place);
         self.follow_suspension(state, key, now);
         let found = find(state, key);
+        self.waits(key, found);
         self.replies.follow(
             key,
             found.and_then(|(_, destination)| destination.awaited()),
@@ -340,7 +345,7 @@ impl Releaser {
         queue.update_relay(state.level(), interface, destination);
         queue.list(&mut self.changed);
         self.watch_holder(state, destination, key, now);
-        self.grant_next(destination, key);
+        self.grant_next(state.level(), destination, key);
         self.tell_waiting(destination, key);
         let idle = |queue: &&DeliveryQueue| queue.subscribers.is_empty() && !queue.proposing;
         if destination.holder.is_none()
@@ -436,7 +441,7 @@ impl Releaser {
     }
 
     /// Grants to a holder that has come back or, when nobody holds the grant, to the first consumer that waits.
-    fn grant_next(&mut self, destination: &Destination, key: DestinationKey) {
+    fn grant_next(&mut self, level: FeatureLevel, destination: &Destination, key: DestinationKey) {
         let Some(queue) = self.queues.get_mut(&key).filter(|queue| !queue.proposing) else {
             return;
         };
@@ -460,6 +465,11 @@ impl Releaser {
             consumer: subscriber.consumer,
             name: subscriber.name.clone(),
             position: subscriber.position,
+            receiver: if level >= FeatureLevel::V8 {
+                subscriber.receiver.clone()
+            } else {
+                String::new()
+            },
         };
         let tag = Tag::Grant(key, subscriber.key);
         self.proposals.push((vec![Command::Grant(grant)], tag));
@@ -584,15 +594,19 @@ impl Releaser {
         if !has_quorum {
             return;
         }
+        self.wake_waiters(state, now);
         let changed = std::mem::take(&mut self.changed);
         for keys in changed.chunks(READ_AHEAD) {
             self.read_all_ahead(state, keys);
             for key in keys {
+                let found = find(state, *key);
+                let waits = self.waits(*key, found);
                 let Some(queue) = self.queues.get_mut(key) else {
                     continue;
                 };
                 queue.is_changed = false;
-                if let Some((interface, destination)) = find(state, *key)
+                if let Some((interface, destination)) = found
+                    && !waits
                     && interface.sends_to(destination, now.cluster)
                     && interface.quarantined().is_none()
                 {
@@ -614,6 +628,7 @@ impl Releaser {
                 .next()
                 .into_iter()
                 .chain(self.holds.next())
+                .chain(self.probes.next())
                 .chain(self.continuations.next())
                 .min(),
         )
@@ -622,7 +637,7 @@ impl Releaser {
     /// True while a suspension, hold or multipart order waits for a cluster time. The leader must then keep recording
     /// cluster time in the log, so that its successor does not repeat the wait.
     pub(crate) fn is_waiting(&self) -> bool {
-        !self.suspended.is_empty() || self.holds.next().is_some()
+        !self.suspended.is_empty() || self.holds.next().is_some() || self.probes.next().is_some()
     }
 
     /// Follows a changed configuration, or the end of an interface.
@@ -683,7 +698,7 @@ impl Releaser {
     }
 }
 
-fn find(state: &State, key: DestinationKey) -> Option<(&Interface, &Destination)> {
+pub(super) fn find(state: &State, key: DestinationKey) -> Option<(&Interface, &Destination)> {
     let interface = state.interface(key.interface)?;
     Some((interface, interface.destination(key.destination)?))
 }

@@ -6,7 +6,7 @@
 use super::deadlines::Deadlines;
 use super::now::Now;
 use crate::ids::MessageRef;
-use ordo_core::{ClusterTime, Command, Interface, InterfaceId, Sequence, Slot, StageNumber};
+use ordo_core::{ClusterTime, Command, Interface, InterfaceId, Sequence, Slot, StageNumber, Turn};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Time after which a probe or an expiry is proposed again if nothing came of it, in milliseconds.
@@ -26,6 +26,8 @@ pub(super) struct StageTimers {
     pub(super) deadlines: BTreeMap<StageKey, BTreeSet<(u64, Sequence)>>,
     /// The last probe of each stage that this leader has seen.
     pub(super) probed: BTreeMap<StageKey, Sequence>,
+    /// The last wait from which each stage was woken.
+    pub(super) woken: BTreeMap<StageKey, Turn>,
     pub(super) commands: Vec<Command>,
     /// True while the last commands are on their way.
     pub(super) proposing: bool,
@@ -89,6 +91,7 @@ impl StageTimers {
     pub(super) fn forget(&mut self, key: StageKey) {
         self.due.clear(key);
         self.probed.remove(&key);
+        self.woken.remove(&key);
         self.deadlines.remove(&key);
     }
 
@@ -104,7 +107,9 @@ pub(super) fn is_overdue(interface: &Interface, slot: &Slot, now: ClusterTime) -
         .is_some_and(|deadline_ms| deadline_ms <= interface.stage_time_ms(slot.stage, now))
 }
 
-/// A message's deadline, in milliseconds by its stage's clock, if it was deferred there.
+/// A message's deadline, in milliseconds by its stage's clock, if it was deferred there. It stands still while the
+/// message waits for the circuit breaker.
 pub(super) fn deadline_ms(slot: &Slot) -> Option<u64> {
-    slot.details.as_deref()?.deadline_ms
+    let deadline_ms = slot.details.as_deref()?.deadline_ms?;
+    slot.current_waiter().is_none().then_some(deadline_ms)
 }

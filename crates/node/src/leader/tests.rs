@@ -1,6 +1,7 @@
 //! Dispatcher and releaser over a real state, without a node around them.
 
 mod access;
+mod breaker;
 mod chains;
 mod dispatch;
 mod holds;
@@ -364,6 +365,7 @@ impl World {
             turn: assignment.turn,
             outcome,
             chain: Vec::new(),
+            source: Default::default(),
         };
         let replies = self.apply(vec![Command::Report(report)]);
         self.free(worker, assignment);
@@ -446,6 +448,7 @@ impl World {
             sequence: Sequence(sequence),
             kind,
             reply: None,
+            began_index: 0,
         };
         self.apply(vec![Command::Answer(answer)]).remove(0)
     }
@@ -504,6 +507,7 @@ impl World {
                 position: None,
                 last_seen: Arc::clone(&last_seen),
                 push,
+                receiver: String::new(),
             },
             self.now,
         );

@@ -1,6 +1,6 @@
 //! Decides which findings have the same cause, and how severe they are.
 
-use ordo_core::{DeadLetterGroupId, DeadLetterKey, FailCause, normalize_reason};
+use ordo_core::{DeadLetterGroupId, DeadLetterKey, DependencyId, FailCause, normalize_reason};
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{ProblemKind, Severity};
@@ -70,6 +70,11 @@ impl ProblemId {
         Self(bytes.fold(0, |id, byte| (id << 8) | u64::from(byte)))
     }
 
+    /// The id of a dependency's outage. It has no kind, so that a printed command still works when the outage is over.
+    pub(super) const fn of_dependency(dependency: DependencyId) -> Self {
+        Self(dependency.0 >> 16)
+    }
+
     /// Reads the field `problem_id`, which may be empty.
     pub(crate) fn of_request(text: &str) -> Result<Option<Self>, Failure> {
         match DeadLetterGroupId::parse(text) {
@@ -106,6 +111,7 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         | ProblemKind::RepairUnfinished
         | ProblemKind::RepairUnchecked
         | ProblemKind::KeysHeld
+        | ProblemKind::FailedInOutage
         | ProblemKind::OrdersExpired
         | ProblemKind::DeadLetters
         | ProblemKind::Silent => Severity::Warning,
@@ -118,6 +124,8 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         | ProblemKind::NoConsumer
         | ProblemKind::StageSuspended
         | ProblemKind::MessageSuspendsStage
+        | ProblemKind::MessageSuspendsDestination
+        | ProblemKind::DependencyFailing
         | ProblemKind::NoWorkers
         | ProblemKind::HeadHeld
         | ProblemKind::DeadLetterCap

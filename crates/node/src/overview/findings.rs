@@ -1,26 +1,26 @@
-//! Finds what is wrong with one interface. The work depends on its held keys, but not on its messages or dead letters.
+//! Finds what is wrong with one interface. The work depends on its held keys and on what outages have cost it, but not
+//! on its other messages or dead letters.
 
 use super::cause::{ProblemId, Reason};
+use super::outages::{Casualties, OutagePart};
 use super::standstills::{Head, Standstills};
 use crate::ids::{DestinationKey, MessageRef};
 use crate::leader::LeaderView;
 use ordo_core::limits::TRIES_MAX;
 use ordo_core::{
-    DeadLetterKey, DeadLetterPlace, Destination, DestinationNumber, FailCause, Interface, Sequence,
-    Slot, Try, TryKind, Wait,
+    DeadLetterKey, DeadLetterPlace, Destination, DestinationNumber, Interface, Sequence, Slot, Try,
+    TryKind, Wait,
 };
 use ordo_wire::v1::{self, ProblemKind};
-use std::collections::BTreeMap;
 
 /// Time for which a condition that usually ends by itself is not a problem.
 const GRACE_MS: u64 = 5_000;
+/// The same for a missing worker or consumer. It covers a restart, and the 10 s in which consumers discover an interface.
+const CLIENT_GRACE_MS: u64 = 20_000;
 /// Time in which a standby bridge has taken a lock.
 const LOCK_VACANT_MS: u64 = 15_000;
-/// Held keys or orders that are examined for the time of the oldest one.
+/// Orders that are examined for the time of the oldest one.
 const EXAMINED_MAX: usize = 100;
-/// Held keys whose failed messages are distinguished from other dead letters: as many as an interface has by default,
-/// at most.
-const HOLDS_EXAMINED_MAX: usize = 100_000;
 
 /// One problem of one interface.
 #[derive(Clone, Debug)]
@@ -38,6 +38,21 @@ pub(super) struct Finding {
     pub(super) last_failed_at_ms: u64,
     /// The message that the others wait for, and the turn for a decision about it.
     pub(super) head: (Sequence, u32),
+    /// The messages of held keys or of an outage, in order once the finding is identified.
+    pub(super) members: Vec<Member>,
+    pub(super) outage: Option<Box<OutagePart>>,
+    /// True for the hold of a message that a failing dependency already counts.
+    pub(super) is_symptom: bool,
+    /// True if an unavailable receiver has said so itself.
+    pub(super) has_answered: bool,
+}
+
+/// A message that a finding counts, and that a command for its problem acts on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Member {
+    /// The generation of the key hold that it has caused; 0 for none.
+    pub(crate) generation: u64,
+    pub(crate) at: DeadLetterKey,
 }
 
 /// Examines one interface.
@@ -45,14 +60,15 @@ pub(super) struct Examination<'a> {
     pub(super) interface: &'a Interface,
     pub(super) view: &'a LeaderView<'a>,
     pub(super) standstills: &'a Standstills,
+    pub(super) casualties: &'a Casualties,
     /// The cluster's cap halts an interface with more dead letters.
     pub(super) dead_letters_allowed: u64,
-    /// Groups of dead letters that get a finding of their own.
+    /// Groups of dead letters, and of held keys, that get a finding of their own.
     pub(super) groups_max: usize,
 }
 
 impl Finding {
-    fn new(kind: ProblemKind, since_ms: u64, waiting: u64) -> Self {
+    pub(super) fn new(kind: ProblemKind, since_ms: u64, waiting: u64) -> Self {
         Self {
             id: ProblemId::default(),
             kind,
@@ -63,6 +79,10 @@ impl Finding {
             count: 0,
             last_failed_at_ms: 0,
             head: (Sequence::ZERO, 0),
+            members: Vec::new(),
+            outage: None,
+            is_symptom: false,
+            has_answered: false,
         }
     }
 
@@ -71,7 +91,7 @@ impl Finding {
         Self { reason, ..self }
     }
 
-    fn counting(self, count: u64) -> Self {
+    pub(super) fn counting(self, count: u64) -> Self {
         Self { count, ..self }
     }
 }
@@ -105,6 +125,7 @@ impl Examination<'_> {
         let mut found = Vec::new();
         found.extend(self.restore_hold());
         found.extend(self.vacant_lock());
+        found.extend(self.outages());
         found.extend(self.head());
         self.add_repairs(&mut found);
         found.extend(self.suspect_messages());
@@ -139,8 +160,12 @@ impl Examination<'_> {
         self.view.wall_time.0.saturating_sub(at_ms)
     }
 
-    fn has_lasted(&self, finding: &Finding) -> bool {
-        self.ms_since(finding.since_ms) >= GRACE_MS
+    pub(super) fn has_lasted(&self, finding: &Finding) -> bool {
+        let grace_ms = match finding.kind {
+            ProblemKind::NoConsumer => CLIENT_GRACE_MS,
+            _ => GRACE_MS,
+        };
+        self.ms_since(finding.since_ms) >= grace_ms
     }
 
     fn restore_hold(&self) -> Option<Finding> {
@@ -231,7 +256,7 @@ impl Examination<'_> {
         let view = self.view;
         let since_ms = view.time_ms(slot.last_progress());
         let is_explained = interface.is_work_stopped() || interface.outage(slot.stage).is_some();
-        if is_explained || self.ms_since(since_ms) < GRACE_MS {
+        if is_explained || self.ms_since(since_ms) < CLIENT_GRACE_MS {
             return None;
         }
         let message = MessageRef {
@@ -297,13 +322,16 @@ impl Examination<'_> {
         let interface = self.interface;
         interface.stages.keys().filter_map(move |stage| {
             let suspect = interface.suspect_message(*stage)?;
+            let across_interfaces = interface
+                .suspect_in(*stage)
+                .map(|(_, trouble)| &trouble.reason);
             let since_ms = self.view.time_ms(suspect.since);
             let waiting = interface.last_sequence.0 - suspect.sequence.0 + 1;
             let finding = Finding::new(ProblemKind::MessageSuspendsStage, since_ms, waiting);
             self.has_lasted(&finding).then_some(Finding {
                 place: Some(DeadLetterPlace::Stage(*stage)),
                 head: (suspect.sequence, interface.slot(suspect.sequence)?.turn.0),
-                ..finding.because(suspect.reason.as_ref()?)
+                ..finding.because(suspect.reason.as_ref().or(across_interfaces)?)
             })
         })
     }
@@ -313,7 +341,7 @@ impl Examination<'_> {
         let waiting = self.interface.window();
         let is_blocking = waiting > 0 && !interface.is_work_stopped();
         let outages = interface.suspended_stages().filter_map(move |number| {
-            if !is_blocking {
+            if !is_blocking || interface.suspect_in(number).is_some() {
                 return None;
             }
             let outage = interface.outage(number)?;
@@ -468,8 +496,20 @@ impl Examination<'_> {
             };
             return Some(Finding::new(kind, due_ms, waiting));
         }
+        if interface.excused_at(number).is_some() {
+            return None;
+        }
+        if let Some((_, trouble)) = interface.suspect_at(number) {
+            let kind = ProblemKind::MessageSuspendsDestination;
+            return Some(
+                Finding::new(kind, view.time_ms(trouble.since), waiting).because(&trouble.reason),
+            );
+        }
         if let Some((kind, since_ms)) = failing_since(&destination.tries, due_ms, view) {
-            return Some(Finding::new(kind, since_ms, waiting).because(&destination.reason));
+            return Some(Finding {
+                has_answered: destination.extension.standing.has_answered,
+                ..Finding::new(kind, since_ms, waiting).because(&destination.reason)
+            });
         }
         if let Some(delay) = view.delay_of(DestinationKey {
             interface: interface.id,
@@ -527,78 +567,6 @@ impl Examination<'_> {
         let lasting_ms = u64::try_from(lasting.as_millis()).ok()?;
         let since_ms = self.view.wall_time.0.saturating_sub(lasting_ms);
         Some(Finding::new(ProblemKind::SenderRefused, since_ms, 0).because(state))
-    }
-
-    /// Adds held keys and the groups of dead letters. Parked messages count as waiting for their keys, and the
-    /// dead letters that hold them are in no group, because only a decision about the key resolves them.
-    fn add_dead_letters(&self, found: &mut Vec<Finding>) {
-        let interface = self.interface;
-        let first = found.len();
-        found.extend(interface.hold_scopes().map(|scope| {
-            let holds = interface.holds(scope);
-            let times = holds
-                .values()
-                .take(EXAMINED_MAX)
-                .map(|held| self.view.time_ms(held.since));
-            let finding = Finding::new(ProblemKind::KeysHeld, times.min().unwrap_or(0), 0);
-            Finding {
-                place: scope.map(DeadLetterPlace::Destination),
-                ..finding.counting(holds.len() as u64)
-            }
-        }));
-        let holds = first..found.len();
-        let mut holding = BTreeMap::new();
-        for destination in interface.hold_scopes() {
-            for held in interface
-                .holds(destination)
-                .values()
-                .take(HOLDS_EXAMINED_MAX)
-            {
-                let sequence = held.failed;
-                if let Some(dead_letter) = interface.dead_letters.get(DeadLetterKey {
-                    sequence,
-                    destination,
-                }) {
-                    *holding.entry(dead_letter.group()).or_insert(0_u64) += 1;
-                }
-            }
-        }
-        let holding: BTreeMap<_, _> = holding
-            .into_iter()
-            .map(|(key, count)| (key.id(&interface.config), count))
-            .collect();
-        let mut others = interface.dead_letters.len() as u64;
-        for group in interface.dead_letter_groups().take(self.groups_max) {
-            others = others.saturating_sub(group.count);
-            let scope =
-                Some(group.place).filter(|place| matches!(place, DeadLetterPlace::Destination(_)));
-            let hold = found[holds.clone()]
-                .iter_mut()
-                .find(|finding| finding.place == scope);
-            if let Some(hold) = hold
-                && group.cause == FailCause::HeldKey
-            {
-                hold.waiting += group.count;
-                continue;
-            }
-            let count = group
-                .count
-                .saturating_sub(holding.get(&group.id).copied().unwrap_or(0));
-            if count == 0 {
-                continue;
-            }
-            let since_ms = self.view.time_ms(group.first_failed_at);
-            let finding = Finding::new(ProblemKind::DeadLetters, since_ms, 0);
-            found.push(Finding {
-                place: Some(group.place),
-                reason: Reason::Group(group.id, group.cause),
-                last_failed_at_ms: group.last_failed_at.0,
-                ..finding.counting(count)
-            });
-        }
-        if others > 0 {
-            found.push(Finding::new(ProblemKind::DeadLetters, 0, 0).counting(others));
-        }
     }
 
     fn expired_orders(&self) -> Option<Finding> {

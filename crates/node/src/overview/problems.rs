@@ -4,10 +4,11 @@ use super::cause::{ProblemId, Reason, severity_of};
 use super::findings::Finding;
 use super::survey::Row;
 use crate::fixed_map::FixedMap;
-use ordo_core::{DeadLetterPlace, InterfaceId};
+use ordo_core::{DeadLetterPlace, DependencyId, InterfaceId};
 use ordo_wire::instance::Instance;
 use ordo_wire::v1::{self, Severity};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// Interfaces that a problem names.
 const EXAMPLES_MAX: usize = 5;
@@ -18,6 +19,15 @@ pub(crate) struct Listed {
     /// The interface from which the reason comes. It is one of those that were grouped, and so in the caller's scope.
     pub(crate) interface: InterfaceId,
     pub(crate) reason: Reason,
+    pub(crate) dependency: Option<DependencyId>,
+}
+
+/// How many messages of an outage have one reason, apart from numbers and ids.
+struct Tally<'a> {
+    example: (&'a Row, &'a Finding, &'a Reason),
+    /// These count first, so that the casualties of an earlier outage do not hide the reason of the present one.
+    current: u64,
+    all: u64,
 }
 
 /// The findings with one id.
@@ -31,6 +41,9 @@ struct Group<'a> {
     count: u64,
     since_ms: Option<u64>,
     last_failed_at_ms: u64,
+    reasons: BTreeMap<ProblemId, Tally<'a>>,
+    has_answered: bool,
+    is_symptom: bool,
 }
 
 /// The worst `limit` problems of interfaces, which must be in order of their names, and the number of all.
@@ -48,6 +61,8 @@ pub(crate) fn problems_of<'a>(
             group.add(row, finding);
         }
     }
+    // A symptom is not listed, but a command that names it still works.
+    groups.retain(|_, group| only.is_some() || !group.is_symptom);
     let mut worst: Vec<_> = groups.values().map(|group| (group.rank(), group)).collect();
     if worst.len() > limit {
         worst.select_nth_unstable_by_key(limit, |(rank, _)| *rank);
@@ -101,6 +116,9 @@ impl<'a> Group<'a> {
             count: 0,
             since_ms: None,
             last_failed_at_ms: 0,
+            reasons: BTreeMap::new(),
+            has_answered: false,
+            is_symptom: true,
         }
     }
 
@@ -111,6 +129,18 @@ impl<'a> Group<'a> {
         {
             self.shown = (row, finding);
         }
+        for (reason, is_current) in finding.outage.iter().flat_map(|part| &part.reasons) {
+            let tally = self.reasons.entry(ProblemId::of(finding.kind, "", reason));
+            let tally = tally.or_insert(Tally {
+                example: (row, finding, reason),
+                current: 0,
+                all: 0,
+            });
+            tally.current += u64::from(*is_current);
+            tally.all += 1;
+        }
+        self.has_answered |= finding.has_answered;
+        self.is_symptom &= finding.is_symptom;
         if self.examples.len() < EXAMPLES_MAX {
             self.examples.push((row, finding));
         }
@@ -133,6 +163,12 @@ impl<'a> Group<'a> {
 
     fn listed(&self) -> Listed {
         let (row, finding) = self.shown;
+        let commonest = self
+            .reasons
+            .values()
+            .max_by_key(|tally| (tally.current, tally.all));
+        let (row, finding, reason) =
+            commonest.map_or((row, finding, &finding.reason), |tally| tally.example);
         let example = |(row, finding): &(&Row, &Finding)| v1::ProblemExample {
             interface: row.name.to_string(),
             sequence: finding.head.0.0,
@@ -153,6 +189,7 @@ impl<'a> Group<'a> {
             last_failed_at_ms: self.last_failed_at_ms,
             examples: self.examples.iter().map(example).collect(),
             common_prefix: shared.map(|(dead_letter, _)| dead_letter).collect(),
+            has_answered: self.has_answered,
             ..v1::Problem::default()
         };
         if let Some(place) = finding.place {
@@ -165,7 +202,8 @@ impl<'a> Group<'a> {
         Listed {
             problem,
             interface: row.id,
-            reason: finding.reason.clone(),
+            reason: reason.clone(),
+            dependency: finding.outage.as_ref().map(|part| part.dependency),
         }
     }
 }

@@ -1,7 +1,8 @@
 //! A copy of what lists and problems need of each interface, from which any thread can filter, sort and group.
 
 use super::cause::{ProblemId, severity_of};
-use super::findings::{Examination, Finding};
+use super::findings::{Examination, Finding, Member};
+use super::outages::{Casualties, conclude};
 use super::standstills::Standstills;
 use crate::fixed_map::FixedMap;
 use crate::leader::LeaderView;
@@ -32,6 +33,8 @@ pub(crate) struct Survey {
     dead_letters_allowed: u64,
     findings: usize,
     standstills: Arc<Standstills>,
+    /// To be set before the first interface is added.
+    pub(crate) casualties: Casualties,
 }
 
 /// One interface.
@@ -39,7 +42,7 @@ pub(crate) struct Row {
     pub(crate) id: InterfaceId,
     pub(super) incarnation: Incarnation,
     pub(crate) name: Arc<str>,
-    pub(super) config: Arc<InterfaceConfig>,
+    pub(crate) config: Arc<InterfaceConfig>,
     /// The removed stages that it still needs.
     pub(super) removed_stages: Box<[StageNumber]>,
     pub(super) is_forwarding: bool,
@@ -68,6 +71,7 @@ impl Survey {
             decision_count: view.decision_count(),
             dead_letters_allowed,
             findings: 0,
+            casualties: Casualties::default(),
             standstills,
         }
     }
@@ -84,6 +88,7 @@ impl Survey {
             view,
             self.dead_letters_allowed,
             &self.standstills,
+            &self.casualties,
             groups_max,
         );
         self.findings += row.findings.len();
@@ -92,6 +97,8 @@ impl Survey {
 
     /// Completes the survey. This needs no state, and is for another thread.
     pub(crate) fn finish(mut self) -> Self {
+        self.casualties = Casualties::default();
+        conclude(&mut self.rows);
         self.rows.iter_mut().for_each(Row::identify);
         self
     }
@@ -115,7 +122,7 @@ impl Survey {
         let mut seen: FixedMap<ProblemId, ()> = FixedMap::default();
         for row in &self.rows {
             let mut kinds_seen = 0_u64;
-            for finding in &row.findings {
+            for finding in row.findings.iter().filter(|finding| !finding.is_symptom) {
                 let index = finding.kind as usize - 1;
                 if seen.insert(finding.id, ()).is_none() {
                     counts[index].problems += 1;
@@ -137,14 +144,17 @@ impl Row {
         view: &LeaderView<'_>,
         dead_letters_allowed: u64,
         standstills: &Standstills,
+        casualties: &Casualties,
     ) -> Self {
         let mut row = Self::examine(
             interface,
             view,
             dead_letters_allowed,
             standstills,
+            casualties,
             DEAD_LETTER_GROUPS_LISTED,
         );
+        conclude(std::slice::from_mut(&mut row));
         row.identify();
         row
     }
@@ -154,12 +164,14 @@ impl Row {
         view: &LeaderView<'_>,
         dead_letters_allowed: u64,
         standstills: &Standstills,
+        casualties: &Casualties,
         groups_max: usize,
     ) -> Self {
         let examination = Examination {
             interface,
             view,
             dead_letters_allowed,
+            casualties,
             standstills,
             groups_max,
         };
@@ -185,7 +197,11 @@ impl Row {
     pub(super) fn identify(&mut self) {
         for finding in &mut self.findings {
             let place = finding.place.map_or("", |place| place.name(&self.config));
-            finding.id = ProblemId::of(finding.kind, place, &finding.reason);
+            finding.id = match &finding.outage {
+                Some(part) => ProblemId::of_dependency(part.dependency),
+                None => ProblemId::of(finding.kind, place, &finding.reason),
+            };
+            finding.members.sort_unstable();
         }
         self.findings
             .sort_by_key(|finding| Reverse(severity_of(finding.kind)));
@@ -195,6 +211,12 @@ impl Row {
     pub(super) fn severity(&self) -> Severity {
         let worst = self.findings.first();
         worst.map_or(Severity::Unspecified, |finding| severity_of(finding.kind))
+    }
+
+    /// The messages that a problem counts in this interface, in order.
+    pub(crate) fn members(&self, id: ProblemId) -> &[Member] {
+        let finding = self.findings.iter().find(|finding| finding.id == id);
+        finding.map_or(&[], |finding| &finding.members)
     }
 
     /// Number of its problems.

@@ -1,5 +1,7 @@
 //! Problems and queries, from a state without a node.
 
+mod outages;
+
 use super::*;
 use crate::test_state::{TestState, id, one_stage};
 use ordo_core::limits::{DEAD_LETTER_GROUPS_LISTED, HOLD_MS};
@@ -31,6 +33,7 @@ fn create_consumed(cluster: &mut TestState, name: &str, config: InterfaceConfig)
         consumer: ConsumerId(Uuid::nil()),
         name: "gateway".to_owned(),
         position: None,
+        receiver: String::new(),
     }));
 }
 
@@ -46,6 +49,7 @@ fn answer(cluster: &mut TestState, name: &str, kind: AnswerKind) {
         sequence,
         kind,
         reply: None,
+        began_index: 0,
     }));
 }
 
@@ -60,6 +64,8 @@ fn unavailable(after_ms: u64, reason: &str) -> AnswerKind {
 fn survey(cluster: &TestState) -> Survey {
     let view = cluster.view();
     let mut survey = Survey::new(&view, u64::MAX, Arc::default());
+    survey.casualties = Casualties::begin(&view);
+    while survey.casualties.read_next(&view) {}
     for interface in cluster.state.interfaces_by_name("") {
         survey.add(interface, &view);
     }
@@ -247,7 +253,7 @@ fn each_condition_has_its_kind() {
     let severities: Vec<_> = problems(&cluster).iter().map(|it| it.severity).collect();
     assert!(severities.is_sorted_by(|a, b| a >= b), "{severities:?}");
     let counts = survey(&cluster).counts();
-    assert_eq!(counts.len(), 32);
+    assert_eq!(counts.len(), 35);
     let count = |kind| {
         let count = counts.iter().find(|it| it.kind == kind);
         count.map(|it| (it.problems, it.interfaces))
@@ -305,7 +311,7 @@ fn interfaces_are_filtered_and_sorted_with_equal_ones_by_name() {
     for (name, messages) in [("adt", 0), ("lab/A", 1), ("lab/b", 2), ("ward", 1)] {
         cluster.create(name, InterfaceConfig::default());
         (0..messages).for_each(|_| cluster.ingest(name, ""));
-        cluster.now_ms += 10_000;
+        cluster.now_ms += 20_000;
     }
     cluster.create("x-ray", one_stage());
     let survey = survey(&cluster);

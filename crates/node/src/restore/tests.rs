@@ -78,6 +78,7 @@ fn history(peers: &[PeerConfig]) -> Vec<Entry> {
             reason: "invalid".to_owned(),
         },
         chain: Vec::new(),
+        source: Default::default(),
     });
     let discard = true;
     let delete = Command::DeleteInterface(DeleteInterface { interface, discard });

@@ -234,8 +234,13 @@ impl Pump {
         }
         if !frame.answers.is_empty() {
             let level = context.peers.levels.cluster.get();
-            let (answers, commands) =
-                Answers::check(context.rules, level, frame.answers, &mut self.subscriptions);
+            let (answers, commands) = Answers::check(
+                context.rules,
+                level,
+                context.proposer.applied_index(),
+                frame.answers,
+                &mut self.subscriptions,
+            );
             let proposed = (!commands.is_empty()).then(|| context.proposer.propose(commands));
             self.pending.push(answers, proposed, bytes);
         }
@@ -443,6 +448,9 @@ impl Pump {
                 }
             }
             left.next();
+            if granted.began_index == 0 {
+                granted.began_index = self.stream.context.proposer.applied_index();
+            }
             granted.sent = sequence;
             sent += 1;
             size.add_bytes(to.0.len() - begin);
@@ -463,6 +471,7 @@ impl Pump {
                 interface,
                 destination,
                 incarnation,
+                has_breaker,
             } => {
                 let granted = Granted {
                     interface,
@@ -471,6 +480,7 @@ impl Pump {
                     sent: checkpoint,
                     checkpoint,
                     broken: false,
+                    began_index: 0,
                 };
                 self.subscriptions.insert(number, Some(granted));
                 let granted = v1::SubscriptionGranted {
@@ -478,6 +488,7 @@ impl Pump {
                     checkpoint: checkpoint.0,
                     interface_id: bytes_of(interface.0),
                     incarnation: incarnation.0,
+                    has_breaker,
                 };
                 (number, State::Granted(granted))
             }
@@ -606,6 +617,7 @@ fn check_subscribe(
         destination: wanted.destination,
         consumer: ConsumerId(caller.own_id(wanted.consumer.0)),
         name: wanted.name,
+        receiver: wanted.receiver,
         credits,
         credit_bytes,
         is_relay,

@@ -22,7 +22,7 @@ use crate::leader::{
 };
 use crate::proposer::Proposed;
 use crate::transport::service::service;
-use claims::{Denied, Sent};
+use claims::Sent;
 use ordo_core::{Header, InterfaceId, PayloadRow, Sequence, Turn};
 use ordo_storage::BodyLocation;
 use ordo_wire::encoded::{self, Encoded};
@@ -79,6 +79,7 @@ impl Work {
             turns: TurnOffset::of(self.context.gate.restores.incarnation()),
             row: SessionRow::default(),
             withheld_credits: 0,
+            prefix_bytes: 0,
             sent: Sent::default(),
             silent: Arc::default(),
             assignments: VecDeque::new(),
@@ -97,7 +98,8 @@ struct Pump {
     row: SessionRow,
     /// Credits that the dispatcher gets once the row is committed. Until then it assigns nothing, so no lease runs.
     withheld_credits: u32,
-    /// Empty unless the caller is audited: no other caller's claims are checked.
+    /// The length of the worker's prefix.
+    prefix_bytes: u8,
     sent: Sent,
     /// Set by the dispatcher when this worker loses a lease: it gets nothing more until it sends a frame.
     silent: Arc<AtomicBool>,
@@ -235,6 +237,7 @@ impl Pump {
             silent: Arc::clone(&self.silent),
             push,
         };
+        self.prefix_bytes = u8::try_from(hello.interface_prefix.len()).unwrap_or(0);
         self.join(hello).await?;
         self.frame(frame, responses).await
     }
@@ -304,15 +307,18 @@ impl Pump {
         }
         if !frame.reports.is_empty() {
             self.wait_for_disk(&frame.reports, responses).await?;
-            let denied = if is_checked {
-                self.sent
-                    .check_reports(&self.stream, &frame.reports)
-                    .await?
-            } else {
-                Denied::new()
-            };
-            let (reports, commands) =
-                Reports::check(&self.stream, &mut frame.reports, denied).await?;
+            let (denied, began_indexes) = self
+                .sent
+                .check_reports(&self.stream, &frame.reports)
+                .await?;
+            let (reports, commands) = Reports::check(
+                &self.stream,
+                &mut frame.reports,
+                denied,
+                &began_indexes,
+                self.prefix_bytes,
+            )
+            .await?;
             let proposer = &self.stream.context.proposer;
             let proposed = (!commands.is_empty()).then(|| proposer.propose(commands));
             self.pending.push(reports, proposed, bytes);
@@ -391,7 +397,7 @@ impl Pump {
         };
         let mut assigned = 0;
         let mut gone = Vec::new();
-        let is_checked = self.stream.caller.is_audited();
+        let applied_index = context.proposer.applied_index();
         let turns = self.turns;
         while !size.is_full() && assigned < FRAME_ITEMS {
             let Some(assignment) = self.assignments.pop_front() else {
@@ -417,9 +423,7 @@ impl Pump {
             match written.unwrap_or(Written::Gone) {
                 Written::Yes => {
                     assigned += 1;
-                    if is_checked {
-                        self.sent.add(assignment);
-                    }
+                    self.sent.add(assignment, applied_index);
                 }
                 Written::NextFrame => {
                     self.assignments.push_front(assignment);

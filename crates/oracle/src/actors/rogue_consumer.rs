@@ -112,6 +112,7 @@ pub async fn rogue_consume(
             credit_bytes: 0,
             is_relay: false,
             position: None,
+            receiver: String::new(),
         };
         let first = DeliverRequest {
             subscribe: vec![subscribe],

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ordo_client::{Cluster, Connect, TcpConnector, proto};
 use ordo_node::config::PeerConfig;
+use ordo_node::transport::net::Listening;
 use ordo_node::{Config, Seams, ServeHandle, start};
 use ordo_oracle::actors::*;
 use ordo_oracle::*;
@@ -25,12 +26,12 @@ struct Node {
 impl Node {
     async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let free = || {
-            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-            listener.local_addr().unwrap()
-        };
+        let listen = async || Listening::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let peer = listen().await;
+        let public = listen().await;
         let mut config = Config::local(1, directory.path().to_owned());
-        (config.peer, config.public) = (free(), free());
+        config.peer = peer.address;
+        config.public = public.address;
         let address = config.public.to_string();
         config.peers = vec![PeerConfig {
             node_id: 1,
@@ -39,6 +40,8 @@ impl Node {
         }];
         let seams = Seams {
             check_invariants: true,
+            peer: Some(peer),
+            public: Some(public),
             ..Seams::default()
         };
         let handle = start(config, seams).await.unwrap();

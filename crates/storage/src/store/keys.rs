@@ -19,6 +19,7 @@
 //! | `18` | token | identity |
 //! | `19` | grants | identity |
 //! | `1a` | denied serial | serial number |
+//! | `1c` | breaker | dependency 8 |
 //! | `20` | config | interface 16 |
 //! | `22` | restored | interface 16 |
 //! | `24` | quarantine | interface 16 |
@@ -53,8 +54,8 @@
 //! | `88` | audit | number 8 |
 
 use ordo_core::{
-    BodyId, DeadLetterKey, DestinationNumber, IndexKey, InterfaceId, Key, MessageId, MessageKey,
-    Sequence, StageNumber, StoredId,
+    BodyId, DeadLetterKey, DependencyId, DestinationNumber, IndexKey, InterfaceId, Key, MessageId,
+    MessageKey, Sequence, StageNumber, StoredId,
 };
 use uuid::Uuid;
 
@@ -80,6 +81,7 @@ pub(crate) const OUTCOMES_INDEXED_AFTER: u8 = 0x16;
 pub(crate) const TOKEN: u8 = 0x18;
 pub(crate) const GRANTS: u8 = 0x19;
 pub(crate) const DENIED_SERIAL: u8 = 0x1a;
+pub(crate) const BREAKER: u8 = 0x1c;
 pub(crate) const CONFIG: u8 = 0x20;
 pub(crate) const RESTORED: u8 = 0x22;
 pub(crate) const REPAIRS: u8 = 0x23;
@@ -160,7 +162,16 @@ pub(crate) const WITH_NAMES: &[u8] = &[
 ];
 
 /// The kinds of rows that are only written before a flush: until then the state in memory is ahead of them.
-pub const OF_MEMORY: &[u8] = &[CLOCK, CONFIG, COUNTERS, HOURS, STAGE, DESTINATION, SLOT];
+pub const OF_MEMORY: &[u8] = &[
+    CLOCK,
+    BREAKER,
+    CONFIG,
+    COUNTERS,
+    HOURS,
+    STAGE,
+    DESTINATION,
+    SLOT,
+];
 
 /// Marks a dead letter that failed in a stage, for all destinations.
 const NO_DESTINATION: u8 = 0x00;
@@ -197,6 +208,10 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
         Key::Token(identity) => named(out, TOKEN, identity),
         Key::Grants(identity) => named(out, GRANTS, identity),
         Key::DeniedSerial(serial) => named(out, DENIED_SERIAL, serial),
+        Key::Breaker(id) => {
+            out.push(BREAKER);
+            out.extend_from_slice(&id.0.to_be_bytes());
+        }
         Key::Config(id) => interface(out, CONFIG, *id),
         Key::Restored(id) => interface(out, RESTORED, *id),
         Key::Repairs(id) => interface(out, REPAIRS, *id),
@@ -351,6 +366,7 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
         TOKEN => return rest.text().map(Key::Token),
         GRANTS => return rest.text().map(Key::Grants),
         DENIED_SERIAL => return rest.text().map(Key::DeniedSerial),
+        BREAKER => return Some(Key::Breaker(DependencyId(rest.long()?))),
         WATCH => return Some(Key::Watch(rest.long()?, rest.number()?)),
         AUDIT => return Some(Key::Audit(rest.long()?)),
         _ => {}
@@ -569,6 +585,7 @@ pub(crate) mod tests {
             "token:[a-c]{1,4}".prop_map(Key::Token),
             "cert:[a-c\u{e9}]{1,4}".prop_map(Key::Grants),
             "[0-9a-f]{1,4}".prop_map(Key::DeniedSerial),
+            any::<u64>().prop_map(|id| Key::Breaker(DependencyId(id))),
             (numbers(), any::<u32>()).prop_map(|(index, event)| Key::Watch(index, event)),
             numbers().prop_map(Key::Audit),
             ids().prop_map(Key::TermHours),
@@ -775,6 +792,7 @@ pub(crate) mod tests {
         assert_eq!(hex(&Key::Token("pA".to_owned())), "187041");
         assert_eq!(hex(&Key::Grants("pA".to_owned())), "197041");
         assert_eq!(hex(&Key::DeniedSerial("1f".to_owned())), "1a3166");
+        assert_eq!(hex(&Key::Breaker(DependencyId(2))), "1c0000000000000002");
         assert_eq!(hex(&Key::Audit(9)), "880000000000000009");
     }
 }

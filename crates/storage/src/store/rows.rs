@@ -13,6 +13,7 @@
 
 mod level_6;
 mod level_7;
+mod level_8;
 
 use ordo_core::{
     BlockAbsence, ConfigRow, CountersRow, DeadLetter, Destination, DestinationDetails,
@@ -73,8 +74,10 @@ const WITH_LEVEL_6: u8 = 9;
 const DESTINATION_WITH_AWAITED: u8 = 10;
 /// The same as version 9 for what level 7 added to a destination, slot, dead letter or record.
 const WITH_LEVEL_7: u8 = 11;
+/// The same for what level 8 added to a stage, destination or slot.
+const WITH_LEVEL_8: u8 = 12;
 /// The highest version of any kind.
-const HIGHEST: u8 = 11;
+const HIGHEST: u8 = 12;
 /// Marks the end of a payload that is followed by a row number. Random bytes, drawn once.
 const MARK: [u8; 16] = [
     0x9f, 0xb4, 0x52, 0xc5, 0x9f, 0xe6, 0xe5, 0x1c, 0x8c, 0xf2, 0x7a, 0xb7, 0xf1, 0x56, 0x60, 0xf7,
@@ -96,6 +99,7 @@ pub enum RowError {
 pub fn encode(row: &Row, out: &mut Vec<u8>) {
     match row {
         Row::Clock(row) => encode_fields(row, out),
+        Row::Breaker(row) => encode_fields(row, out),
         Row::Level(row) => encode_fields(row, out),
         Row::OutcomesIndexedAfter(row) => encode_fields(row, out),
         Row::Config(row) => encode_config(row, out),
@@ -150,6 +154,7 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
     }
     level_6::prepend(row, out);
     level_7::prepend(row, out);
+    level_8::prepend(row, out);
 }
 
 /// Keeps the buffer, which the caller uses for many rows.
@@ -170,6 +175,15 @@ fn append_fields(version: u8, fields: &impl Serialize, out: &mut Vec<u8>) {
 /// # Errors
 /// If [`encode`] can't have written the bytes for this kind.
 pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
+    match (key, bytes) {
+        (Key::Stage(..) | Key::Destination(..) | Key::Slot(..), [WITH_LEVEL_8, rest @ ..]) => {
+            level_8::decode(key, rest).ok_or(RowError::Unreadable(bytes.len()))
+        }
+        _ => decode_below_level_8(key, bytes),
+    }
+}
+
+fn decode_below_level_8(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
     match (key, bytes) {
         (
             Key::Destination(..) | Key::Slot(..) | Key::DeadLetter(..) | Key::Record(..),
@@ -210,6 +224,7 @@ fn decode_below_level_7(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
 fn decode_plain(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
     Ok(match key {
         Key::Clock => Row::Clock(decode_fields(bytes)?),
+        Key::Breaker(_) => Row::Breaker(decode_fields(bytes)?),
         Key::Level => Row::Level(decode_fields(bytes)?),
         Key::OutcomesIndexedAfter => Row::OutcomesIndexedAfter(decode_fields(bytes)?),
         Key::Config(..) => Row::Config(Box::new(decode_config(bytes)?)),

@@ -13,12 +13,13 @@ use std::process::Command;
 use tempfile::TempDir;
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data");
-const RELEASES: [(&str, FeatureLevel); 5] = [
+const RELEASES: [(&str, FeatureLevel); 6] = [
     ("aa2ba34", FeatureLevel::V2),
     ("05bdb0c", FeatureLevel::V3),
     ("765fce11", FeatureLevel::V4),
     ("0d3382e3", FeatureLevel::V5),
     ("b641b4f3", FeatureLevel::V6),
+    ("29ef98bf", FeatureLevel::V7),
 ];
 
 /// The data directory, and all entries of its log.

@@ -59,6 +59,7 @@ fn commands(index: u64, messages: u64) -> Vec<Command> {
             consumer: ConsumerId(Uuid::from_u128(1)),
             name: "consumer".to_owned(),
             position: None,
+            receiver: String::new(),
         };
         return vec![Command::Operate(create), Command::Grant(grant)];
     }
@@ -87,6 +88,7 @@ fn commands(index: u64, messages: u64) -> Vec<Command> {
         sequence: Sequence(before + AT_ONCE),
         kind: AnswerKind::Ack,
         reply: None,
+        began_index: 0,
     }));
     commands
 }

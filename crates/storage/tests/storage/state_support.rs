@@ -215,6 +215,7 @@ impl Script {
                 consumer,
                 name: "consumer".to_owned(),
                 position: None,
+                receiver: String::new(),
             }));
         }
         let waiting = interface.watermark.0 - there.checkpoint.0;
@@ -253,6 +254,7 @@ impl Script {
             sequence,
             kind,
             reply: None,
+            began_index: 0,
         }))
     }
 }
@@ -461,6 +463,7 @@ fn report(random: &mut Random, interface: &Interface) -> Option<Command> {
         turn: slot.turn,
         outcome,
         chain: Vec::new(),
+        source: Default::default(),
     }))
 }
 
@@ -478,6 +481,7 @@ fn loss(random: &mut Random, interface: &Interface) -> Option<Command> {
         timed_out: false,
         excused: false,
         chain: false,
+        prefix_bytes: 0,
     }))
 }
 

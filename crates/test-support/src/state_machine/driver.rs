@@ -79,6 +79,7 @@ fn granted(interface: InterfaceId, destination: u8) -> Command {
         consumer: ConsumerId(id_of("consumer")),
         name: "consumer".into(),
         position: None,
+        receiver: String::new(),
     })
 }
 

@@ -102,6 +102,7 @@ impl Driver {
                     consumer: ConsumerId(id_of(&format!("consumer {incarnation}"))),
                     name: "consumer".into(),
                     position: position.map(|sequence| (Incarnation(*incarnation), sequence)),
+                    receiver: String::new(),
                 })
             }
             Op::GrantEnd {
@@ -140,6 +141,7 @@ impl Driver {
                     sequence: Sequence(shifted(head, *off)),
                     kind: answer_kind(*how),
                     reply: None,
+                    began_index: 0,
                 })
             }
             Op::Decide {

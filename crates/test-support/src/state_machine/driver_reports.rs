@@ -74,6 +74,7 @@ pub fn report_command(there: &Interface, which: u16, off: Off, what: What) -> Co
                 timed_out,
                 excused,
                 chain: false,
+                prefix_bytes: 0,
             });
         }
     };
@@ -84,6 +85,7 @@ pub fn report_command(there: &Interface, which: u16, off: Off, what: What) -> Co
         turn,
         outcome,
         chain: Vec::new(),
+        source: Default::default(),
     })
 }
 

@@ -420,6 +420,7 @@ fn next_to_do(there: &Interface) -> Option<Command> {
                 consumer: ConsumerId(uuid::Uuid::nil()),
                 name: String::new(),
                 position: None,
+                receiver: String::new(),
             }),
             Some(_) => Command::Answer(Answer {
                 interface,
@@ -428,6 +429,7 @@ fn next_to_do(there: &Interface) -> Option<Command> {
                 sequence: there.sendable_through(destination),
                 kind: AnswerKind::Ack,
                 reply: None,
+                began_index: 0,
             }),
         });
     }

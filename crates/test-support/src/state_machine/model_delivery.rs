@@ -237,6 +237,7 @@ impl InterfaceModel {
         let reason = there.reason.clone();
         let at = (number, sequence);
         match &c.decision {
+            Decision::BypassBreaker => unreachable!("the model has no breaker"),
             Decision::Retry => self.deliver_again(number, now),
             Decision::Edit(edit) => {
                 let root = self.message(sequence).expect("it is at the head").root;

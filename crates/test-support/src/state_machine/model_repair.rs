@@ -384,6 +384,7 @@ impl InterfaceModel {
         let waits = self.waits(message);
         let at = DeadLetterKey::of(c.sequence);
         match &c.decision {
+            Decision::BypassBreaker => unreachable!("the model has no breaker"),
             Decision::Retry => {
                 self.idle_dead_letter(at)?;
                 self.redrive_in_place(sequence);

@@ -34,6 +34,10 @@
 //! restore .. forked=INCARNATION      for level 6
 //! repair ID whole|begin|middle|end [replace=SEQUENCE[/DESTINATION],..] [move=..] [seen=LAST_SEQUENCE]
 //! repair ID abandon|postpone
+//! interface .. breaker= | resolve .. bypass | grant .. receiver= | waiting | casualties      for level 8, like
+//!                                               REPORT .. prefix=, ANSWER .. reply=CODE|absent
+//! mark | complete|ack .. since_mark             the try began at the mark, and not just before its report
+//! use INTERFACE                                 for the next lines, in place of the one that was created last
 //! headers SEQUENCE | kept SEQUENCE
 //! watch [all] (since the last time) | find id=a|id_of=SEQUENCE|key=..|header=k:v|origin=SEQUENCE|outcome=failed
 //! ```
@@ -89,6 +93,8 @@ pub struct Scenario {
     pub bench: Bench,
     pub interface: Option<InterfaceId>,
     time: u64,
+    /// The log index at the last `mark`.
+    marked_index: u64,
     position: Option<RunPosition>,
     /// The names from which ids were derived.
     pub names: BTreeMap<MessageId, String>,
@@ -170,6 +176,7 @@ impl<'a> Words<'a> {
             "retry" => Decision::Retry,
             "skip" => Decision::Skip,
             "edit" => Decision::Edit(self.edit()),
+            "bypass" => Decision::BypassBreaker,
             "time_up" => Decision::TimeUp,
             other => panic!("{other}: no such decision"),
         }
@@ -215,13 +222,24 @@ impl Scenario {
             .expect("an interface was made")
     }
 
-    fn line(&mut self, words: &Words<'_>) -> String {
+    /// Runs one line, and returns its answer.
+    pub fn line(&mut self, words: &Words<'_>) -> String {
         match words.at(0) {
             "time" => {
                 let ms: i64 = words.at(1).parse().expect("milliseconds");
                 self.time = self.time.saturating_add_signed(ms);
                 String::new()
             }
+            "use" => {
+                self.interface = Some(InterfaceId(id_of(words.at(1))));
+                String::new()
+            }
+            "mark" => {
+                self.marked_index = self.bench.index;
+                String::new()
+            }
+            "waiting" => self.waiting(),
+            "casualties" => self.casualties(),
             "steps" => {
                 self.bench.steps.0 = words.number(1);
                 String::new()
@@ -393,6 +411,7 @@ impl Scenario {
                 destination: self.destination(words.at(1)),
                 consumer: ConsumerId(id_of(words.value("as").unwrap_or("consumer"))),
                 name: words.value("as").unwrap_or("consumer").to_owned(),
+                receiver: words.value("receiver").unwrap_or("").to_owned(),
                 position: words.value_number("position").map(|sequence| {
                     let incarnation = words.value_number("incarnation").unwrap_or(1);
                     (Incarnation(incarnation), Sequence(sequence))
@@ -732,6 +751,7 @@ impl Scenario {
         let turn = words.value_number("turn").map_or_else(current, Turn);
         let interface = self.id(words);
         let reason = words.value("why").unwrap_or("because").to_owned();
+        let prefix_bytes = words.value("prefix").map_or(0, |prefix| prefix.len() as u8);
         let outcome = match words.at(0) {
             "complete" => Outcome::Complete {
                 payload: words.value("payload").map(|p| p.as_bytes().to_vec().into()),
@@ -783,6 +803,7 @@ impl Scenario {
                     reason,
                     timed_out: words.at(0) == "timeout",
                     chain: words.has("chain"),
+                    prefix_bytes,
                     excused: words.has("excused"),
                 });
             }
@@ -794,7 +815,19 @@ impl Scenario {
             turn,
             outcome,
             chain: Vec::new(),
+            source: ordo_core::ReportSource {
+                began_index: self.began_index(words),
+                prefix_bytes,
+            },
         })
+    }
+
+    fn began_index(&self, words: &Words<'_>) -> u64 {
+        if words.has("since_mark") {
+            self.marked_index
+        } else {
+            self.bench.index
+        }
     }
 
     fn answer(&self, words: &Words<'_>) -> Command {
@@ -822,7 +855,14 @@ impl Scenario {
                     reason,
                 },
             },
-            reply: None,
+            reply: words.value("reply").map(|code| {
+                Box::new(ordo_core::ReceiverReply {
+                    code: code.to_owned(),
+                    is_absent: code == "absent",
+                    ..Default::default()
+                })
+            }),
+            began_index: self.began_index(words),
         })
     }
 }

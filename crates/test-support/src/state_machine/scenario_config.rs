@@ -53,6 +53,7 @@ pub fn config(words: &Words<'_>) -> InterfaceConfig {
     config.index_message_ids = words.has("index_ids");
     config.silence_ms = words.value_number("silence").unwrap_or(0);
     config.backlog = words.value_number("backlog").unwrap_or(config.backlog);
+    config.breaker_failures = words.value_number("breaker").unwrap_or(0);
     config.hold_key = words.has("hold_key");
     config.paused = words.has("paused");
     config.draining = words.has("draining");

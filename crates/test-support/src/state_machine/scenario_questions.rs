@@ -115,6 +115,42 @@ impl Scenario {
         }
     }
 
+    /// The messages of all interfaces that wait for a breaker, each as its interface's name and its sequence.
+    pub fn waiting(&self) -> String {
+        let mut names = Vec::new();
+        for interface in self.bench.state.interfaces() {
+            let in_stages = interface.slots().filter_map(|(sequence, slot)| {
+                interface.message_waiter(sequence, slot).map(|_| sequence)
+            });
+            let heads = interface.destinations.iter().filter_map(|there| {
+                interface
+                    .destination_waiter(there)
+                    .map(|_| there.checkpoint.next())
+            });
+            names.extend(
+                in_stages
+                    .chain(heads)
+                    .map(|sequence| format!("{}{sequence}", interface.name)),
+            );
+        }
+        names.sort();
+        names.join(" ")
+    }
+
+    /// The messages that outages have failed, named in the same way.
+    pub fn casualties(&self) -> String {
+        let state = &self.bench.state;
+        let all = state
+            .breakers()
+            .iter()
+            .flat_map(|(_, breaker)| breaker.casualties());
+        let mut names: Vec<String> = all
+            .filter_map(|(id, key)| Some(format!("{}{}", state.interface(id)?.name, key.sequence)))
+            .collect();
+        names.sort();
+        names.join(" ")
+    }
+
     /// Content that the destination's consumer would get now.
     fn see(&self, number: DestinationNumber) -> String {
         let interface = self.interface();

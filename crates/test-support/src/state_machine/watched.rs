@@ -77,7 +77,8 @@ impl Watched {
             expect(was != *now, Effect::Released { interface });
         }
         for (&(interface, stage), now) in &self.stages {
-            let changed = before.stages.get(&(interface, stage)) != Some(now);
+            // A stage also gets its state when a message is excused there, which suspends nothing.
+            let changed = before.stages.get(&(interface, stage)).unwrap_or(&(0, None)) != now;
             expect(changed, Effect::Stage { interface, stage });
         }
         for &interface in before.versions.keys() {

@@ -82,6 +82,7 @@ async fn list_holds(caller: Caller, Json(body): Json<ListHolds>) -> Answer<HoldP
         after: after.interface,
         after_destination: after.destination,
         after_generation: after.generation,
+        ..proto::ListHeldRequest::default()
     };
     let page = caller.admin().list_held(request).await?;
     let next = if page.more {
@@ -113,7 +114,8 @@ async fn list_holds(caller: Caller, Json(body): Json<ListHolds>) -> Answer<HoldP
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct ResolveHolds {
-    /// The id of a problem of the kind `head_held`, `destination_held` or `keys_held`.
+    /// The id of a problem of the kind `head_held`, `destination_held`, `keys_held`, `dependency_failing` or
+    /// `failed_in_outage`.
     problem: String,
     /// Only interfaces whose names begin with this.
     prefix: Option<String>,
@@ -138,7 +140,8 @@ struct HoldsResolved {
 
 /// Retry or skip all holds of a problem
 ///
-/// Each decision names the turn or generation that this call has read.
+/// Each decision names the turn or generation that this call has read. For an outage, `retry` also redrives its dead
+/// letters, and needs the `plan_id` of a dry run if it cannot keep the order of their keys.
 #[utoipa::path(post, path = "/api/v1/holds/resolve", tag = "holds", request_body = ResolveHolds,
     responses((status = 200, description = "The result.", body = HoldsResolved),
         (status = 207, description = "Some holds may remain.", body = HoldsResolved)))]
@@ -166,8 +169,19 @@ async fn resolve_all(caller: Caller, body: ResolveHolds) -> BulkAnswer<HoldsReso
     };
     let admin = caller.admin();
     bulk::require_operator(&admin).await?;
-    let plan = HoldPlan::new(selection.decidable(&admin).await?, body.decision);
+    let holds = selection.decidable(&admin, body.decision).await?;
+    let mut plan = HoldPlan::prepare(&admin, holds, body.decision).await?;
     instance::check_plan(body.plan_id.as_deref(), &plan.plan_id)?;
+    let risks = plan.risks_to_accept();
+    if !risks.is_empty() && !body.dry_run && body.plan_id.is_none() {
+        let text = format!(
+            "{} To accept this, give the plan_id {}.",
+            risks.join(" "),
+            plan.plan_id
+        );
+        return Err(Problem::new(StatusCode::CONFLICT, text));
+    }
+    plan.effects.extend(risks);
     let outcome = if body.dry_run {
         None
     } else {

@@ -1,6 +1,7 @@
 //! The settings of an interface in a request. They have the names that responses use.
 
 use ordo_client::proto;
+use ordo_model::settings::preset;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -11,6 +12,10 @@ use crate::problem::Problem;
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct InterfaceSettings {
+    /// The recommended settings: `breaker_failures` 5, key holds in stages and at every destination, and payloads and
+    /// originals kept for seven days. Other fields override it. It never shortens a retention, or replaces a policy that
+    /// holds or halts. False changes nothing. Needs feature level 8.
+    safe: Option<bool>,
     /// The stages, in order.
     stages: Option<Vec<StageSettings>>,
     /// The destinations. Without any there is one named `default`.
@@ -23,6 +28,8 @@ pub(super) struct InterfaceSettings {
     on_failure: Option<String>,
     /// Hold the interface after this many failures in a row; 0: never.
     halt_after_failures: Option<u32>,
+    /// The circuit breaker opens at this many failing messages, from 2 to 20; 0: off. Needs feature level 8.
+    breaker_failures: Option<u32>,
     /// A failed message holds back only the later ones with its key.
     hold_key: Option<bool>,
     /// Most unreleased messages.
@@ -98,6 +105,7 @@ macro_rules! overlay {
 impl InterfaceSettings {
     /// Changes `config`. Whether it fails does not depend on `config`.
     pub(super) fn apply(&self, config: &mut proto::InterfaceConfig) -> Result<(), Problem> {
+        let before = config.clone();
         overlay!(self => config; paused, draining, halt_after_failures, hold_key, window, backlog, dedup_messages,
             payload_bytes_max, dead_letters_max, dead_letter_bytes_max, keep_payload_hours, keep_record_hours,
             indexed_headers, index_message_ids);
@@ -109,6 +117,9 @@ impl InterfaceSettings {
         }
         if let Some(hours) = self.keep_id_hours {
             ordo_model::settings::set_id_hours(config, hours);
+        }
+        if let Some(failures) = self.breaker_failures {
+            ordo_model::settings::set_breaker_failures(config, failures);
         }
         if let Some(keep) = self.keep_original {
             ordo_model::settings::set_keep_original(config, keep);
@@ -130,6 +141,17 @@ impl InterfaceSettings {
                 .iter()
                 .map(|destination| destination.over(&config.destinations));
             config.destinations = changed.collect::<Result<_, _>>()?;
+        }
+        preset::keep_safe(config, &before);
+        if self.safe == Some(true) {
+            let given = [
+                self.breaker_failures.and(Some("breaker_failures")),
+                self.hold_key.and(Some("hold_key")),
+                self.keep_payload_hours.and(Some("keep_payload_hours")),
+                self.keep_original.and(Some("keep_original")),
+                self.keep_record_hours.and(Some("keep_record_hours")),
+            ];
+            preset::make_safe(config, &given.into_iter().flatten().collect::<Vec<_>>());
         }
         Ok(())
     }
@@ -203,6 +225,28 @@ mod tests {
         assert_eq!(
             config.on_failure.unwrap().action(),
             proto::FailureAction::Halt
+        );
+    }
+
+    #[test]
+    fn the_preset_yields_to_other_fields_and_covers_a_later_destination() {
+        let mut config = proto::InterfaceConfig::default();
+        for json in [
+            r#"{"safe": true, "keep_payload_hours": 24, "keep_original": false}"#,
+            r#"{"safe": false, "destinations": [{"name": "a"}, {"name": "b", "on_failure": "skip"}]}"#,
+        ] {
+            let settings: InterfaceSettings = serde_json::from_str(json).unwrap();
+            settings.apply(&mut config).unwrap();
+        }
+        assert_eq!((config.breaker_failures(), config.hold_key), (5, true));
+        assert_eq!(
+            (config.keep_payload_hours, config.keep_original()),
+            (24, false)
+        );
+        let actions = [0, 1].map(|at| config.destinations[at].on_failure.unwrap().action());
+        assert_eq!(
+            actions,
+            [proto::FailureAction::HoldKey, proto::FailureAction::Skip]
         );
     }
 

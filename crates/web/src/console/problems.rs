@@ -61,6 +61,7 @@ pub(super) const fn tone(severity: Severity) -> &'static str {
 pub(super) fn label(problem: &Problem) -> String {
     let kind = match problem.kind.as_str() {
         "head_held" => "message held",
+        "destination_unreachable" if !headline(problem).contains(", unreachable") => "unavailable",
         "head_stuck" => "message stuck",
         "rejected_late" => "rejected after delivery",
         "dead_letter_cap" => "dead letter limit",
@@ -138,6 +139,28 @@ fn buttons(problem: &Problem) -> Vec<Button> {
     match (problem.kind.as_str(), only.is_some()) {
         _ if problem.interfaces == 0 => vec![button("Show the nodes", "/cluster", &[])],
         ("destination_unreachable" | "destination_retrying", _) => vec![resume("Retry now")],
+        ("dependency_failing" | "failed_in_outage", _) => {
+            let mut buttons = vec![button("Show messages", "/holds", &its_holds)];
+            if problem.waiting > 0 {
+                buttons.push(button(
+                    "Let them fail",
+                    "/actions/bypass-breaker",
+                    &its_holds,
+                ));
+            }
+            if problem.count > 0 {
+                buttons.push(button(
+                    "Retry the failed",
+                    "/actions/retry-holds",
+                    &its_holds,
+                ));
+            }
+            buttons
+        }
+        ("message_suspends_destination", true) => vec![
+            button("Show message", "/message", &message),
+            button("Skip", "/actions/skip-delivery", &deliveries),
+        ],
         ("destination_held", true) => vec![
             holds(),
             button("Skip", "/actions/skip-delivery", &deliveries),
@@ -185,7 +208,9 @@ fn buttons(problem: &Problem) -> Vec<Button> {
         ("repair_unfinished" | "repair_unchecked" | "repair_differs", _) => {
             vec![button("Show the repair", "/repairs", &[interface])]
         }
-        ("head_stuck", true) => vec![button("Show message", "/message", &message)],
+        ("head_stuck" | "message_suspends_stage", true) => {
+            vec![button("Show message", "/message", &message)]
+        }
         ("orders_expired" | "receiver_ahead" | "receiver_behind", _) => vec![holds()],
         ("dead_letters", _) if may_redrive => {
             vec![

@@ -277,6 +277,7 @@ async fn prepared(visitor: &Visitor, name: &str, uri: &Uri) -> Result<Action, Fa
         "skip" => decide::skip(visitor, &target).await,
         "discard" => decide::discard(visitor, &target).await,
         "retry-holds" => holds::prepare(visitor, HoldAction::Retry, uri).await,
+        "bypass-breaker" => holds::prepare(visitor, HoldAction::Bypass, uri).await,
         "skip-holds" => holds::prepare(visitor, HoldAction::Skip, uri).await,
         "resend" => resend::one(visitor, &target, Resend.into()).await,
         "reprocess" => resend::one(visitor, &target, Reprocess.into()).await,

@@ -4,7 +4,7 @@ use axum::http::Uri;
 use axum::response::Response;
 use ordo_client::proto::{self, ListHeldRequest, ListHeldResponse, ListProblemsRequest, Role};
 use ordo_client::{Admin, CallError};
-use ordo_model::holds::{HOLDS_MAX, HoldReason, HoldSelection, Holds, is_decidable};
+use ordo_model::holds::{HOLDS_MAX, HoldReason, HoldSelection, Holds, is_decidable, is_outage};
 use ordo_model::resume::PlanError;
 use ordo_model::{HeldRow, Selection, reasons, release_command, word};
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,7 @@ pub(super) struct Query {
     reason_id: String,
     after: String,
     after_generation: u64,
+    after_sequence: u64,
 }
 
 impl Query {
@@ -114,9 +115,9 @@ fn of_problem(holds: Holds, query: &Query) -> (Groups, ListHeldResponse) {
         problems: vec![holds.problem],
         is_cut: false,
     };
-    let after = (&query.after, query.after_generation);
+    let after = (&query.after, query.after_generation, query.after_sequence);
     let held = holds.held.into_iter();
-    let mut held = held.filter(|held| (&held.interface, held.generation) > after);
+    let mut held = held.filter(|held| (&held.interface, held.generation, held.sequence) > after);
     let list = ListHeldResponse {
         held: held.by_ref().take(PAGE_ROWS as usize).collect(),
         more: held.next().is_some(),
@@ -145,6 +146,9 @@ fn group_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_js
                 "reason": reason,
                 "is_part": reason_id.contains(ordo_wire::reason_id::SEPARATOR),
                 "holds": holds,
+                "is_outage": is_outage(problem.kind()),
+                "has_failed": problem.count > 0,
+                "has_waiting": problem.waiting > 0,
                 "may_operate": may_operate,
             })
         };
@@ -212,7 +216,7 @@ fn page(
         list.operator_held = 0;
     }
     let last = if list.more { list.held.last() } else { None };
-    let next = last.map(|held| json!({ "after": held.interface, "generation": held.generation }));
+    let next = last.map(|held| json!({ "after": held.interface, "generation": held.generation, "sequence": held.sequence }));
     let rows = list.held.into_iter().map(|held| {
         json!({
             "may_operate": may(Role::Operator, &held.interface),
@@ -350,7 +354,7 @@ mod tests {
             render(page(&query, &groups, list, &|_, _| true))
         };
         assert_eq!(html(0).matches(">Retry all<").count(), 2);
-        assert!(html(0).contains("after_generation=50&amp;problem=0a"));
+        assert!(html(0).contains("after_generation=50&amp;after_sequence=0&amp;problem=0a"));
         assert_eq!(html(50).matches(">Retry<").count(), 10);
     }
 

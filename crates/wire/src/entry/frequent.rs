@@ -14,7 +14,7 @@ use crate::tags::internal::entry::COMMANDS;
 use bytes::{Buf, Bytes};
 use ordo_core::{
     Answer, AnswerKind, ChainedOutcome, Command, Epoch, Header, Ingest, MessageId, Outcome,
-    ProducerSession, Report, Sequence, StageNumber, Turn,
+    ProducerSession, Report, ReportSource, Sequence, StageNumber, Turn,
 };
 use std::num::NonZeroU64;
 
@@ -133,6 +133,10 @@ fn read_report(mut fields: Fields<'_>, entry: &Bytes, to: &mut Vec<Command>) -> 
             took_ms: of.number(tag::TOOK_MS).try_into().ok()?,
         })
     });
+    let source = ReportSource {
+        began_index: fields.number(tag::BEGAN_INDEX),
+        prefix_bytes: fields.number(tag::PREFIX_BYTES).try_into().ok()?,
+    };
     fields.end()?;
     push_with(to, || {
         Command::Report(Report {
@@ -142,6 +146,7 @@ fn read_report(mut fields: Fields<'_>, entry: &Bytes, to: &mut Vec<Command>) -> 
             turn,
             outcome,
             chain,
+            source,
         })
     });
     Some(())
@@ -201,6 +206,8 @@ fn write_report(to: &mut Encoded, c: &Report) -> bool {
                 to.number(tag::TOOK_MS, next.took_ms);
             });
         }
+        to.number(tag::BEGAN_INDEX, c.source.began_index);
+        to.number(tag::PREFIX_BYTES, c.source.prefix_bytes);
     });
     true
 }
@@ -243,6 +250,7 @@ fn read_answer(mut fields: Fields<'_>, to: &mut Vec<Command>) -> Option<()> {
     let epoch = Epoch(fields.number(tag::EPOCH));
     let sequence = Sequence(fields.number(tag::SEQUENCE));
     Fields(fields.bytes(tag::ACK)?).end()?;
+    let began_index = fields.number(tag::BEGAN_INDEX);
     fields.end()?;
     push_with(to, || {
         Command::Answer(Answer {
@@ -252,6 +260,7 @@ fn read_answer(mut fields: Fields<'_>, to: &mut Vec<Command>) -> Option<()> {
             sequence,
             kind: AnswerKind::Ack,
             reply: None,
+            began_index,
         })
     });
     Some(())
@@ -268,6 +277,7 @@ fn write_answer(to: &mut Encoded, c: &Answer) -> bool {
         to.number(tag::EPOCH, c.epoch.0);
         to.number(tag::SEQUENCE, c.sequence.0);
         to.message(tag::ACK, 0, |_| {});
+        to.number(tag::BEGAN_INDEX, c.began_index);
     });
     true
 }
@@ -310,6 +320,10 @@ mod tests {
             sequence: Sequence(300),
             stage: StageNumber(1),
             turn: Turn(2),
+            source: ReportSource {
+                began_index: 900,
+                prefix_bytes: 3,
+            },
             outcome: outcome.clone(),
             chain: vec![ChainedOutcome {
                 stage: StageNumber(2),
@@ -321,6 +335,7 @@ mod tests {
             interface,
             destination: DestinationNumber(1),
             epoch: Epoch(6),
+            began_index: 901,
             sequence: Sequence(300),
             kind: AnswerKind::Ack,
             reply: None,

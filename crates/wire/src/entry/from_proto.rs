@@ -15,8 +15,8 @@ use ordo_core::{
     GrantEnd, HashState, Header, HoldDelivery, Incarnation, Ingest, InterfaceId, InterfaceStart,
     LiftQuarantine, Lookup, Loss, MarkReceived, MessageId, MessageKey, NewItem, NoteDelivery,
     Operate, Outcome, ProbeStage, ProducerSession, QuarantineInterface, RaiseLevel, RecordAction,
-    RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, Report, Reprocess,
-    Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, Sequence,
+    RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, Report, ReportSource,
+    Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, Sequence,
     SetFirstSequence, SetForwarding, SetProducerSequence, SharedHistory, SharedInterface,
     SkipDelivery, StageNumber, StoredId, TrackReplies, Turn, UpdateInterface, WallTime,
 };
@@ -47,11 +47,13 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 timed_out: c.timed_out,
                 excused: c.excused,
                 chain: c.chain,
+                prefix_bytes: small(c.prefix_bytes, "prefix_bytes")?,
             }),
             From::Grant(c) => Command::Grant(Grant {
                 interface: interface(&c.interface_id)?,
                 destination: destination(c.destination)?,
                 consumer: ConsumerId(uuid(&c.consumer_id, "consumer_id")?),
+                receiver: c.receiver,
                 name: c.name,
                 position: c
                     .has_position
@@ -344,6 +346,7 @@ fn decision_from_proto(decision: Option<proto::Decision>) -> Result<Decision, De
         From::Skip(proto::DecisionSkip {}) => Decision::Skip,
         From::Edit(edit) => Decision::Edit(edit_from_proto(edit)),
         From::TimeUp(proto::DecisionTimeUp {}) => Decision::TimeUp,
+        From::BypassBreaker(proto::DecisionBypassBreaker {}) => Decision::BypassBreaker,
     })
 }
 
@@ -504,6 +507,10 @@ fn report_from_proto(c: proto::Report) -> Result<Report, DecodeError> {
         turn: Turn(c.turn),
         outcome,
         chain: c.chain.into_iter().map(chained).collect::<Result<_, _>>()?,
+        source: ReportSource {
+            began_index: c.began_index,
+            prefix_bytes: small(c.prefix_bytes, "prefix_bytes")?,
+        },
     })
 }
 
@@ -530,6 +537,7 @@ fn answer_from_proto(c: proto::Answer) -> Result<Answer, DecodeError> {
         sequence: Sequence(c.sequence),
         kind,
         reply: c.reply.map(reply_from_proto),
+        began_index: c.began_index,
     })
 }
 

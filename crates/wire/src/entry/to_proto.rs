@@ -32,12 +32,14 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             timed_out: c.timed_out,
             excused: c.excused,
             chain: c.chain,
+            prefix_bytes: c.prefix_bytes.into(),
         }),
         Command::Grant(c) => To::Grant(proto::Grant {
             interface_id: id(c.interface.0),
             destination: c.destination.0.into(),
             consumer_id: id(c.consumer.0),
             name: c.name.clone(),
+            receiver: c.receiver.clone(),
             has_position: c.position.is_some(),
             incarnation: c.position.map_or(0, |(incarnation, _)| incarnation.0),
             sequence: c.position.map_or(0, |(_, sequence)| sequence.0),
@@ -343,6 +345,7 @@ fn decision_to_proto(decision: &Decision) -> proto::Decision {
         Decision::Skip => To::Skip(proto::DecisionSkip {}),
         Decision::Edit(edit) => To::Edit(edit_to_proto(edit)),
         Decision::TimeUp => To::TimeUp(proto::DecisionTimeUp {}),
+        Decision::BypassBreaker => To::BypassBreaker(proto::DecisionBypassBreaker {}),
     };
     proto::Decision {
         decision: Some(decision),
@@ -472,6 +475,8 @@ fn report_to_proto(c: &Report) -> proto::Report {
         outcome: Some(outcome_to_proto(&c.outcome)),
         chain: chain.collect(),
         took_ms: 0,
+        began_index: c.source.began_index,
+        prefix_bytes: c.source.prefix_bytes.into(),
     }
 }
 
@@ -506,6 +511,7 @@ fn answer_to_proto(c: &Answer) -> proto::Answer {
         epoch: c.epoch.0,
         sequence: c.sequence.0,
         answer: Some(answer),
+        began_index: c.began_index,
         reply: c.reply.as_deref().map(reply_to_proto),
     }
 }

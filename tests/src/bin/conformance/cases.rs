@@ -57,6 +57,7 @@ pub const ALL: &[Definition] = cases![
     Shared: chains::slow_chain,
     Shared: consumer::consumer_answers,
     Shared: consumer::consumer_outages,
+    Shared: consumer::breaker,
     Shared: consumer::position,
     Shared: consumer::slow_consumer,
     Shared: consumer::drain_consumer,

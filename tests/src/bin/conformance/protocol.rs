@@ -137,6 +137,8 @@ pub struct Subscription {
     pub destination: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub position: Option<Position>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub receiver: Option<String>,
 }
 
 impl Subscription {
@@ -145,6 +147,7 @@ impl Subscription {
             interface: interface.to_owned(),
             destination: "default".to_owned(),
             position: None,
+            receiver: None,
         }
     }
 }

@@ -137,21 +137,33 @@ async fn a_key_that_a_receiver_refused_is_resolved_with_the_command_that_held_pr
     let consumer = shell.start(
         "ordo consume I --destination lab --exec 'grep -q C && echo locked >&2 || echo unknown >&2; exit 65'",
     );
-    let problem = eventually("three held keys", async || {
+    let keys_held = async |reason: &str, count: u64| {
         let status = shell.json("ordo status").await;
         let mut problems = status["problems"].as_array().unwrap().iter();
-        let found = problems.find(|it| it["kind"] == "keys_held" && it["count"] == 3);
-        found.cloned()
-    })
-    .await;
+        let found = problems.find(|it| {
+            it["kind"] == "keys_held"
+                && it["count"] == count
+                && it["reason"].as_str().unwrap().contains(reason)
+        })?;
+        found["commands"][0]["command"].as_str().map(str::to_owned)
+    };
+    let retry = eventually("one locked key", async || keys_held("locked", 1).await).await;
     drop(consumer);
-    let retry = problem["commands"][0]["command"].as_str().unwrap();
-    let plan = shell.json(&format!("{retry} --dry-run")).await;
+    let skip = keys_held("unknown", 2)
+        .await
+        .unwrap()
+        .replace("retry", "skip");
+    let plan = shell.json(&format!("{skip} --dry-run")).await;
     let unknown = plan["reasons"][0]["id"].as_str().unwrap();
-    let skip = format!("{} --reason-id {unknown}", retry.replace("retry", "skip"));
+    shell
+        .says(
+            &format!("{retry} --reason-id {unknown}"),
+            3,
+            "has the reason id",
+        )
+        .await;
     shell.says(&skip, 0, "skipped 2 of 2 holds").await;
-    shell.says(&skip, 3, "has the reason id").await;
-    shell.says(retry, 0, "retried 1 of 1 hold").await;
+    shell.says(&retry, 0, "retried 1 of 1 hold").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -102,6 +102,7 @@ async fn the_demonstration_ends_well_and_leaves_nothing_behind() {
         "$ ordo resolve surgery 3 edit",
         "$ ordo resolve wards edit --key=4711",
         "held key 2",
+        "while route was broken, and 0 of them failed",
         "the laboratories and Ordo agree",
     ] {
         assert!(said.contains(part), "{part}: {said}");

@@ -8,6 +8,7 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
 
+const LATEST: u32 = ordo_core::FeatureLevel::LATEST.0;
 const B4ABAAC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/0.1.0.tar.gz");
 const AA2BA34: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -47,6 +48,12 @@ const V0_5: Release = Release {
     level: 6,
     archived: 237,
     first_backup: "20270101T024815Z",
+};
+const V0_6: Release = Release {
+    commit: "29ef98bf",
+    level: 7,
+    archived: 284,
+    first_backup: "20270102T155815Z",
 };
 
 impl Release {
@@ -229,16 +236,16 @@ async fn the_level_is_raised_once_all_members_confirm_it_and_the_data_of_aa2ba34
         admin.raise_feature_level().await.ok()
     })
     .await;
-    assert_eq!((raised.previous_level, raised.level), (2, 7));
+    assert_eq!((raised.previous_level, raised.level), (2, LATEST));
     let again = ordo(&nodes, "cluster level raise").await;
-    assert_eq!(again[0]["previous_level"], 7);
+    assert_eq!(again[0]["previous_level"], LATEST);
     let rows = admin.audit_rows(ListAuditRowsRequest::default());
     let rows = rows.await.unwrap().rows;
     assert_eq!(rows.iter().filter(|row| row.action == "raise").count(), 1);
 
     restart(&mut nodes).await;
     go_on_after_aa2ba34(&nodes).await;
-    assert_eq!(nodes.wait_status(0).await.feature_level, 7);
+    assert_eq!(nodes.wait_status(0).await.feature_level, LATEST);
     nodes.agree().await;
 }
 
@@ -316,6 +323,21 @@ async fn the_data_of_b641b4f3_is_used_and_its_archive_is_continued() {
     use_data_and_continue_archive(&V0_5).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_29ef98bf_is_used_and_its_archive_is_continued() {
+    use_data_and_continue_archive(&V0_6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_29ef98bf_is_used_after_a_raise() {
+    let (nodes, _) = with_repository(&V0_6);
+    let mut nodes = start_with(nodes, &V0_6.archive("")).await;
+    ordo(&nodes, "cluster level raise").await;
+    restart(&mut nodes).await;
+    assert_eq!(level(&nodes).await, (LATEST.into(), false.into()));
+    go_on_after(&nodes, &V0_6).await;
+}
+
 async fn use_data_and_continue_archive(release: &Release) {
     let (nodes, from) = with_repository(release);
     let mut nodes = start_with(nodes, &release.archive("")).await;
@@ -348,6 +370,11 @@ async fn the_encrypted_backups_of_0d3382e3_are_restored_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_encrypted_backups_of_b641b4f3_are_restored_whole() {
     restore_whole(&V0_5).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_encrypted_backups_of_29ef98bf_are_restored_whole() {
+    restore_whole(&V0_6).await;
 }
 
 async fn restore_whole(release: &Release) {
@@ -389,6 +416,33 @@ async fn go_on_after(nodes: &Nodes, release: &Release) {
     if release.level >= 6 {
         go_on_after_b641b4f3(nodes).await;
     }
+    if release.level >= 7 {
+        go_on_after_29ef98bf(nodes).await;
+    }
+}
+
+async fn go_on_after_29ef98bf(nodes: &Nodes) {
+    let order = "MSH|^~\\&|HIS|WARD|LIS|LAB|20240101||ORM^O01|1|P|2.5|||AL|AL\r";
+    let orders = tempfile::tempdir().unwrap();
+    std::fs::write(orders.path().join("1.hl7"), order).unwrap();
+    let produce = format!("produce a/ids --hl7-dir {}", orders.path().display());
+    assert_eq!(ordo(nodes, &produce).await[0]["duplicate"], true);
+    assert_eq!(
+        ordo(nodes, "interface show a/ids").await[0]["keep_id_hours"],
+        168
+    );
+
+    let receiver = &ordo(nodes, "interface show a/replies").await[0]["destinations"][0];
+    assert_eq!(receiver["late_rejections"], 1, "{receiver}");
+    assert_eq!(receiver["owed_replies"], 1, "{receiver}");
+
+    ordo(nodes, "resolve a/suspect 1 skip").await;
+    let freed = ordo(nodes, "consume a/suspect --count 2").await;
+    assert_eq!(contents(&freed), [(1, "rejected"), (2, "even")]);
+
+    let repair = nodes.ordo(&["repair", "show", "a/differs"]).await.unwrap();
+    let shown = String::from_utf8_lossy(&repair.stdout);
+    assert!(shown.contains("The copy #2 of #1 was filtered"), "{shown}");
 }
 
 async fn go_on_after_b641b4f3(nodes: &Nodes) {

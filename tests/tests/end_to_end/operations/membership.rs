@@ -364,14 +364,15 @@ async fn a_new_cluster_is_at_the_highest_level_even_if_its_first_leader_dies() {
     nodes.succeeds("cluster init --timeout 45").await;
     nodes.nodes[0].kill().unwrap();
     let leader = nodes.leader().await;
-    assert_eq!(nodes.wait_status(leader).await.feature_level, 7);
+    let level = ordo_core::FeatureLevel::LATEST.0;
+    assert_eq!(nodes.wait_status(leader).await.feature_level, level);
     let raised = nodes.succeeds("cluster level raise --timeout 45").await;
-    assert_eq!(raised, "the feature level is already 7\n");
+    assert_eq!(raised, format!("the feature level is already {level}\n"));
     // The metric shows the level of the state.
     eventually("the level to be applied", async || {
         let page = ordo_tests::get(nodes.nodes[leader].http, "/metrics").await;
         page.unwrap()
-            .contains("\nordo_feature_level 7\n")
+            .contains(&format!("\nordo_feature_level {level}\n"))
             .then_some(())
     })
     .await;

@@ -1,5 +1,5 @@
 //! Clusters of this version and the released ones together. `tests/run long` builds those, and names their programs in
-//! ORDO_TEST_B641B4F3, ORDO_TEST_0D3382E3, ORDO_TEST_765FCE11, ORDO_TEST_05BDB0C, ORDO_TEST_AA2BA34 and ORDO_TEST_B4ABAAC.
+//! a variable for each commit, such as ORDO_TEST_29EF98BF.
 
 use ordo_tests::clients::{consume, send, staged};
 use ordo_tests::file_damage::copy_directory;
@@ -30,9 +30,11 @@ enum Version {
     V0_4,
     /// Commit b641b4f3.
     V0_5,
+    /// Commit 29ef98bf.
+    V0_6,
     Current,
 }
-use Version::{Aa2ba34, B4abaac, Current, V0_2, V0_3, V0_4, V0_5};
+use Version::{Aa2ba34, B4abaac, Current, V0_2, V0_3, V0_4, V0_5, V0_6};
 
 impl Version {
     fn program(self) -> PathBuf {
@@ -43,6 +45,7 @@ impl Version {
             V0_3 => "ORDO_TEST_765FCE11",
             V0_4 => "ORDO_TEST_0D3382E3",
             V0_5 => "ORDO_TEST_B641B4F3",
+            V0_6 => "ORDO_TEST_29EF98BF",
             Current => return ordo(),
         };
         let program = std::env::var_os(variable);
@@ -59,6 +62,7 @@ impl Version {
             V0_3 => 4,
             V0_4 => 5,
             V0_5 => 6,
+            V0_6 => 7,
             Current => ordo_core::FeatureLevel::LATEST.0,
         }
     }
@@ -221,6 +225,14 @@ async fn nodes_of_b641b4f3_are_upgraded_and_rolled_back_under_load_whoever_leads
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of 29ef98bf"]
+async fn nodes_of_29ef98bf_are_upgraded_and_rolled_back_under_load_whoever_leads() {
+    let mut nodes = cluster_of(&[V0_6; 3], 3, SHORT_LOG).await;
+    upgrade_and_roll_back(&mut nodes, V0_6).await;
+    upgrade_and_raise(nodes, V0_6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the program of 0d3382e3"]
 async fn nodes_of_0d3382e3_and_upgraded_ones_transfer_leadership_and_change_voters_under_load() {
     transfer_leadership_and_change_voters(V0_4).await;
@@ -230,6 +242,12 @@ async fn nodes_of_0d3382e3_and_upgraded_ones_transfer_leadership_and_change_vote
 #[ignore = "needs the program of b641b4f3"]
 async fn nodes_of_b641b4f3_and_upgraded_ones_transfer_leadership_and_change_voters_under_load() {
     transfer_leadership_and_change_voters(V0_5).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of 29ef98bf"]
+async fn nodes_of_29ef98bf_and_upgraded_ones_transfer_leadership_and_change_voters_under_load() {
+    transfer_leadership_and_change_voters(V0_6).await;
 }
 
 /// A transfer that is not understood would still end in an election, but not with its target as the next term's leader.
@@ -300,6 +318,12 @@ async fn nodes_of_b641b4f3_and_upgraded_ones_share_tls_elections_and_an_encrypte
     share_tls_elections_and_a_repository(V0_5).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of 29ef98bf"]
+async fn nodes_of_29ef98bf_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
+    share_tls_elections_and_a_repository(V0_6).await;
+}
+
 async fn share_tls_elections_and_a_repository(earlier: Version) {
     let mut nodes = Nodes::configure(3, "").unwrap();
     let [repository, identity] =
@@ -366,7 +390,10 @@ async fn share_tls_elections_and_a_repository(earlier: Version) {
 async fn nodes_are_upgraded_and_rolled_back_under_load_whoever_leads() {
     let mut nodes = cluster_of(&[Aa2ba34; 3], 3, SHORT_LOG).await;
     upgrade_and_roll_back(&mut nodes, Aa2ba34).await;
+    upgrade_and_raise(nodes, Aa2ba34).await;
+}
 
+async fn upgrade_and_raise(mut nodes: Nodes, earlier: Version) {
     let cluster = nodes.cluster().unwrap();
     let traffic = Traffic::start(&cluster, &["last"], PAUSE).await.unwrap();
     for place in 0..3 {
@@ -378,7 +405,7 @@ async fn nodes_are_upgraded_and_rolled_back_under_load_whoever_leads() {
     assert!(
         succeeds(&nodes, "cluster level raise")
             .await
-            .contains(&format!("from 2 to {}", Current.level()))
+            .contains(&format!("from {} to {}", earlier.level(), Current.level()))
     );
     traffic.goes_on(50).await;
     traffic.finish().await.unwrap();
@@ -387,7 +414,7 @@ async fn nodes_are_upgraded_and_rolled_back_under_load_whoever_leads() {
 
     // Now the earlier version stops, and leaves the data as it is.
     nodes.nodes[0].stop().await.unwrap();
-    nodes.nodes[0].program = Some(Aa2ba34.program());
+    nodes.nodes[0].program = Some(earlier.program());
     nodes.nodes[0].start().unwrap();
     assert!(!nodes.nodes[0].ended().await.success());
     println!("{}", nodes.nodes[0].said());
@@ -418,7 +445,10 @@ async fn an_earlier_member_keeps_a_new_cluster_at_its_level_and_none_joins_after
         "{refused}"
     );
     succeeds(&nodes, "cluster remove 3").await;
-    assert_eq!(admin.raise_feature_level().await.unwrap().level, 7);
+    assert_eq!(
+        admin.raise_feature_level().await.unwrap().level,
+        Current.level()
+    );
     fails(&nodes, &add(&nodes, 3), "upgrade node 4").await;
     assert!(nodes.wait_status(3).await.cluster_id.is_empty());
 }
@@ -451,7 +481,10 @@ async fn a_member_that_missed_the_raise_and_was_rolled_back_is_refused_until_it_
     let leader = nodes.leader().await;
     start(&mut nodes, 2, Aa2ba34).await;
 
-    let refusal = "node 3 supports feature levels up to 2, and level 7 is needed: upgrade node 3";
+    let level = Current.level();
+    let refusal = &format!(
+        "node 3 supports feature levels up to 2, and level {level} is needed: upgrade node 3"
+    );
     says(&nodes, leader, refusal).await;
     eventually("the status to say so", async || {
         let status = succeeds(&nodes, "cluster status").await;

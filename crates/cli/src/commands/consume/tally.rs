@@ -15,6 +15,8 @@ pub(super) struct Tally {
     dead_letters: u64,
     /// The last message, if it has failed for good. It is a dead letter once the destination has gone on behind it.
     failed: Option<u64>,
+    /// That was its last attempt, unless the circuit breaker has excused it.
+    was_last_attempt: bool,
     /// The destination's setting, as it was last read.
     max_attempts: u32,
 }
@@ -35,7 +37,8 @@ impl Tally {
                     self.max_attempts = own.max_attempts;
                 }
                 if delivery.attempts() + 1 >= self.max_attempts {
-                    self.has_used_up_attempts = true;
+                    self.has_used_up_attempts |= !delivery.has_breaker();
+                    self.was_last_attempt = true;
                     self.failed = Some(delivery.sequence());
                 }
             }
@@ -48,6 +51,9 @@ impl Tally {
         if self.failed.is_some() {
             let states = read(waiter).await.destinations;
             let own = states.iter().find(|state| state.name == waiter.destination);
+            // A destination that is held keeps the count.
+            self.has_used_up_attempts |= self.was_last_attempt
+                && own.is_some_and(|state| state.attempts >= self.max_attempts);
             self.pass(own.map_or(u64::MAX, |state| state.checkpoint));
         }
         if self.dead_letters > 0 {
@@ -70,7 +76,9 @@ impl Tally {
             .is_some_and(|failed| failed <= checkpoint)
         {
             self.dead_letters += 1;
+            self.has_used_up_attempts |= self.was_last_attempt;
         }
+        self.was_last_attempt = false;
     }
 }
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use ordo_client::proto::{self, FailureAction};
 use ordo_model::settings::{
-    keep_records_for_payloads, set_id_hours, set_keep_original, set_kept_headers, set_managed_by,
+    keep_records_for_payloads, preset, set_breaker_failures, set_id_hours, set_keep_original,
+    set_kept_headers, set_managed_by,
 };
 
 use super::parts::{self, Spec};
@@ -15,6 +16,13 @@ use crate::{args, output, values};
 /// Settings of an interface. Those that are not given get their defaults, or stay as they are.
 #[derive(Debug, Default, clap::Args)]
 pub struct Settings {
+    /// Use the recommended settings: the circuit breaker, key holds, and payloads and originals kept for 7 days.
+    ///
+    /// It stands for `--breaker-failures 5 --hold-key --keep-payload 7d --keep-original`, and `on_failure=hold key` for
+    /// every destination. Other options override it. It never shortens a retention, or replaces a policy that holds or
+    /// halts. Key holds need messages with keys. Needs feature level 8.
+    #[arg(long)]
+    pub(super) safe: bool,
     /// A processing stage. Repeat the option for each stage, in order (at most 32).
     ///
     /// Keys: `max_attempts` (attempts before the message fails; default 3), `max_losses` (lost workers or expired
@@ -67,6 +75,10 @@ pub struct Settings {
     /// Halt the interface after this many consecutive failures. Default: 0 (never).
     #[arg(long, value_name = "COUNT")]
     halt_after_failures: Option<u32>,
+    /// Open the circuit breaker once this many messages fail in a stage or at a receiver, across interfaces, while little
+    /// or nothing passes. Messages then wait instead of failing. From 2 to 20. Default: 0 (off). Needs feature level 8.
+    #[arg(long, value_name = "COUNT")]
+    breaker_failures: Option<u32>,
     /// When a message with a key fails, hold only the later messages with the same key. Default: false. On create, this
     /// also sets `on_failure=hold key` for destinations that have no policy.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -111,7 +123,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Applies the given settings.
+    /// Applies the given settings, apart from the preset.
     pub fn apply(&self, config: &mut proto::InterfaceConfig) -> Result<()> {
         parts::configure(&mut config.stages, &self.stages)?;
         parts::configure(&mut config.destinations, &self.destinations)?;
@@ -127,6 +139,9 @@ impl Settings {
             config.on_failure = self.on_failure;
         }
         set(&mut config.halt_after_failures, self.halt_after_failures);
+        if let Some(failures) = self.breaker_failures {
+            set_breaker_failures(config, failures);
+        }
         set(&mut config.hold_key, self.hold_key);
         set(&mut config.keep_payload_hours, self.keep_payload);
         set(&mut config.keep_record_hours, self.keep_records);
@@ -168,6 +183,20 @@ impl Settings {
         Ok(())
     }
 
+    /// Applies `--safe`, once the configuration has the other settings and all its destinations.
+    pub fn apply_preset(&self, config: &mut proto::InterfaceConfig) {
+        if self.safe {
+            let given = [
+                self.breaker_failures.and(Some("breaker_failures")),
+                self.hold_key.and(Some("hold_key")),
+                self.keep_payload.and(Some("keep_payload_hours")),
+                self.keep_original.and(Some("keep_original")),
+                self.keep_records.and(Some("keep_record_hours")),
+            ];
+            preset::make_safe(config, &given.into_iter().flatten().collect::<Vec<_>>());
+        }
+    }
+
     /// Fails if settings are given for a stage or a destination that the configuration lacks.
     pub fn check_parts_exist(&self, config: &proto::InterfaceConfig) -> Result<()> {
         parts::check_exist(&config.stages, &self.stages)?;
@@ -186,6 +215,11 @@ impl Settings {
             output::note(
                 "note: --on-failure and --halt-after-failures apply to stages, and this interface has none; for \
                  messages that a receiver rejects, use --destination NAME,on_failure=…",
+            );
+        } else if holds && config.hold_key && self.hold_key.is_none() {
+            output::note(
+                "note: a failed message with a key still holds only that key; for --on-failure to apply to it, add \
+                 --hold-key=false",
             );
         }
     }

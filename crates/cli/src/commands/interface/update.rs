@@ -6,7 +6,7 @@ use ordo_client::proto::{
 };
 use ordo_client::{Admin, CallError, Reason};
 use ordo_model::changes::{Options, losses};
-use ordo_model::settings::{hours_text, kept_headers, set_kept_headers, set_managed_by};
+use ordo_model::settings::{hours_text, kept_headers, preset, set_kept_headers, set_managed_by};
 use ordo_model::stages;
 
 use super::bulk::Selection;
@@ -41,7 +41,8 @@ pub struct Update {
     /// were accepted. Needs feature level 6.
     #[arg(long)]
     live: bool,
-    /// Add a destination. It receives the messages that are released from now on.
+    /// Add a destination. It receives the messages that are released from now on. On an interface with the settings of
+    /// --safe, its default policy is `hold key`.
     #[arg(long, value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<DestinationConfig>::parse)]
     add_destination: Vec<Spec<DestinationConfig>>,
     /// Remove a destination.
@@ -104,7 +105,7 @@ impl Update {
             super::check_resumable(&current)?;
         }
         let before = current.config.clone().unwrap_or_default();
-        let config = self.changed(before.clone())?;
+        let config = self.changed(&before)?;
         let removed = parts::missing(&before.destinations, &config.destinations);
         if self.discard && removed.is_empty() {
             bail!(UsageError(
@@ -210,15 +211,14 @@ impl Update {
                     .check_parts_exist(config)
                     .map_err(|error| error.to_string())?;
             }
-            *config = self
-                .changed(config.clone())
-                .map_err(|error| error.to_string())?;
+            *config = self.changed(config).map_err(|error| error.to_string())?;
             Ok(())
         };
         self.selection.edit(admin, output, &options, edit).await
     }
 
-    fn changed(&self, mut config: InterfaceConfig) -> Result<InterfaceConfig> {
+    fn changed(&self, before: &InterfaceConfig) -> Result<InterfaceConfig> {
+        let mut config = before.clone();
         let chained: Vec<_> = config
             .stages
             .iter()
@@ -263,6 +263,8 @@ impl Update {
                     .to_owned()
             ));
         }
+        preset::keep_safe(&mut config, before);
+        self.settings.apply_preset(&mut config);
         Ok(config)
     }
 

@@ -10,7 +10,7 @@ use crate::args;
 use crate::commands::expected::ExpectedPlan;
 use crate::commands::held::plan_error;
 use crate::commands::planned;
-use crate::exit::UsageError;
+use crate::exit::{Conflict, UsageError};
 use crate::output::{self, Output};
 
 /// Most holds in the table of a dry run.
@@ -21,7 +21,8 @@ const EXACT_SHOWN_MAX: usize = 5;
 #[derive(Debug, clap::Args)]
 pub struct Bulk {
     /// Retry or skip all holds of this problem, as shown by `ordo status`, each at the turn or generation that is read
-    /// first. An interface's name or --prefix narrows them.
+    /// first. For an outage, retry sends the messages that failed in it, and bypass lets the waiting ones fail. An
+    /// interface's name or --prefix narrows them.
     #[arg(long, value_name = "ID", global = true, value_parser = args::not_blank)]
     problem: Option<String>,
     /// With --problem: only the interfaces whose names start with this prefix.
@@ -52,14 +53,23 @@ pub async fn run(admin: &Admin, output: Output, args: super::Args) -> Result<()>
         None => args.expected.forbid().map(|()| admin.clone())?,
     };
     let (selection, action) = request(args).map_err(|text| UsageError(text.to_owned()))?;
-    let holds = selection.decidable(admin).await.map_err(plan_error)?;
-    let plan = HoldPlan::new(holds, action);
+    let holds = selection
+        .decidable(admin, action)
+        .await
+        .map_err(plan_error)?;
+    let mut plan = HoldPlan::prepare(admin, holds, action).await?;
     expected.check(&plan.plan_id)?;
     let risks = plan.risks(admin).await?;
     if dry_run || expected.is_given() {
         planned::warn(&risks);
     } else {
         planned::confirm(&risks).await?;
+        if !planned::is_interactive() && !plan.risks_to_accept().is_empty() {
+            bail!(Conflict(format!(
+                "nothing was sent; to accept this, repeat the command with --plan-id {}",
+                plan.plan_id
+            )));
+        }
     }
     if dry_run {
         output.done(&preview(&plan), &plan)?;
@@ -76,7 +86,7 @@ pub async fn run(admin: &Admin, output: Output, args: super::Args) -> Result<()>
             ));
         }
     }
-    let left = format!("{} may remain", counted(outcome.left(), "hold"));
+    let left = format!("{} may remain", counted(outcome.left(), plan.noun()));
     match outcome.error {
         Some(error) => Err(Error::from(error).context(left)),
         None if plan.omitted > 0 => bail!("{left}: one run takes at most {HOLDS_MAX}"),
@@ -104,8 +114,9 @@ fn request(args: super::Args) -> Result<(HoldSelection, HoldAction), &'static st
     let action = match args.decision {
         Decision::Retry => HoldAction::Retry,
         Decision::Skip => HoldAction::Skip,
+        Decision::Bypass => HoldAction::Bypass,
         Decision::Edit(_) => {
-            return Err("--problem takes retry or skip; edit one message at a time");
+            return Err("--problem takes retry, skip or bypass; edit one message at a time");
         }
     };
     let selection = HoldSelection {
@@ -121,8 +132,8 @@ fn preview(plan: &HoldPlan) -> String {
     let count = plan.holds.len();
     let mut sentence = format!(
         "would {} {} in {}, with {} behind them",
-        plan.decision.word(),
-        counted(count as u64, "hold"),
+        plan.decision.verb(),
+        counted(count as u64, plan.noun()),
         counted(plan.interfaces, "interface"),
         counted(plan.behind, "message")
     );

@@ -4,7 +4,7 @@ use super::{FlushHint, Received, SubscriptionInner, SubscriptionState};
 use crate::consumer::{GrantState, Position};
 use ordo_wire::v1::answer::Answer as Kind;
 use ordo_wire::v1::delivery::Content;
-use ordo_wire::v1::{ReceiverReply, RelayReport, RelayUpdate};
+use ordo_wire::v1::{ReceiverReply, RelayReport, RelayUpdate, SubscriptionGranted};
 
 /// What a relay knows about its destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub(super) struct Relay {
     begun: Option<u64>,
     /// An answer other than an acknowledgment, until the cluster has recorded it.
     kept: Option<Box<Kept>>,
+    /// Since this epoch, only the relay's own reconnects have raised the epoch, so no refusal has been recorded.
+    renewed_from: u64,
     /// A sequence that takes too long, and why.
     delay: Option<(u64, String)>,
     /// What the leader has under this grant.
@@ -41,7 +43,10 @@ struct Kept {
 
 impl Kept {
     /// Returns true if this delivery shows that the answer was not recorded.
-    fn applies_to(&self, again: &Received) -> bool {
+    ///
+    /// A refusal that the circuit breaker has excused counts no attempt, and its message may come again hours later. Only
+    /// the epoch shows it: after a refusal in epoch 3, a reconnect gets epoch 4 if it was lost, and 5 if it was recorded.
+    fn applies_to(&self, again: &Received, renewed_from: u64) -> bool {
         let before = &self.received;
         let edits = |received: &Received| match &received.wire.content {
             Some(Content::Message(message)) => Some(message.edits),
@@ -51,15 +56,28 @@ impl Kept {
             Kind::Unavailable(_) => again.wire.repeats != before.wire.repeats,
             _ => again.wire.attempts != before.wire.attempts,
         };
+        let is_refusal = !matches!(&self.kind, Kind::Unavailable(answer) if answer.sent);
+        let may_be_stale = is_refusal
+            && (before.grant.has_breaker || again.grant.has_breaker)
+            && before.grant.epoch < renewed_from;
         again.grant.position(again.wire.sequence) == before.grant.position(before.wire.sequence)
             && edits(again) == edits(before)
             && !is_counted
+            && !may_be_stale
     }
 }
 
 impl Relay {
+    /// Notes a grant. A renewal is the first one on a stream, with the epoch directly after the relay's last.
+    pub(super) fn granted(&mut self, granted: &SubscriptionGranted, is_renewal: bool) {
+        if !is_renewal {
+            self.renewed_from = granted.epoch;
+        }
+        self.finish_through(granted.checkpoint);
+    }
+
     /// Forgets the message in hand if the destination is done with it.
-    pub(super) fn finish_through(&mut self, sequence: u64) {
+    fn finish_through(&mut self, sequence: u64) {
         self.begun.take_if(|begun| *begun <= sequence);
         self.kept
             .take_if(|kept| kept.received.wire.sequence <= sequence);
@@ -117,7 +135,7 @@ impl SubscriptionInner {
         let relay = self.relay.as_mut()?;
         let next = self.queue.front()?;
         let kept = relay.kept.as_ref()?;
-        if !kept.applies_to(next) {
+        if !kept.applies_to(next, relay.renewed_from) {
             relay.finish_through(u64::MAX);
             return None;
         }
@@ -243,5 +261,44 @@ impl SubscriptionState {
             epoch: state.epoch,
             ..report
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::SubscribeTo;
+    use ordo_wire::v1::{AnswerReject, Delivery};
+
+    #[test]
+    fn a_refusal_that_the_breaker_may_have_excused_is_not_given_again() {
+        for (has_breaker, reconnects, epoch, is_tried) in [
+            (true, true, 4, false),
+            (true, true, 5, true),
+            (true, false, 4, true),
+            (false, true, 5, false),
+        ] {
+            let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders").relay());
+            let deliver = |epoch: u64| {
+                subscription.granted(&SubscriptionGranted {
+                    epoch,
+                    has_breaker,
+                    ..SubscriptionGranted::default()
+                });
+                let delivery = Delivery {
+                    sequence: 1,
+                    ..Delivery::default()
+                };
+                subscription.received(epoch, vec![delivery]);
+                SubscriptionState::take_next(&mut subscription.state())
+            };
+            let first = deliver(3).unwrap();
+            subscription.keep(&first, &Kind::Reject(AnswerReject::default()), None);
+            if reconnects {
+                subscription.stream_ended();
+            }
+            assert_eq!(deliver(epoch).is_some(), is_tried, "epoch {epoch}");
+            assert_eq!(subscription.state().has_answers(), !is_tried);
+        }
     }
 }

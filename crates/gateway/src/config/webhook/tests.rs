@@ -113,3 +113,9 @@ fn invalid_settings_are_reported_under_their_keys_without_secrets() {
         assert!(!errors.to_string().contains("CANARY"), "{errors}");
     }
 }
+
+#[test]
+fn the_name_of_a_receiver_hides_the_path_and_the_query() {
+    let url = super::WebhookUrl::parse("https://lab.example/orders?token=secret").unwrap();
+    assert_eq!(url.receiver(), "lab.example:443#22c984264d878457");
+}

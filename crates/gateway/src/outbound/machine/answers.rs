@@ -226,11 +226,14 @@ impl Machine {
                 let address = &self.to.address;
                 let reason = format!("{address}: message #{sequence}: {}", reply.sentence());
                 // It has said that it did not take the message, so sending it again is no repeat.
-                Answer::unavailable(self.next_pause(id).min(pause_max), reason)
+                Answer::unavailable(
+                    self.next_pause(id, job.has_breaker, false).min(pause_max),
+                    reason,
+                )
             }
             OnReply::Reject => Answer::reject(reply.sentence()),
             OnReply::Retry | OnReply::AcceptWarnings => {
-                Answer::retry(self.pause_after(job.attempts), reply.sentence())
+                Answer::retry(self.backoff().after(job.attempts), reply.sentence())
             }
         };
         if meaning != OnReply::Unavailable {
@@ -288,9 +291,13 @@ impl Machine {
 
     /// Answers a delivery for which there is no connection.
     pub(super) fn pause(&mut self, id: InterfaceId, reason: &str) {
+        let has_breaker = self.has_breaker(id);
         let after = self.report(id, with_address(&self.to.address, reason), false, false);
-        self.interfaces[id].paused_until = Some(self.now + after);
-        self.receiver.was_down = true;
+        // With the breaker, it is the leader that resumes the interface.
+        if !has_breaker {
+            self.interfaces[id].paused_until = Some(self.now + after);
+            self.receiver.was_down = true;
+        }
     }
 
     /// Holds a message that the receiver has committed, and whose application owes the reply that would settle it.
@@ -312,7 +319,7 @@ impl Machine {
 
     /// Answers that the receiver is unavailable, and returns the pause.
     fn report(&mut self, id: InterfaceId, reason: String, sent: bool, hold: bool) -> Duration {
-        let after = self.next_pause(id);
+        let after = self.next_pause(id, self.has_breaker(id), sent);
         self.stop_awaiting(id);
         self.interfaces[id].job = None;
         if let Some(flight) = &mut self.interfaces[id].flight {
@@ -330,7 +337,13 @@ impl Machine {
         after
     }
 
+    fn has_breaker(&self, id: InterfaceId) -> bool {
+        let job = self.interfaces[id].job.as_ref();
+        job.is_some_and(|job| job.has_breaker)
+    }
+
     fn answers_again(&mut self, id: InterfaceId) {
+        self.receiver.answers += 1;
         if std::mem::take(&mut self.interfaces[id].failures) > 0 {
             log!(info, self, id, "the receiver is available again");
         }
@@ -349,15 +362,24 @@ impl Machine {
     }
 
     /// Counts a failure, and returns the pause after it.
-    fn next_pause(&mut self, id: InterfaceId) -> Duration {
+    fn next_pause(&mut self, id: InterfaceId, has_breaker: bool, sent: bool) -> Duration {
         let interface = &mut self.interfaces[id];
         self.metrics.unavailable(&interface.name);
         let earlier = interface.failures;
         interface.failures = earlier.saturating_add(1);
-        self.pause_after(earlier)
+        if earlier == 0 {
+            interface.answers_before = self.receiver.answers;
+        }
+        let answers_others = self.receiver.answers > interface.answers_before;
+        let pause = self.backoff().after(earlier);
+        if has_breaker {
+            self.backoff().under_breaker(pause, answers_others, sent)
+        } else {
+            pause
+        }
     }
 
-    fn pause_after(&self, failures: u32) -> Duration {
-        Backoff::new(self.limits.pause_min, self.limits.pause_max).after(failures)
+    fn backoff(&self) -> Backoff {
+        Backoff::new(self.limits.pause_min, self.limits.pause_max)
     }
 }

@@ -36,6 +36,8 @@ pub(super) struct Interface {
     pub(super) repeats_waited: u32,
     /// Failed tries since the receiver last answered one.
     pub(super) failures: u32,
+    /// The number of the receiver's answers before the first of those.
+    pub(super) answers_before: u64,
     /// Its message has broken a connection that worked.
     pub(super) is_suspect: bool,
     /// The end of a pause for which the receiver could not be reached.

@@ -23,6 +23,9 @@ struct Script {
     rivals: Vec<u32>,
     /// MSH-5 and MSH-6 of the replies.
     addressee: &'static str,
+    has_breaker: bool,
+    /// The seconds of each `unavailable`.
+    pauses: Vec<u64>,
 }
 
 fn config(settings: &str) -> GatewayConfig {
@@ -49,6 +52,8 @@ impl Script {
             connections: [0; 3],
             rivals: Vec::new(),
             addressee: "|",
+            has_breaker: false,
+            pauses: Vec::new(),
         };
         for id in 0..3 {
             script.machine.add(format!("W{id}").into());
@@ -65,6 +70,9 @@ impl Script {
             let Some(output) = self.machine.outputs.pop_front() else {
                 return words.join(" ");
             };
+            if let Output::Answer(_, Answer::Unavailable { after, .. }, _) = &output {
+                self.pauses.push(after.as_secs());
+            }
             words.push(match output {
                 Output::Dial(connection, _) => {
                     self.machine.connected(connection);
@@ -134,6 +142,7 @@ impl Script {
             edits: 0,
             attempts: 0,
             repeats: 0,
+            has_breaker: self.has_breaker,
             header: Header::read(payload.as_bytes(), &self.machine.to).unwrap(),
         }
     }
@@ -502,4 +511,44 @@ fn file_descriptors_bound_the_connections() {
     assert_eq!(connections_per_prefix(&config(""), 1_024).unwrap(), 768);
     let error = connections_per_prefix(&config("connections = 800"), 1_024).unwrap_err();
     assert!(error.to_string().contains("768"), "{error}");
+}
+
+#[test]
+fn with_the_breaker_a_pause_grows_only_while_the_receiver_answers_others() {
+    for (has_breaker, answers_others, is_unanswered, expected) in [
+        (false, false, false, [3, 6, 12, 24, 48]),
+        (true, false, false, [3; 5]),
+        (true, false, true, [3; 5]),
+        (true, true, false, [3, 6, 12, 15, 15]),
+        (true, true, true, [3, 6, 12, 24, 48]),
+    ] {
+        let mut script = Script::new("on_ar = 'unavailable'\n[outbound]\npause_ms_min = 3000");
+        script.has_breaker = has_breaker;
+        for round in 1..=5 {
+            script.deliver(0, 9, "");
+            if is_unanswered {
+                script.hang_up(0);
+            } else {
+                script.reply(0, "AR|9");
+            }
+            if answers_others {
+                script.deliver(1, round, "");
+                script.reply(1, &format!("AA|{round}"));
+            }
+            script.wait(60);
+        }
+        assert_eq!(script.pauses, expected);
+    }
+}
+
+#[test]
+fn with_the_breaker_the_gateway_resumes_no_interface() {
+    for (has_breaker, expected) in [(false, "resume accept"), (true, "accept")] {
+        let mut script = Script::new("[outbound]\npause_ms_min = 9000");
+        script.has_breaker = has_breaker;
+        script.machine.deliver(0, script.job(0, 1, ""));
+        script.machine.pause(0, "connection refused");
+        script.deliver(1, 1, "");
+        assert_eq!(script.reply(1, "AA|1"), expected);
+    }
 }

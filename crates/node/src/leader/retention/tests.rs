@@ -45,6 +45,7 @@ fn create(interface: u64) -> [Command; 2] {
         consumer: ConsumerId(Uuid::nil()),
         name: String::new(),
         position: None,
+        receiver: String::new(),
     };
     [
         Command::CreateInterface(Box::new(create)),
@@ -76,6 +77,7 @@ fn pass(interface: u64, from: u64, through: u64) -> Vec<Command> {
         sequence: Sequence(through),
         kind: AnswerKind::Ack,
         reply: None,
+        began_index: 0,
     }));
     commands
 }

@@ -77,6 +77,7 @@ fn report_two(world: &mut World, worker: &TestWorker, held: &Assignment, outcome
             took_ms: 0,
             outcome,
         }],
+        source: Default::default(),
     };
     let replies = world.apply(vec![Command::Report(report)]);
     assert_eq!(replies, [Reply::Chained { recorded: 1 }]);

@@ -44,6 +44,7 @@ fn a_destination_passes_a_long_run_of_messages_for_others_also_under_a_new_leade
                 key: None,
             },
             chain: Vec::new(),
+            source: Default::default(),
         })
     };
     world.apply((1..=last).flat_map(|n| [ingest(n, ""), route(n)]).collect());

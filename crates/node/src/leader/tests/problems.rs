@@ -38,7 +38,13 @@ impl World {
     }
 
     fn problems_with(&self, standstills: &Standstills) -> Vec<ProblemKind> {
-        let row = Row::of(self.interface(), &self.view(), u64::MAX, standstills);
+        let row = Row::of(
+            self.interface(),
+            &self.view(),
+            u64::MAX,
+            standstills,
+            &Default::default(),
+        );
         let (listed, _) = problems_of([&row], None, 10);
         listed.iter().map(|it| it.problem.kind()).collect()
     }

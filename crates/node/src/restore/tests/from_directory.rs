@@ -174,6 +174,7 @@ async fn a_position_in_the_tail_counts_only_up_to_the_branch_point() {
         consumer: ConsumerId(Uuid::from_u128(1)),
         name: "his".to_owned(),
         position: Some((Incarnation::FIRST, Sequence(1))),
+        receiver: String::new(),
     }));
     *data = ordo_wire::entry::encode(&tail).into();
     let disk = FileDisk::open(root.path().join("log")).unwrap();

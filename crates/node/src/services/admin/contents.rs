@@ -77,7 +77,7 @@ classify! {
     }
     Held {
         interface sequence destination since_ms ends_in_ms reason behind turn generation expired_orders ahead instance
-        receiver_behind
+        receiver_behind is_dead_letter is_excused
         [key]
     }
     StoredItem { payload_bytes [key payload] }
@@ -165,7 +165,7 @@ classify! {
     GetActivityResponse { samples interval_ms }
     Problem {
         id kind severity stage destination reason interfaces waiting count since_ms examples dead_letter_group cause
-        common_prefix last_failed_at_ms can_be_repaired
+        common_prefix last_failed_at_ms can_be_repaired dependency has_answered
     }
     ProblemExample { interface sequence turn instance }
     InterfaceTotals { interfaces troubled paused draining unreleased backlog dead_letters }

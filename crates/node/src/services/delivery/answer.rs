@@ -24,6 +24,9 @@ pub(super) struct Granted {
     pub(super) checkpoint: Sequence,
     /// True once nothing more may be sent under this epoch.
     pub(super) broken: bool,
+    /// The applied log index when the try of the first unacknowledged delivery began: when it was written, or when the
+    /// one before it was acknowledged. It is 0 while there is none.
+    pub(super) began_index: u64,
 }
 
 /// One frame of answers.
@@ -44,6 +47,7 @@ impl Answers {
     pub(super) fn check(
         rules: &dyn Rules,
         level: FeatureLevel,
+        applied_index: u64,
         answers: Vec<v1::Answer>,
         subscriptions: &mut BTreeMap<u32, Option<Granted>>,
     ) -> (Self, Vec<Command>) {
@@ -54,13 +58,14 @@ impl Answers {
         for answer in answers {
             let number = answer.subscription;
             let granted = subscriptions.get_mut(&number).and_then(Option::as_mut);
-            let (mut command, name) = match command_of(rules, level, granted, answer, &mut notes) {
-                Ok(converted) => converted,
-                Err(failure) => {
-                    plan.push((number, AnswerHandling::Refused(failure.into())));
-                    continue;
-                }
-            };
+            let (mut command, name) =
+                match command_of(rules, level, applied_index, granted, answer, &mut notes) {
+                    Ok(converted) => converted,
+                    Err(failure) => {
+                        plan.push((number, AnswerHandling::Refused(failure.into())));
+                        continue;
+                    }
+                };
             if level < FeatureLevel::V5 {
                 command.reply = None;
             }
@@ -125,6 +130,7 @@ impl Answers {
 fn command_of(
     rules: &dyn Rules,
     level: FeatureLevel,
+    applied_index: u64,
     granted: Option<&mut Granted>,
     mut answer: v1::Answer,
     notes: &mut Vec<Command>,
@@ -151,6 +157,11 @@ fn command_of(
         );
         return Err(Failure::new(Reason::NotReleased, text));
     }
+    let began_index = if level >= FeatureLevel::V8 {
+        granted.began_index
+    } else {
+        0
+    };
     let interface = granted.interface;
     let destination = granted.destination;
     let is_rejection = level >= FeatureLevel::V5
@@ -194,6 +205,11 @@ fn command_of(
             })));
         }
         granted.checkpoint = granted.checkpoint.max(sequence);
+        granted.began_index = if granted.checkpoint < granted.sent {
+            applied_index
+        } else {
+            0
+        };
     }
     if level < FeatureLevel::V7
         && let Some(v1::answer::Answer::Unavailable(unavailable)) = &mut answer.answer
@@ -220,6 +236,7 @@ fn command_of(
             sequence,
             kind,
             reply,
+            began_index,
         },
         name,
     ))

@@ -24,25 +24,30 @@ type Claim = (usize, HeldAssignment);
 /// Refused claims, by their position in the frame.
 pub(super) type Denied = BTreeMap<usize, Failure>;
 
-/// The unreported assignments of one stream, with their stages and turns.
+/// The unreported assignments of one stream, with their stages, their turns, and the applied log index when they were
+/// sent.
 #[derive(Default)]
-pub(super) struct Sent(FixedMap<MessageRef, (Arc<str>, Turn)>);
+pub(super) struct Sent(FixedMap<MessageRef, (Arc<str>, Turn, u64)>);
 
 impl Sent {
-    pub(super) fn add(&mut self, assignment: Assignment) {
+    pub(super) fn add(&mut self, assignment: Assignment, applied_index: u64) {
         if self.0.len() >= SENT_MAX {
             self.0.clear();
         }
-        self.0
-            .insert(assignment.message, (assignment.stage, assignment.turn));
+        self.0.insert(
+            assignment.message,
+            (assignment.stage, assignment.turn, applied_index),
+        );
     }
 
-    /// Returns the reports that are refused.
+    /// Returns the reports that are refused, and for each report the log index at which its try began, or 0 if that was
+    /// on another stream. Only an audited caller's claims are checked.
     pub(super) async fn check_reports(
         &mut self,
         stream: &Stream,
         reports: &[v1::WorkReport],
-    ) -> Result<Denied, Failure> {
+    ) -> Result<(Denied, Vec<u64>), Failure> {
+        let mut began_indexes = vec![0; reports.len()];
         let mut claims = Vec::new();
         for (at, report) in reports.iter().enumerate() {
             // Without a valid id the report is refused anyway.
@@ -54,7 +59,11 @@ impl Sent {
                 sequence: Sequence(report.sequence),
             };
             let sent = self.0.remove(&message);
-            if sent.is_some_and(|(stage, turn)| *stage == report.stage && turn.0 == report.turn) {
+            if let Some((stage, turn, index)) = sent
+                && *stage == report.stage
+                && turn.0 == report.turn
+            {
+                began_indexes[at] = index;
                 continue;
             }
             let turn = match report.outcome {
@@ -73,14 +82,19 @@ impl Sent {
                 },
             ));
         }
-        check(stream, claims).await
+        let denied = if stream.caller.is_audited() {
+            check(stream, claims).await?
+        } else {
+            Denied::new()
+        };
+        Ok((denied, began_indexes))
     }
 
     /// The extensions that have to be checked.
     pub(super) fn others_among(&self, extensions: &[HeldAssignment]) -> Vec<Claim> {
         let is_other = |held: &&HeldAssignment| {
             let sent = self.0.get(&held.message);
-            sent.is_none_or(|(stage, turn)| **stage != held.stage || *turn != held.turn)
+            sent.is_none_or(|(stage, turn, _)| **stage != held.stage || *turn != held.turn)
         };
         extensions
             .iter()

@@ -11,7 +11,8 @@ use crate::resources::admission::InterfaceView;
 use ordo_core::access::Role;
 use ordo_core::limits::STAGES_MAX;
 use ordo_core::{
-    Command, InterfaceConfig, InterfaceId, Outcome, Refusal, Reply, Report, Sequence, Turn,
+    Command, FeatureLevel, InterfaceConfig, InterfaceId, Outcome, Refusal, Reply, Report,
+    ReportSource, Sequence, Turn,
 };
 use ordo_wire::push_with;
 use ordo_wire::request::{report_of, uuid_of};
@@ -50,8 +51,11 @@ impl Reports {
         stream: &Stream,
         reports: &mut [v1::WorkReport],
         mut denied: Denied,
+        began_indexes: &[u64],
+        prefix_bytes: u8,
     ) -> Result<(Self, Vec<Command>), Failure> {
         let context = &stream.context;
+        let has_sources = context.peers.levels.cluster.get() >= FeatureLevel::V8;
         let mut plan = Vec::with_capacity(reports.len());
         let mut commands = Vec::with_capacity(reports.len());
         let mut last: Option<(Arc<InterfaceConfig>, Arc<InterfaceView>)> = None;
@@ -91,7 +95,13 @@ impl Reports {
             };
             cut_to_role(&stream.caller, view, &mut report.chain);
             match command_of(context, view, config, report) {
-                Ok(command) => {
+                Ok(mut command) => {
+                    if has_sources {
+                        command.source = ReportSource {
+                            began_index: began_indexes[at],
+                            prefix_bytes,
+                        };
+                    }
                     let last = command.chain.last().map(|last| &last.outcome);
                     plan.push(ReportHandling::Proposed {
                         freed,

@@ -256,6 +256,7 @@ fn stage() -> impl Strategy<Value = (Key, Row)> {
                 outage,
                 outages,
                 clock,
+                standing: Default::default(),
             };
             (Key::Stage(ID, StageNumber(0)), Row::Stage(Box::new(row)))
         },
@@ -394,6 +395,7 @@ fn destination() -> impl Strategy<Value = (Key, Row)> {
                         extension: Default::default(),
                     }
                     .boxed(),
+                    dependency: Default::default(),
                 };
                 (
                     Key::Destination(ID, DestinationNumber(0)),
@@ -1140,6 +1142,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                     ..DestinationDetails::default()
                 }
                 .boxed(),
+                dependency: Default::default(),
             })),
         ),
         (
@@ -1431,4 +1434,22 @@ fn a_block_and_a_lost_chain_have_row_versions_of_their_own() {
         assert_eq!(bytes_of(&row), from_hex(&hex));
         assert!(matches!(row, Row::Slot(slot) if slot.is_unchained() == is_unchained));
     }
+}
+
+#[test]
+fn what_level_8_adds_stands_before_a_row_and_only_if_there_is_any() {
+    let key = Key::Stage(ID, ordo_core::StageNumber(0));
+    let stage = "01 03 00 00 00 00";
+    let hex = format!("0c 01 07030405 01 0607080172 00 01 00 09 {stage}");
+    let row = read_hex(&key, &hex);
+    assert_eq!(bytes_of(&row), from_hex(&hex));
+    let Row::Stage(mut row) = row else {
+        panic!("another kind of row");
+    };
+    let standing = std::mem::take(&mut row.standing);
+    assert_eq!(standing.waiter.unwrap().tried_at.0, 5);
+    assert_eq!(standing.excused.unwrap().reason, "r");
+    assert_eq!(standing.bypassed_through, Sequence(9));
+    assert_eq!(bytes_of(&Row::Stage(row)), from_hex(stage));
+    assert!(decode(&key, &from_hex(&format!("0c 000000000000 {stage}"))).is_err());
 }

@@ -1,4 +1,4 @@
-//! Retrying or skipping all holds of a problem.
+//! One decision about all holds of a problem, or all messages of an outage.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +26,7 @@ pub(super) async fn prepare(
         return Err(Failure::invalid("The address names no problem."));
     }
     let _place = places::take()?;
-    let mut holds = match selection.decidable(&visitor.admin()).await {
+    let mut holds = match selection.decidable(&visitor.admin(), action).await {
         Ok(holds) => holds,
         Err(PlanError::Call(error)) => return Err(error.into()),
         Err(PlanError::NotFound(_)) => return Err(nothing_to_do("These holds have ended.")),
@@ -40,7 +40,7 @@ pub(super) async fn prepare(
         let text = "This needs the role operator on the interfaces of this problem.";
         return Err(Failure::new(StatusCode::FORBIDDEN, text));
     }
-    let plan = HoldPlan::new(holds, action);
+    let mut plan = HoldPlan::prepare(&visitor.admin(), holds, action).await?;
     let mut preview = preview_of(&plan);
     preview.order_warnings = plan.risks(&visitor.admin()).await?;
     match selected - plan.holds.len() {
@@ -68,13 +68,14 @@ fn preview_of(plan: &HoldPlan) -> Preview {
     let verb = match plan.decision {
         HoldAction::Retry => "Retry",
         HoldAction::Skip => "Skip",
+        HoldAction::Bypass => "Bypass the circuit breaker for",
     };
     let first = plan.holds.first();
     let is_of_keys = first.is_some_and(|held| held.generation > 0);
-    let noun = if is_of_keys {
-        "held key"
-    } else {
-        "held message"
+    let noun = match plan.noun() {
+        "hold" if is_of_keys => "held key",
+        "hold" => "held message",
+        noun => noun,
     };
     let title = format!("{verb} {}", counted(plan.holds.len() as u64, noun));
     let destination = first.map(|held| held.destination.clone());
@@ -91,7 +92,7 @@ fn preview_of(plan: &HoldPlan) -> Preview {
                 .map(|(label, row)| {
                     (
                         label,
-                        format!("{} ({})", row.reason, counted(row.holds, "hold")),
+                        format!("{} ({})", row.reason, counted(row.holds, plan.noun())),
                     )
                 }),
         );
@@ -117,7 +118,7 @@ fn preview_of(plan: &HoldPlan) -> Preview {
     Preview {
         verb: title.clone(),
         title,
-        danger: plan.decision == HoldAction::Skip,
+        danger: plan.decision != HoldAction::Retry,
         facts,
         effects: plan.effects.clone(),
         warnings,

@@ -158,6 +158,8 @@ impl Subject {
         match &self.state {
             State::Key(_) | State::Delivered => 0,
             State::DeadLetter(dead_letter) => dead_letter.turn,
+            // Each automatic retry raises the turn, which would make the preview stale within seconds.
+            State::Head(destination, _) if !destination.held && !destination.tries.is_empty() => 0,
             State::Head(destination, _) => destination.turn,
             State::Unreleased(message) => message.turn,
         }

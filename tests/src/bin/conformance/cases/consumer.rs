@@ -6,7 +6,7 @@ use crate::case::{Case, require, wait, with_stages};
 use crate::protocol::{Outcome, Position, Subscription};
 use crate::site::MEMBERS;
 use anyhow::Result;
-use ordo_client::proto::MessageEventKind;
+use ordo_client::proto::{InterfaceConfig, MessageEventKind};
 use ordo_client::{Reason, Uuid};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
@@ -94,6 +94,53 @@ pub async fn consumer_outages(case: &Case) -> Result<()> {
         consumer.answer(&again, Outcome::Ack);
     }
     case.acknowledged(&interface, 5).await?;
+    Ok(())
+}
+
+/// A consumer's subscriptions share a circuit breaker, and so do consumers that name the same receiver. A message whose
+/// rejection it has excused is handled again.
+pub async fn breaker(case: &Case) -> Result<()> {
+    let config = InterfaceConfig {
+        breaker_failures: Some(2),
+        ..with_stages(&[])
+    };
+    let reject = || Outcome::Reject {
+        reason: "rejected".to_owned(),
+    };
+    let producer = case.client.producer().await?;
+    for (kind, receiver) in [("unnamed", None), ("named", Some(case.name.clone()))] {
+        let first = case.create(&format!("{kind}/1"), config.clone()).await?;
+        let second = case.create(&format!("{kind}/2"), config.clone()).await?;
+        let to = |interface: &str| Subscription {
+            receiver: receiver.clone(),
+            ..Subscription::to(interface)
+        };
+        let mut subscriptions = vec![to(&first)];
+        subscriptions.extend(receiver.is_none().then(|| to(&second)));
+        let mut one = case.client.consumer_with(subscriptions).await?;
+        all_accepted(producer.send_many(&first, 1)).await?;
+        let call = one.next().await?;
+        one.answer(&call, reject());
+        case.acknowledged(&first, 1).await?;
+
+        let mut other = match receiver {
+            Some(_) => case.client.consumer_with(vec![to(&second)]).await?,
+            None => one,
+        };
+        all_accepted(producer.send_many(&second, 2)).await?;
+        let call = other.next().await?;
+        other.answer(&call, reject());
+        let again = other.next().await?;
+        require!(
+            again.position == call.position && again.attempts == 0,
+            "receivers_share_a_breaker",
+            "the second rejection of the {kind} receiver was not excused"
+        );
+        other.answer(&again, Outcome::Ack);
+        let next = other.next().await?;
+        other.answer(&next, Outcome::Ack);
+        case.acknowledged(&second, 2).await?;
+    }
     Ok(())
 }
 

@@ -124,7 +124,9 @@ impl Handlers {
     ) -> Result<Running, Error> {
         let consumer = cluster.consumer().name(name).start().map_err(unsent)?;
         for wanted in subscriptions {
-            let mut to = SubscribeTo::interface(wanted.interface).destination(wanted.destination);
+            let mut to = SubscribeTo::interface(wanted.interface)
+                .destination(wanted.destination)
+                .receiver(wanted.receiver.unwrap_or_default());
             if let Some(stored) = wanted.position
                 && !self.breaks(Break::IgnorePosition)
             {

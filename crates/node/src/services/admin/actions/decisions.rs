@@ -1,6 +1,6 @@
 //! What an operator decides about messages and keys: resolve and cancel.
 
-use super::Operator;
+use super::{Operator, check_level};
 use crate::leader::{DestinationKey, LeaderView};
 use crate::services::admin::arguments::{sequence_of, turn_of};
 use crate::services::admin::change::unexpected;
@@ -8,7 +8,7 @@ use ordo_core::access::Role;
 use ordo_core::limits::KEY_BYTES_MAX;
 use ordo_core::{
     Cancel, Command, DeadLetterKey, Decision, DestinationNumber, Edit, EventRow, FailCause,
-    Interface, MessageKey, Reply, Resolve, ResolveKey,
+    FeatureLevel, Interface, MessageKey, Reply, Resolve, ResolveKey,
 };
 use ordo_wire::request::{edit_of, message_key_of};
 use ordo_wire::status::Failure;
@@ -75,6 +75,10 @@ impl Operator {
         &self,
         request: v1::ResolveKeyRequest,
     ) -> Result<v1::ResolveKeyResponse, Failure> {
+        if request.decision() == v1::Decision::BypassBreaker {
+            let text = "decision is bypass_breaker; allowed for a key: retry, skip and edit";
+            return Err(Failure::field("decision", text));
+        }
         let key = message_key_of(&request.key)?;
         if key.is_some() {
             // The answer says whether that key is held.
@@ -177,6 +181,11 @@ impl Operator {
         match v1::Decision::try_from(decision) {
             Ok(v1::Decision::Retry) => Ok(Decision::Retry),
             Ok(v1::Decision::Skip) => Ok(Decision::Skip),
+            Ok(v1::Decision::BypassBreaker) => {
+                let level = self.reader.read(false, |view| view.state.level()).await?;
+                check_level(level, FeatureLevel::V8, "bypassing a circuit breaker")?;
+                Ok(Decision::BypassBreaker)
+            }
             Ok(v1::Decision::Edit) => {
                 let missing = || {
                     Failure::field(
@@ -188,7 +197,9 @@ impl Operator {
                 Ok(Decision::Edit(edit))
             }
             Ok(v1::Decision::Unspecified) | Err(_) => {
-                let text = format!("decision is {decision}; allowed: retry, skip and edit");
+                let text = format!(
+                    "decision is {decision}; allowed: retry, skip, edit and bypass_breaker"
+                );
                 Err(Failure::field("decision", text))
             }
         }

@@ -252,7 +252,7 @@ impl RepairCall<'_> {
             self.refresh().await?;
         }
         if unmended == Some(Reason::Trimmed) && response.is_finished {
-            let text = "payloads expired during the repair, so the receiver still lacks messages and stays held; see `ordo held`";
+            let text = "payloads expired during the repair (setting: keep_payload), so the receiver still lacks messages and stays held; see `ordo held`";
             return Err(Failure::new(Reason::Trimmed, text));
         }
         Ok(response)

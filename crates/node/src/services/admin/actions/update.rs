@@ -214,6 +214,7 @@ fn is_of_format_1(given: &v1::InterfaceConfig) -> bool {
         && given.keep_original.is_none()
         && given.managed_by.is_none()
         && given.keep_id_hours.is_none()
+        && given.breaker_failures.is_none()
         && given.stages.iter().all(|stage| stage.chained.is_none())
         && given.indexed_headers.is_empty()
         && stages
@@ -299,6 +300,28 @@ mod tests {
         (given.on_failure, given.hold_key) = (None, false);
         (given.keep_payload_hours, given.keep_record_hours) = (0, 0);
         assert_eq!(updated(given), expected);
+    }
+
+    #[test]
+    fn the_safe_preset_needs_level_8_and_survives_an_older_client() {
+        let safe = current().safe();
+        let before = Current {
+            config_version: 0,
+            id: InterfaceId(uuid::Uuid::nil()),
+            config: Arc::new(interface_config_from_proto(safe.clone()).unwrap()),
+        };
+        let request = v1::UpdateInterfaceRequest {
+            config: Some(v1::InterfaceConfig {
+                breaker_failures: None,
+                keep_original: None,
+                ..safe
+            }),
+            ..v1::UpdateInterfaceRequest::default()
+        };
+        let refusal = Update::of(request.clone(), &before, FeatureLevel::V7).err();
+        assert!(refusal.is_some_and(|it| it.text.contains("breaker_failures")));
+        let update = Update::of(request, &before, FeatureLevel::V8);
+        assert!(update.is_ok_and(|it| it.command.config == *before.config));
     }
 
     #[test]

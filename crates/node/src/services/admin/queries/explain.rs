@@ -1,5 +1,7 @@
 //! Explains, in sentences, what the head of an interface is waiting for.
 
+mod failures;
+
 use super::Reader;
 use crate::leader::{DestinationKey, LeaderView};
 use crate::overview::missing_text;
@@ -171,6 +173,10 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
             destination,
         ));
     }
+    response.sentences.extend(failures::suspects(interface));
+    response
+        .sentences
+        .extend(failures::without_key(interface, view));
     let failed = view.dead_letter(interface.id, DeadLetterKey::of(interface.watermark.next()));
     let outages = interface
         .stages
@@ -181,6 +187,7 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
         .iter()
         .map(|destination| destination.reason.clone());
     let quoted = quoted.chain(outages.map(|outage| outage.reason.clone()));
+    let quoted = quoted.chain(failures::quoted(interface));
     Seen {
         quoted: quoted.chain(failed.map(|failed| failed.reason)).collect(),
         id: interface.id,
@@ -411,6 +418,11 @@ fn waits_for_worker(
         "it waits until the interface's delivery is released".to_owned()
     } else if let Some(outage) = outage_text(interface, slot.stage, cluster, view) {
         format!("its stage {outage}")
+    } else if let Some((_, trouble)) = interface
+        .excused_in(slot.stage)
+        .filter(|(sequence, _)| sequence.0 == message.sequence)
+    {
+        format!("it {}", failures::excused(trouble, "stage", view))
     } else if message.retry_in_ms > 0 && message.deferrals > 0 && message.attempts == 0 {
         format!("it is deferred for {wait} more")
     } else if message.retry_in_ms > 0 {
@@ -494,6 +506,9 @@ fn outage_text(
     let left_ms = outage.until.0.saturating_sub(cluster.0);
     let next = match (interface.probe(stage), left_ms) {
         (Some(probe), _) => format!("is tried with sequence {probe} now"),
+        (None, 0) if interface.stage_waiter(stage).is_some() => {
+            "waits for a probe of the stage to pass".to_owned()
+        }
         (None, 0) => "is tried with the next message that is ready".to_owned(),
         (None, left_ms) => format!("is retried in {}", span(left_ms)),
     };
@@ -606,6 +621,13 @@ fn destination_sentence(
             "destination {name} gets nothing until the interface's delivery is released; {waits}"
         );
     }
+    if let Some((_, trouble)) = interface
+        .excused_at(number)
+        .filter(|_| destination.holder.is_some())
+    {
+        let excused = failures::excused(trouble, "receiver", view);
+        return format!("destination {name}: sequence {head} {excused}{repeats}; {waits}");
+    }
     if suspended_ms > 0 {
         let attempts = match destination.attempts {
             0 => String::new(),
@@ -622,6 +644,9 @@ fn destination_sentence(
              parked: resolve keys with `ordo resolve`, or discard or redrive some dead letters; {waits}"
         ),
         None => format!("destination {name} has no consumer{repeats}{reason}; {waits}"),
+        Some(_) if interface.destination_waiter(destination).is_some() => format!(
+            "destination {name} is suspended until a probe of its receiver passes{repeats}{reason}; {waits}"
+        ),
         Some(holder) => {
             let in_flight = view.in_flight(DestinationKey {
                 interface: interface.id,

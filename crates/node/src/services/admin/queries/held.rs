@@ -1,9 +1,11 @@
 //! What waits for an operator: failed messages, destinations whose receivers refused something, orders that were
 //! left open, and keys.
 
+mod of_problem;
+
 use super::Reader;
 use crate::leader::LeaderView;
-use crate::overview::missing_text;
+use crate::overview::{ProblemId, missing_text};
 use crate::services::admin::arguments::limit_of;
 use crate::services::admin::convert::interfaces::{
     ahead_text, ahead_to_proto, behind_to_proto, instance_of,
@@ -62,6 +64,9 @@ impl Reader {
         readable: Scope,
     ) -> Result<v1::ListHeldResponse, Failure> {
         message_key_of(&request.after_key)?;
+        if let Some(id) = ProblemId::of_request(&request.problem_id)? {
+            return self.held_of_problem(id, request, scope).await;
+        }
         let is_first_page = request.after.is_empty();
         let (mut list, from) = List::begin(request, scope, readable);
         let mut next = Some(from);

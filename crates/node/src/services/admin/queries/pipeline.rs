@@ -32,6 +32,7 @@ impl Reader {
         let wanted = name.to_owned();
         let allowed = context.admission.dead_letter_cap.allowed();
         let standstills = context.overview.standstills.borrow().clone();
+        let casualties = context.casualties().await.ok_or_else(|| stopped(context))?;
         let counted = context.in_slices(None::<Counting>, move |counting, view, slice| {
             let Some(interface) = view.state.interface_named(&wanted) else {
                 *counting = None;
@@ -42,7 +43,7 @@ impl Reader {
                     Counting::new(
                         interface,
                         view,
-                        Row::of(interface, view, allowed, &standstills),
+                        Row::of(interface, view, allowed, &standstills, &casualties),
                     )
                 })
                 .count_some(interface, view, slice)

@@ -2,7 +2,9 @@
 
 use super::Reader;
 use crate::leader::LeaderView;
-use crate::overview::{Listed, ProblemId, Query, Reason, Survey, problems_of, totals_of};
+use crate::overview::{
+    Listed, ProblemId, Query, Reason, Survey, dependency_name, problems_of, totals_of,
+};
 use crate::services::admin::arguments::page_of;
 use crate::services::admin::convert::dead_letters::cause_of;
 use crate::services::admin::convert::interfaces::interface_to_proto;
@@ -123,7 +125,7 @@ impl Reader {
         self.read_store(read).await
     }
 
-    async fn survey(&self) -> Result<Arc<Survey>, Failure> {
+    pub(super) async fn survey(&self) -> Result<Arc<Survey>, Failure> {
         self.confirm().await?;
         let context = &self.context;
         context.survey().await.ok_or_else(|| not_leader(context))
@@ -163,6 +165,10 @@ fn locate(listed: Listed, view: &LeaderView<'_>) -> Located {
         }),
         _ => false,
     };
+    if let Some((dependency, interface)) = listed.dependency.zip(view.state.interface(id)) {
+        problem.dependency =
+            dependency_name(dependency, &problem, interface, view).unwrap_or_default();
+    }
     let key = match listed.reason {
         Reason::None => None,
         Reason::Text(text) => {

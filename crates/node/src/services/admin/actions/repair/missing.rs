@@ -37,7 +37,8 @@ pub(super) fn mended(
     {
         let text = format!(
             "sequence {sequence} is not kept, so nothing was appended; give the receiver everything through it in \
-             another way, and record that with `ordo delivery received --through {sequence}`"
+             another way, and record that with `ordo delivery received --through {sequence}`; the setting keep_payload \
+             says how long payloads are kept"
         );
         return Err(Failure::new(Reason::Trimmed, text));
     }

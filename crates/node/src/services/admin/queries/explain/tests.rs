@@ -181,6 +181,7 @@ fn a_refusal_that_holds_a_destination_is_reported_as_such() {
         consumer: ConsumerId(Uuid::nil()),
         name: "gateway".into(),
         position: None,
+        receiver: String::new(),
     }));
     state.done(Command::Answer(Answer {
         interface,
@@ -191,6 +192,7 @@ fn a_refusal_that_holds_a_destination_is_reported_as_such() {
             reason: "AR".into(),
         },
         reply: None,
+        began_index: 0,
     }));
     assert_eq!(
         sentences(&state),

@@ -1,0 +1,222 @@
+//! The circuit breaker at a destination, where only the head can be tried, and so only the head waits.
+
+use super::FailedTry;
+use crate::apply::InterfaceContext;
+use crate::breaker::DependencyId;
+use crate::command::{AnswerKind, ReceiverReply};
+use crate::ids::{ConsumerId, DeadLetterKey, DestinationNumber, Sequence};
+use crate::interface::{Standing, TryKind, Waiter};
+use crate::limits::{HOLD_MS, PASSED_AT_ONCE, PROBE_MS};
+use crate::reply::Refusal;
+
+impl InterfaceContext<'_> {
+    fn change_standing(&mut self, number: DestinationNumber, change: impl FnOnce(&mut Standing)) {
+        self.interface.touch_destination(number);
+        self.destination(number)
+            .change_details(|details| change(&mut details.extension.standing));
+    }
+
+    /// A grant from below feature level 8 has no dependency yet, and gets that of its consumer.
+    fn dependency_at(&mut self, number: DestinationNumber) -> DependencyId {
+        let destination = self.destination(number);
+        if destination.dependency == DependencyId::default()
+            && let Some(consumer) = destination.holder.as_ref().map(|holder| holder.consumer)
+        {
+            self.set_dependency(number, consumer, "");
+        }
+        self.destination(number).dependency
+    }
+
+    /// Notes the receiver of a new grant. A consumer that names none has a new id after a restart, which must not close
+    /// its breaker, so the destination keeps a breaker that has failures on record.
+    pub(in crate::apply) fn set_dependency(
+        &mut self,
+        number: DestinationNumber,
+        consumer: ConsumerId,
+        receiver: &str,
+    ) {
+        if !self.feeds_breakers() {
+            return;
+        }
+        let earlier = self.destination(number).dependency;
+        self.destination(number).dependency = if !receiver.is_empty() {
+            DependencyId::of_receiver(receiver)
+        } else if self
+            .breakers
+            .get(earlier)
+            .is_some_and(|breaker| !breaker.evidence.is_empty())
+        {
+            earlier
+        } else {
+            DependencyId::of_consumer(consumer, self.interface.destination_name(number))
+        };
+        self.interface.touch_destination(number);
+    }
+
+    fn is_watched_at(&mut self, number: DestinationNumber, sequence: Sequence) -> bool {
+        self.feeds_breakers()
+            && sequence > self.destination(number).extension.standing.bypassed_through
+    }
+
+    /// Counts an answer if it is a `retry` or `reject`. If it is excused, makes the head wait and returns true.
+    pub(in crate::apply) fn excuse_answer(
+        &mut self,
+        number: DestinationNumber,
+        sequence: Sequence,
+        kind: &AnswerKind,
+        reply: Option<&ReceiverReply>,
+    ) -> Result<bool, Refusal> {
+        let (after_ms, reason) = match kind {
+            AnswerKind::Retry { after_ms, reason } => (*after_ms, reason),
+            AnswerKind::Reject { reason } => (0, reason),
+            _ => return Ok(false),
+        };
+        if !self.is_watched_at(number, sequence) || reply.is_some_and(|reply| reply.is_absent) {
+            return Ok(false);
+        }
+        self.check_message_at_head(number, sequence)?;
+        let dependency = self.dependency_at(number);
+        let earlier = self.destination(number).extension.standing.excused.clone();
+        let failed = FailedTry {
+            dependency,
+            message: DeadLetterKey {
+                sequence,
+                destination: Some(number),
+            },
+            is_first: self.destination(number).attempts == 0 && earlier.is_none(),
+            max_attempts: self.interface.config.destinations[usize::from(number.0)].max_attempts,
+        };
+        self.change_standing(number, |standing| standing.unavailable = None);
+        if !self.is_excused(&failed) {
+            return Ok(false);
+        }
+        // A handler may have failed halfway. Only the receiver's own refusal shows that the next try is no repeat.
+        let tried = if reply.is_some() {
+            TryKind::Unavailable
+        } else {
+            TryKind::Sent
+        };
+        self.postpone(number, after_ms, tried, reason.clone());
+        self.make_head_wait(number, dependency);
+        let trouble = self.trouble(earlier.as_ref(), dependency, sequence, reason);
+        self.change_standing(number, |standing| standing.excused = Some(trouble));
+        Ok(true)
+    }
+
+    fn make_head_wait(&mut self, number: DestinationNumber, dependency: DependencyId) -> Waiter {
+        let now = self.clock.cluster_time;
+        let destination = self.destination(number);
+        let waiter = Waiter::after(
+            destination.extension.standing.waiter,
+            dependency,
+            destination.turn,
+            now,
+        );
+        self.change_standing(number, |standing| standing.waiter = Some(waiter));
+        waiter
+    }
+
+    /// Counts an `unavailable` that has just suspended a destination, which then waits for its dependency.
+    ///
+    /// The pause is at least as long as the wait so far, up to the time between probes. Otherwise a message that is
+    /// reported by mistake would be sent again whenever another one passes.
+    pub(in crate::apply) fn count_unavailable_at(
+        &mut self,
+        number: DestinationNumber,
+        sequence: Sequence,
+        after_ms: u64,
+        reply: Option<&ReceiverReply>,
+    ) {
+        if !self.feeds_breakers() || after_ms == HOLD_MS {
+            return;
+        }
+        let dependency = self.dependency_at(number);
+        let reason = self.destination(number).reason.clone();
+        let mut counted = self.destination(number).extension.standing.clone();
+        counted.has_answered = reply.is_some_and(|reply| !reply.is_absent);
+        self.count_unavailable(&mut counted, dependency, sequence, &reason);
+        self.change_standing(number, |standing| *standing = counted);
+        if self.interface.has_breaker() {
+            self.troubled(dependency).has_had_waiters = true;
+            let Waiter {
+                since, tried_at, ..
+            } = self.make_head_wait(number, dependency);
+            let rest_ms = tried_at.0.saturating_sub(since.0).min(PROBE_MS);
+            self.destination(number)
+                .suspend_until(tried_at.after_ms(after_ms.max(rest_ms)));
+        }
+    }
+
+    pub(in crate::apply) fn count_failure_at(
+        &mut self,
+        number: DestinationNumber,
+        sequence: Sequence,
+    ) {
+        if self.is_watched_at(number, sequence) {
+            let dependency = self.dependency_at(number);
+            self.count_failure(
+                dependency,
+                DeadLetterKey {
+                    sequence,
+                    destination: Some(number),
+                },
+            );
+        }
+    }
+
+    /// Counts an acknowledgment, before the checkpoint moves. Skip markers and a silent receiver are no acceptances, but
+    /// a waiter that gets through in such a way still wakes the next ones.
+    #[inline]
+    pub(in crate::apply) fn count_ack(
+        &mut self,
+        number: DestinationNumber,
+        through: Sequence,
+        reply: Option<&ReceiverReply>,
+        began_index: u64,
+    ) {
+        if self.breakers.all.is_empty() {
+            return;
+        }
+        let dependency = self.dependency_at(number);
+        let covered = self.destination(number).checkpoint.0 + 1..=through.0;
+        let slots = covered
+            .rev()
+            .take(PASSED_AT_ONCE as usize)
+            .filter_map(|sequence| self.interface.slot(Sequence(sequence)));
+        let messages = slots.filter(|slot| slot.is_message_for(number)).count() as u64;
+        if messages > 0 && reply.is_none_or(|reply| !reply.is_absent) {
+            self.count_passed(dependency, messages, began_index);
+        } else {
+            if let Some(breaker) = self.breakers.get_mut(dependency) {
+                breaker.failures.pass(messages, self.clock.cluster_time);
+            }
+            if self.destination(number).extension.standing.waiter.is_some() {
+                self.wake_waiters(dependency);
+            }
+        }
+    }
+
+    /// Exempts the interface's present messages from the breaker at a destination, and sends the head again.
+    pub(in crate::apply) fn bypass_at(
+        &mut self,
+        number: DestinationNumber,
+        head: Sequence,
+    ) -> Result<(), Refusal> {
+        let destination = self.destination(number);
+        if destination.extension.standing.excused.is_none() || destination.is_held() {
+            return Err(Refusal::NotFailed(head));
+        }
+        let dependency = destination.dependency;
+        let last = self.interface.last_sequence;
+        self.change_standing(number, |standing| standing.bypassed_through = last);
+        self.dismiss_evidence(dependency);
+        self.end_wait_at(number);
+        Ok(())
+    }
+
+    /// Ends the wait of a destination's head. The epoch stays, so that a probe which is under way is not sent twice.
+    pub(in crate::apply) fn end_wait_at(&mut self, number: DestinationNumber) {
+        self.change_standing(number, |standing| standing.waiter = None);
+        self.destination_changed(number);
+    }
+}

@@ -1,0 +1,211 @@
+//! The circuit breaker in a stage.
+//!
+//! An excused message waits by itself, and does not suspend its stage. Resuming a stage would run its whole queue of
+//! bad messages again after each acceptance, and the interface's next valid message is the best probe that there is.
+
+use super::FailedTry;
+use crate::apply::InterfaceContext;
+use crate::apply::report::Assigned;
+use crate::breaker::DependencyId;
+use crate::effect::Effect;
+use crate::ids::{DeadLetterKey, Sequence, StageNumber, Turn};
+use crate::interface::{Standing, Waiter};
+use crate::limits::PROBE_MS;
+use crate::mutation::EventKind;
+use crate::reply::Refusal;
+
+impl InterfaceContext<'_> {
+    fn dependency_of(&self, assigned: Assigned) -> DependencyId {
+        let prefix = self
+            .interface
+            .name
+            .get(..assigned.source.prefix_bytes.into());
+        DependencyId::of_stage(
+            self.interface.stage_name(assigned.stage),
+            prefix.unwrap_or_default(),
+        )
+    }
+
+    fn standing_in(&mut self, stage: StageNumber) -> &mut Standing {
+        self.interface.touch_stage(stage);
+        &mut self
+            .interface
+            .rare
+            .stages
+            .entry(stage)
+            .or_default()
+            .standing
+    }
+
+    fn is_watched_in_stage(&self, assigned: Assigned) -> bool {
+        self.feeds_breakers()
+            && !self
+                .interface
+                .is_bypassed_in(assigned.stage, assigned.sequence)
+    }
+
+    /// Counts a `retry`, which has a `jitter`, or a `reject`. If it is excused, makes the message wait and returns true.
+    pub(in crate::apply) fn excuse_report(
+        &mut self,
+        assigned: Assigned,
+        reason: &str,
+        jitter: Option<u16>,
+    ) -> Result<bool, Refusal> {
+        let Assigned {
+            sequence, stage, ..
+        } = assigned;
+        if !self.is_watched_in_stage(assigned) {
+            return Ok(false);
+        }
+        let dependency = self.dependency_of(assigned);
+        let earlier = self.interface.excused_in(stage).map(|(_, trouble)| trouble);
+        let trouble = self.trouble(earlier, dependency, sequence, reason);
+        let slot = self.current_mut(assigned)?;
+        let attempts = u32::from(slot.attempts);
+        let last_waiter = slot.last_waiter();
+        let config = self
+            .interface
+            .config
+            .stage(stage)
+            .ok_or(Refusal::UnknownStage(stage.0))?;
+        let backoff_ms = jitter.map_or(0, |jitter| config.backoff_after(attempts + 1, jitter));
+        let failed = FailedTry {
+            dependency,
+            message: DeadLetterKey::of(sequence),
+            is_first: attempts == 0 && last_waiter.is_none(),
+            max_attempts: config.max_attempts,
+        };
+        if !self.is_excused(&failed) {
+            return Ok(false);
+        }
+        let now = self.clock.cluster_time;
+        let slot = self.current_mut(assigned)?;
+        slot.turn = slot.turn.next();
+        slot.set_back(|by| by.not_before = now.after_ms(backoff_ms));
+        slot.set_waiter(Waiter::after(last_waiter, dependency, slot.turn, now));
+        self.standing_in(stage).excused = Some(trouble);
+        // An outage can cause any number of tries, so the history gets only the first.
+        if last_waiter.is_none() {
+            self.event(
+                sequence,
+                EventKind::Unavailable,
+                self.stage_name(stage),
+                reason.to_owned(),
+            );
+        }
+        self.interface.touch_slot(sequence);
+        self.work(sequence);
+        Ok(true)
+    }
+
+    pub(in crate::apply) fn count_failure_in_stage(&mut self, assigned: Assigned) {
+        if self.is_watched_in_stage(assigned) {
+            self.count_failure(
+                self.dependency_of(assigned),
+                DeadLetterKey::of(assigned.sequence),
+            );
+        }
+    }
+
+    #[inline]
+    pub(in crate::apply) fn count_completion(&mut self, assigned: Assigned) {
+        if !self.breakers.all.is_empty() {
+            self.count_passed(self.dependency_of(assigned), 1, assigned.source.began_index);
+        }
+    }
+
+    /// The dependency that a message or its suspended stage has waited for.
+    #[inline]
+    pub(in crate::apply) fn awaited_by(&self, assigned: Assigned) -> Option<DependencyId> {
+        if self.interface.stages.is_empty() {
+            return None;
+        }
+        let own = self.interface.slot(assigned.sequence)?.current_waiter();
+        Some(
+            own.or_else(|| self.interface.stage_waiter(assigned.stage))?
+                .dependency,
+        )
+    }
+
+    /// Wakes the messages behind a waiter that has got through, unless its acceptance has done that. A filter or a
+    /// deferral is no acceptance, and the workers may have another prefix by now.
+    pub(in crate::apply) fn wake_behind(
+        &mut self,
+        assigned: Assigned,
+        awaited: DependencyId,
+        is_complete: bool,
+    ) {
+        if !is_complete || self.dependency_of(assigned) != awaited {
+            self.wake_waiters(awaited);
+        }
+    }
+
+    /// Counts an `unavailable`, once the stage's suspect is up to date.
+    pub(in crate::apply) fn count_unavailable_in_stage(
+        &mut self,
+        assigned: Assigned,
+        reason: &str,
+    ) {
+        let suspect = self.interface.suspect_message(assigned.stage);
+        if self.feeds_breakers()
+            && suspect.is_some_and(|suspect| suspect.sequence == assigned.sequence)
+        {
+            let mut standing = std::mem::take(self.standing_in(assigned.stage));
+            self.count_unavailable(
+                &mut standing,
+                self.dependency_of(assigned),
+                assigned.sequence,
+                reason,
+            );
+            *self.standing_in(assigned.stage) = standing;
+        }
+    }
+
+    /// Makes a stage whose pause has just begun wait for its dependency. The pause stops doubling at the time between
+    /// probes, so that the stage can follow soon when another interface's probe passes.
+    pub(in crate::apply) fn await_dependency_in_stage(
+        &mut self,
+        assigned: Assigned,
+        after_ms: u64,
+    ) {
+        if !self.interface.has_breaker() {
+            return;
+        }
+        let now = self.clock.cluster_time;
+        let dependency = self.dependency_of(assigned);
+        self.troubled(dependency).has_had_waiters = true;
+        let state = self
+            .interface
+            .rare
+            .stages
+            .entry(assigned.stage)
+            .or_default();
+        if let Some(outage) = &mut state.outage {
+            outage.pause_ms = outage.pause_ms.min(after_ms.max(PROBE_MS));
+            outage.until = now.after_ms(outage.pause_ms);
+            let earlier = if outage.probes > 0 {
+                state.standing.waiter
+            } else {
+                None
+            };
+            state.standing.waiter = Some(Waiter::after(
+                earlier,
+                dependency,
+                Turn(state.generation),
+                now,
+            ));
+        }
+    }
+
+    /// Exempts the interface's present messages from the breaker, in the stage of the message `sequence`.
+    pub(in crate::apply) fn bypass_in_stage(&mut self, sequence: Sequence) -> Result<(), Refusal> {
+        let slot = self.interface.slot(sequence);
+        let waited = slot.and_then(|slot| Some((slot.stage, slot.last_waiter()?)));
+        let (stage, waiter) = waited.ok_or(Refusal::NotFailed(sequence))?;
+        self.standing_in(stage).bypassed_through = self.interface.last_sequence;
+        self.dismiss_evidence(waiter.dependency);
+        let interface = self.interface.id;
+        self.effect(Effect::Interface { interface });
+        Ok(())
+    }
+}

@@ -1,0 +1,131 @@
+//! The messages that have failed for good at a dependency: their share of the recent ones, and which of them an outage
+//! has cost. Only the status reads this; it decides nothing about a message.
+//!
+//! The *recent* messages are those of the last 15 to 30 s, or the last 40 if that is more. A count alone would make the
+//! status flicker at a high rate, and a time alone would never see ten failures at night.
+
+use super::TriedMessage;
+use crate::ids::ClusterTime;
+use crate::limits::CASUALTIES_MAX;
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+
+const PERIOD_MS: u64 = 15_000;
+const RECENT_MIN: u64 = 40;
+const MANY: u64 = 10;
+/// Failures belong to one *run* while at most this many messages pass between two of them.
+const GAP_MAX: u64 = 20;
+/// Casualties that one log entry examines.
+const TIDIED_AT_ONCE: usize = 256;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Failures {
+    /// The number of messages that have passed or failed.
+    outcomes: u64,
+    /// The last even and the last odd period in which there were any.
+    periods: [Period; 2],
+    /// The last failures, oldest first, each with the number of its outcome.
+    last: VecDeque<(TriedMessage, u64)>,
+    /// The failures of the current run that are not casualties.
+    run: VecDeque<TriedMessage>,
+    /// True if the current run has been found to be an outage.
+    is_outage: bool,
+    pub(super) casualties: VecDeque<TriedMessage>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Period {
+    number: u64,
+    outcomes: u64,
+    failed: u64,
+}
+
+impl Failures {
+    pub(crate) fn pass(&mut self, messages: u64, now: ClusterTime) {
+        self.count(messages, now);
+        if self
+            .last
+            .back()
+            .is_none_or(|(_, outcome)| self.outcomes - outcome > GAP_MAX)
+        {
+            self.run.clear();
+            self.is_outage = false;
+        }
+    }
+
+    pub(crate) fn fail(&mut self, message: TriedMessage, now: ClusterTime) {
+        self.count(1, now).failed += 1;
+        push_bounded(
+            &mut self.last,
+            (message, self.outcomes),
+            RECENT_MIN as usize,
+        );
+        push_bounded(&mut self.run, message, CASUALTIES_MAX);
+    }
+
+    fn count(&mut self, messages: u64, now: ClusterTime) -> &mut Period {
+        let number = now.0 / PERIOD_MS;
+        let period = &mut self.periods[(number % 2) as usize];
+        if period.number != number {
+            *period = Period {
+                number,
+                ..Period::default()
+            };
+        }
+        period.outcomes += messages;
+        self.outcomes += messages;
+        period
+    }
+
+    pub(super) fn are_many(&self, now: ClusterTime) -> bool {
+        let periods = self
+            .periods
+            .iter()
+            .filter(|period| period.number + 1 >= now.0 / PERIOD_MS);
+        let outcomes: u64 = periods.clone().map(|period| period.outcomes).sum();
+        if outcomes >= RECENT_MIN {
+            return 4 * periods.map(|period| period.failed).sum::<u64>() >= outcomes;
+        }
+        let recent = self
+            .last
+            .iter()
+            .filter(|(_, outcome)| self.outcomes - outcome < RECENT_MIN);
+        recent.count() as u64 >= MANY
+    }
+
+    pub(super) fn recent(&self) -> impl Iterator<Item = TriedMessage> {
+        self.last.iter().rev().map(|(message, _)| *message)
+    }
+
+    /// Makes casualties of the current run. A single failure that an acceptance separates from the outage is left out,
+    /// because that is what an ordinary invalid message looks like.
+    pub(super) fn list_casualties(&mut self, is_evidence: impl Fn(TriedMessage) -> bool) {
+        if !self.is_outage
+            && self.run.front().is_some_and(|first| !is_evidence(*first))
+            && self.run.get(1).is_none_or(|second| is_evidence(*second))
+        {
+            self.run.pop_front();
+        }
+        self.is_outage = true;
+        for message in self.run.drain(..) {
+            push_bounded(&mut self.casualties, message, CASUALTIES_MAX);
+        }
+    }
+
+    pub(super) fn tidy(&mut self, is_unresolved: impl Fn(TriedMessage) -> bool) {
+        for _ in 0..self.casualties.len().min(TIDIED_AT_ONCE) {
+            let kept = self
+                .casualties
+                .pop_front()
+                .filter(|message| is_unresolved(*message));
+            self.casualties.extend(kept);
+        }
+    }
+}
+
+fn push_bounded<T>(list: &mut VecDeque<T>, item: T, most: usize) {
+    if list.len() == most {
+        list.pop_front();
+    }
+    list.push_back(item);
+}

@@ -1,0 +1,44 @@
+//! Keeps a destination's head from being sent until its receiver's line wakes it.
+
+use super::now::Now;
+use super::probes::Waiting;
+use super::releaser::{Releaser, find};
+use crate::ids::DestinationKey;
+use ordo_core::limits::PROBE_MS;
+use ordo_core::{Destination, Interface, State};
+
+impl Releaser {
+    /// Returns true if a destination waits and has not been woken, and puts it in line.
+    #[inline]
+    pub(super) fn waits(
+        &mut self,
+        key: DestinationKey,
+        found: Option<(&Interface, &Destination)>,
+    ) -> bool {
+        let waiting = found.and_then(|(interface, destination)| {
+            let waiter = interface.destination_waiter(destination)?;
+            (self.queues.get(&key)?.woken_in != Some(waiter.turn)).then_some(Waiting {
+                waiter,
+                not_before: destination.suspended_until,
+                probe_ms_max: PROBE_MS,
+            })
+        });
+        self.probes.follow(key, waiting)
+    }
+
+    /// Lets the destinations send whose turn has come. One that cannot send now does so as soon as it can.
+    pub(super) fn wake_waiters(&mut self, state: &State, now: Now) {
+        let can_be_tried = |key| {
+            find(state, key).is_some_and(|(interface, destination)| {
+                interface.sends_to(destination, destination.suspended_until)
+                    && interface.quarantined().is_none()
+            })
+        };
+        for key in self.probes.take_woken(now.cluster, can_be_tried) {
+            if let Some(queue) = self.queues.get_mut(&key) {
+                queue.woken_in = find(state, key).map(|(_, destination)| destination.turn);
+                self.note_change(key);
+            }
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Decides when the waiters of each dependency are tried again (guarantee 8).
+//!
+//! They stand in one line for each dependency, ordered by the ends of their own pauses, so that with equal pauses the
+//! least recently tried comes first. A timer wakes one as a *probe*, and each message that passes wakes three. A broken
+//! dependency therefore gets one repeated try every 15 s however many interfaces wait, while a recovered one is back at
+//! full flow after a few round trips: 1, 3, 9, 27 and so on.
+//!
+//! The state only marks the waiters. The lines exist in the leader's memory, and a new leader builds them again.
+
+use super::deadlines::Deadlines;
+use ordo_core::limits::PAUSE_MS_DEFAULT;
+use ordo_core::{ClusterTime, DependencyId, Waiter};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hash;
+use std::ops::RangeInclusive;
+
+/// Waiters that one passed message wakes.
+const WOKEN_BY_PASS: usize = 3;
+/// Waiters that one round looks at.
+const AT_ONCE: usize = 1_024;
+
+/// A waiter, with the times that its interface and its last report have set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Waiting {
+    pub(super) waiter: Waiter,
+    /// The end of its own pause. It is not tried earlier, even if it is woken.
+    pub(super) not_before: ClusterTime,
+    /// The longest time between probes, in milliseconds.
+    pub(super) probe_ms_max: u64,
+}
+
+impl Waiting {
+    /// The time of the probe that follows a try. The pause is as long as the wait so far, so a blip costs only a second.
+    fn probe_after(&self, tried_at: ClusterTime) -> ClusterTime {
+        let waited_ms = tried_at.0.saturating_sub(self.waiter.since.0);
+        tried_at.after_ms(waited_ms.max(PAUSE_MS_DEFAULT).min(self.probe_ms_max))
+    }
+}
+
+/// The lines of all dependencies. `K` names a message, a stage or a destination.
+#[derive(Debug)]
+pub(super) struct Probes<K> {
+    /// Everything that is in a line or in `woken`. Some of it may have been canceled or deleted.
+    waiting: BTreeMap<K, Waiting>,
+    lines: BTreeMap<DependencyId, BTreeSet<(ClusterTime, K)>>,
+    timers: Deadlines<ClusterTime, DependencyId>,
+    /// The number of waiters that are still to be woken in each line.
+    wakes: BTreeMap<DependencyId, usize>,
+    /// Woken waiters, by the ends of their own pauses.
+    woken: Deadlines<ClusterTime, K>,
+}
+
+impl<K> Default for Probes<K> {
+    fn default() -> Self {
+        Self {
+            waiting: BTreeMap::new(),
+            lines: BTreeMap::new(),
+            timers: Deadlines::default(),
+            wakes: BTreeMap::new(),
+            woken: Deadlines::default(),
+        }
+    }
+}
+
+impl<K: Ord + Copy + Hash> Probes<K> {
+    /// Puts a waiter in its line, or removes one that no longer waits. Returns true if it waits.
+    pub(super) fn follow(&mut self, key: K, waiting: Option<Waiting>) -> bool {
+        if self.waiting.get(&key) == waiting.as_ref() {
+            return waiting.is_some();
+        }
+        if let Some(earlier) = self.waiting.remove(&key) {
+            self.leave_line(key, &earlier);
+            self.woken.clear(key);
+        }
+        let Some(waiting) = waiting else {
+            return false;
+        };
+        let dependency = waiting.waiter.dependency;
+        if !self.lines.contains_key(&dependency) {
+            self.timers
+                .set(dependency, waiting.probe_after(waiting.waiter.tried_at));
+        }
+        self.lines
+            .entry(dependency)
+            .or_default()
+            .insert((waiting.not_before, key));
+        self.waiting.insert(key, waiting);
+        true
+    }
+
+    fn leave_line(&mut self, key: K, waiting: &Waiting) {
+        let dependency = waiting.waiter.dependency;
+        if let Some(line) = self.lines.get_mut(&dependency)
+            && line.remove(&(waiting.not_before, key))
+            && line.is_empty()
+        {
+            self.lines.remove(&dependency);
+            self.timers.clear(dependency);
+            self.wakes.remove(&dependency);
+        }
+    }
+
+    /// Notes that a message has got through a dependency.
+    pub(super) fn passed(&mut self, dependency: DependencyId) {
+        if self.lines.contains_key(&dependency) {
+            *self.wakes.entry(dependency).or_default() += WOKEN_BY_PASS;
+        }
+    }
+
+    fn first_of(&self, dependency: DependencyId) -> Option<(K, Waiting)> {
+        let (_, key) = self.lines.get(&dependency)?.first()?;
+        Some((*key, *self.waiting.get(key)?))
+    }
+
+    /// Removes and returns the waiters that may be tried now. One that `can_be_tried` refuses, as under a hold, is
+    /// returned too when it comes first, but uses up no probe.
+    pub(super) fn take_woken(
+        &mut self,
+        now: ClusterTime,
+        can_be_tried: impl Fn(K) -> bool,
+    ) -> Vec<K> {
+        for _ in 0..AT_ONCE {
+            if let Some(dependency) = self.timers.pop_due(now)
+                && let Some((_, first)) = self.first_of(dependency)
+            {
+                self.timers.set(dependency, first.probe_after(now));
+                self.wakes.entry(dependency).or_insert(1);
+            }
+            let Some((dependency, wakes)) = self.wakes.pop_first() else {
+                break;
+            };
+            if let Some((key, first)) = self.first_of(dependency) {
+                let left = if can_be_tried(key) { wakes - 1 } else { wakes };
+                if left > 0 {
+                    self.wakes.insert(dependency, left);
+                }
+                self.leave_line(key, &first);
+                self.woken.set(key, first.not_before);
+            }
+        }
+        let woken: Vec<K> = std::iter::from_fn(|| self.woken.pop_due(now))
+            .take(AT_ONCE)
+            .collect();
+        for key in &woken {
+            self.waiting.remove(key);
+        }
+        woken
+    }
+
+    /// The waiters in a range of keys.
+    pub(super) fn within(&self, keys: RangeInclusive<K>) -> Vec<K> {
+        self.waiting.range(keys).map(|(key, _)| *key).collect()
+    }
+
+    /// The time from which [`Self::take_woken`] has something to do; `None` if nothing waits.
+    pub(super) fn next(&self) -> Option<ClusterTime> {
+        let at_once = (!self.wakes.is_empty()).then_some(ClusterTime(0));
+        [at_once, self.timers.next(), self.woken.next()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+}

@@ -1,0 +1,123 @@
+//! Keeps excused messages and suspended stages from being tried until their dependency's line wakes them.
+
+use super::dispatcher::{Dispatcher, staged};
+use super::now::Now;
+use super::probes::Waiting;
+use super::stage_timers::StageKey;
+use crate::ids::MessageRef;
+use ordo_core::limits::PROBE_MS;
+use ordo_core::{Interface, InterfaceId, Sequence, Slot, StageNumber, State};
+
+/// What can wait for the dependency of a stage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum StageWaiter {
+    Message(MessageRef),
+    Stage(StageKey),
+}
+
+impl Dispatcher {
+    /// Returns true if a message waits, and puts it in line.
+    #[inline]
+    pub(super) fn message_waits(
+        &mut self,
+        interface: &Interface,
+        message: MessageRef,
+        slot: &Slot,
+    ) -> bool {
+        if slot.last_waiter().is_none() {
+            return false;
+        }
+        let waiting = interface
+            .message_waiter(message.sequence, slot)
+            .map(|waiter| Waiting {
+                waiter,
+                not_before: slot.not_before,
+                probe_ms_max: probe_ms_max(interface, slot.stage),
+            });
+        self.probes.follow(StageWaiter::Message(message), waiting)
+    }
+
+    /// Returns true if a suspended stage waits and has not been woken, and puts it in line.
+    pub(super) fn stage_waits(&mut self, interface: &Interface, stage: StageNumber) -> bool {
+        let key = (interface.id, stage);
+        let woken = self.stage_timers.woken.get(&key);
+        let waiter = interface
+            .stage_waiter(stage)
+            .filter(|waiter| woken != Some(&waiter.turn));
+        let waiting = waiter
+            .zip(interface.outage(stage))
+            .map(|(waiter, outage)| Waiting {
+                waiter,
+                not_before: outage.until,
+                probe_ms_max: probe_ms_max(interface, stage),
+            });
+        self.probes.follow(StageWaiter::Stage(key), waiting)
+    }
+
+    /// Queues an interface's messages that no longer wait, because its breaker was turned off or bypassed.
+    pub(super) fn review_waiters(&mut self, state: &State, interface: InterfaceId, now: Now) {
+        let key = |sequence| {
+            StageWaiter::Message(MessageRef {
+                interface,
+                sequence,
+            })
+        };
+        for waiter in self
+            .probes
+            .within(key(Sequence::ZERO)..=key(Sequence(u64::MAX)))
+        {
+            if let StageWaiter::Message(message) = waiter {
+                self.work(state, message, now);
+            }
+        }
+    }
+
+    /// Queues the messages, and probes the stages, whose turn has come.
+    pub(super) fn wake_waiters(&mut self, state: &State, now: Now) {
+        for waiter in self
+            .probes
+            .take_woken(now.cluster, |waiter| can_be_tried(state, waiter))
+        {
+            match waiter {
+                StageWaiter::Message(message) => {
+                    if let Some((interface, slot, _)) = staged(state, message)
+                        && slot.current_waiter().is_some()
+                    {
+                        self.enqueue(interface, message, slot, None, now);
+                    }
+                }
+                StageWaiter::Stage(key @ (id, stage)) => {
+                    if let Some(waiter) = state
+                        .interface(id)
+                        .and_then(|interface| interface.stage_waiter(stage))
+                    {
+                        self.stage_timers.woken.insert(key, waiter.turn);
+                        self.stage_timers.due.set(key, now.cluster);
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn probe_ms_max(interface: &Interface, stage: StageNumber) -> u64 {
+    let config = interface.config.stage(stage);
+    config.map_or(PROBE_MS, |config| PROBE_MS.min(config.pause_ms_max.into()))
+}
+
+fn can_be_tried(state: &State, waiter: StageWaiter) -> bool {
+    let runs =
+        |interface: &Interface| !interface.is_work_stopped() && interface.quarantined().is_none();
+    match waiter {
+        StageWaiter::Message(message) => {
+            staged(state, message).is_some_and(|(interface, slot, _)| {
+                runs(interface)
+                    && slot.current_waiter().is_some()
+                    && interface.outage(slot.stage).is_none()
+            })
+        }
+        StageWaiter::Stage((id, stage)) => state.interface(id).is_some_and(|interface| {
+            runs(interface) && interface.stage_waiter(stage).is_some() && interface.window() > 0
+        }),
+    }
+}

@@ -1,0 +1,110 @@
+//! Groups the held keys and the dead letters of one interface by their reasons.
+
+use super::cause::Reason;
+use super::findings::{Examination, Finding, Member};
+use ordo_core::{
+    DeadLetterGroupId, DeadLetterKey, DeadLetterPlace, DeadLetterSummary, DestinationNumber,
+    FailCause,
+};
+use ordo_wire::v1::ProblemKind;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// Held keys of one scope that are grouped: as many as an interface has by default, at most. Any others are only counted.
+pub(super) const HOLDS_EXAMINED_MAX: usize = 100_000;
+
+impl Examination<'_> {
+    /// Adds held keys and the groups of dead letters. Parked messages count as waiting for their keys, and the
+    /// dead letters that hold them are in no group, because only a decision about the key resolves them.
+    pub(super) fn add_dead_letters(&self, found: &mut Vec<Finding>) {
+        let interface = self.interface;
+        let mut holding = BTreeMap::new();
+        for scope in interface.hold_scopes() {
+            found.extend(self.held_keys(scope, &mut holding));
+        }
+        let mut others = interface.dead_letters.len() as u64;
+        for group in interface.dead_letter_groups().take(self.groups_max) {
+            others = others.saturating_sub(group.count);
+            let scope = match group.place {
+                DeadLetterPlace::Stage(_) => None,
+                DeadLetterPlace::Destination(number) => Some(number),
+            };
+            if group.cause == FailCause::HeldKey && !interface.holds(scope).is_empty() {
+                continue;
+            }
+            let count = group
+                .count
+                .saturating_sub(holding.get(&group.id).copied().unwrap_or(0));
+            if count == 0 {
+                continue;
+            }
+            let since_ms = self.view.time_ms(group.first_failed_at);
+            let finding = Finding::new(ProblemKind::DeadLetters, since_ms, 0);
+            found.push(Finding {
+                place: Some(group.place),
+                reason: Reason::Group(group.id, group.cause),
+                last_failed_at_ms: group.last_failed_at.0,
+                ..finding.counting(count)
+            });
+        }
+        if others > 0 {
+            found.push(Finding::new(ProblemKind::DeadLetters, 0, 0).counting(others));
+        }
+    }
+
+    /// One finding for each of the commonest reasons, and one without a reason for the rest. Counts in `holding` how many
+    /// dead letters of each group hold a key.
+    fn held_keys(
+        &self,
+        scope: Option<DestinationNumber>,
+        holding: &mut BTreeMap<DeadLetterGroupId, u64>,
+    ) -> Vec<Finding> {
+        let interface = self.interface;
+        let holds = interface.holds(scope);
+        let empty = || Finding {
+            place: scope.map(DeadLetterPlace::Destination),
+            ..Finding::new(ProblemKind::KeysHeld, u64::MAX, 0)
+        };
+        let mut groups = BTreeMap::new();
+        for (key, held) in holds.iter().take(HOLDS_EXAMINED_MAX) {
+            let at = DeadLetterKey {
+                sequence: held.failed,
+                destination: scope,
+            };
+            let group = interface.dead_letters.get(at).map(DeadLetterSummary::group);
+            let finding = groups.entry(group).or_insert_with(empty);
+            finding.count += 1;
+            finding.waiting += interface.parked_count(scope, key) as u64;
+            finding.since_ms = finding.since_ms.min(self.view.time_ms(held.since));
+            finding.members.push(Member {
+                generation: held.generation,
+                at,
+            });
+        }
+        let mut groups: Vec<_> = groups.into_iter().collect();
+        groups.sort_by_key(|(_, finding)| Reverse(finding.count));
+        let mut found = Vec::new();
+        let mut rest = empty().counting(holds.len().saturating_sub(HOLDS_EXAMINED_MAX) as u64);
+        for (group, finding) in groups {
+            let id = group.map(|group| group.id(&interface.config));
+            holding.extend(id.map(|id| (id, finding.count)));
+            if let Some(id) = id.filter(|_| found.len() < self.groups_max) {
+                found.push(Finding {
+                    place: interface.dead_letter_group(id).map(|group| group.place),
+                    reason: Reason::DeadLetter(finding.members[0].at, id),
+                    ..finding
+                });
+            } else {
+                rest.count += finding.count;
+                rest.waiting += finding.waiting;
+                rest.since_ms = rest.since_ms.min(finding.since_ms);
+                rest.members.extend(finding.members);
+            }
+        }
+        if rest.members.is_empty() {
+            rest.since_ms = 0;
+        }
+        found.extend((rest.count > 0).then_some(rest));
+        found
+    }
+}

@@ -1,0 +1,307 @@
+//! Makes one problem of a dependency's outage: of the messages that wait for its circuit breaker, and of its
+//! *casualties*, which have failed for good.
+//!
+//! Each interface contributes its own part, so a caller's scope limits the counts and the reason as for any problem.
+//! Whether the outage goes on is known only when all parts are there; see [`conclude`].
+
+use super::cause::Reason;
+use super::findings::{Examination, Finding, Member};
+use super::key_holds::HOLDS_EXAMINED_MAX;
+use super::survey::Row;
+use crate::fixed_map::FixedMap;
+use crate::ids::DestinationKey;
+use crate::leader::LeaderView;
+use ordo_core::{
+    DeadLetterKey, DeadLetterPlace, DependencyId, DestinationNumber, Interface, InterfaceId,
+    Sequence, Trouble,
+};
+use ordo_wire::v1::{self, ProblemKind};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Unresolved recent failures below which a dependency no longer counts as failing. Without this, a quiet one would stay
+/// critical after an operator has dealt with everything.
+const UNRESOLVED_MIN: usize = 10;
+/// The only stage of the interface in which the gateway stores refused frames.
+const REFUSED_STAGE: &str = "refused";
+
+/// The casualties of all breakers, by interface. They are collected one breaker at a time.
+#[derive(Default)]
+pub(crate) struct Casualties {
+    unread: Vec<DependencyId>,
+    by_interface: FixedMap<InterfaceId, Vec<Casualty>>,
+    failing: BTreeSet<DependencyId>,
+}
+
+struct Casualty {
+    at: DeadLetterKey,
+    dependency: DependencyId,
+    /// True if it is among the failures for which its dependency counts as failing now.
+    is_current: bool,
+}
+
+/// What only the finding about a dependency has.
+#[derive(Clone, Debug)]
+pub(super) struct OutagePart {
+    pub(super) dependency: DependencyId,
+    /// The reason of each of its messages, with true if that shows how the dependency fails now.
+    pub(super) reasons: Vec<(Reason, bool)>,
+    /// The waiting messages. They become members if the dependency is failing.
+    excused: Vec<Member>,
+}
+
+impl Casualties {
+    pub(crate) fn begin(view: &LeaderView<'_>) -> Self {
+        let breakers = view.state.breakers().iter();
+        let listing = breakers.filter(|(_, breaker)| breaker.casualties().next().is_some());
+        Self {
+            unread: listing.map(|(dependency, _)| dependency).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Reads the next breaker. Returns false if there was none left.
+    pub(crate) fn read_next(&mut self, view: &LeaderView<'_>) -> bool {
+        let Some(dependency) = self.unread.pop() else {
+            return false;
+        };
+        let Some(breaker) = view.state.breakers().get(dependency) else {
+            return true;
+        };
+        let unresolved = breaker.recent_failures().filter(|(id, at)| {
+            view.state
+                .interface(*id)
+                .is_some_and(|interface| interface.is_unresolved(*at))
+        });
+        let recent: BTreeSet<_> = unresolved.collect();
+        let is_failing = breaker.is_failing(view.cluster_time()) && recent.len() >= UNRESOLVED_MIN;
+        if is_failing {
+            self.failing.insert(dependency);
+        }
+        for (id, at) in breaker.casualties() {
+            let is_current = is_failing && recent.contains(&(id, at));
+            self.by_interface.entry(id).or_default().push(Casualty {
+                at,
+                dependency,
+                is_current,
+            });
+        }
+        true
+    }
+}
+
+/// The findings of one interface in the making.
+#[derive(Default)]
+struct Parts(BTreeMap<DependencyId, (Finding, OutagePart)>);
+
+impl Parts {
+    fn of(
+        &mut self,
+        dependency: DependencyId,
+        place: DeadLetterPlace,
+    ) -> &mut (Finding, OutagePart) {
+        self.0.entry(dependency).or_insert_with(|| {
+            let finding = Finding {
+                place: Some(place),
+                ..Finding::new(ProblemKind::FailedInOutage, 0, 0)
+            };
+            (
+                finding,
+                OutagePart {
+                    dependency,
+                    reasons: Vec::new(),
+                    excused: Vec::new(),
+                },
+            )
+        })
+    }
+}
+
+impl Examination<'_> {
+    /// One finding for each dependency for which messages wait, or in whose outage some have failed.
+    pub(super) fn outages(&self) -> impl Iterator<Item = Finding> {
+        let interface = self.interface;
+        let mut parts = Parts::default();
+        for stage in interface.stages.keys() {
+            if let Some(excused) = interface.excused_in(*stage)
+                && !interface.is_work_stopped()
+            {
+                self.add_excused(&mut parts, DeadLetterPlace::Stage(*stage), excused);
+            }
+        }
+        for (number, destination) in (0..=u8::MAX)
+            .map(DestinationNumber)
+            .zip(&interface.destinations)
+        {
+            if let Some(excused) = interface.excused_at(number)
+                && !interface.is_delivery_held()
+                && destination.operator_hold().is_none()
+            {
+                self.add_excused(&mut parts, DeadLetterPlace::Destination(number), excused);
+            }
+        }
+        if let Some(casualties) = self.casualties.by_interface.get(&interface.id)
+            && !rejects_on_purpose(interface)
+        {
+            self.add_casualties(&mut parts, casualties);
+        }
+        parts.0.into_values().map(|(finding, part)| Finding {
+            outage: Some(Box::new(part)),
+            ..finding
+        })
+    }
+
+    fn add_excused(
+        &self,
+        parts: &mut Parts,
+        place: DeadLetterPlace,
+        (sequence, trouble): (Sequence, &Trouble),
+    ) {
+        let (destination, last) = match place {
+            DeadLetterPlace::Stage(_) => (None, self.interface.last_sequence),
+            DeadLetterPlace::Destination(number) => (Some(number), self.interface.watermark),
+        };
+        let (finding, part) = parts.of(trouble.dependency, place);
+        if part.excused.is_empty() {
+            finding.since_ms = self.view.time_ms(trouble.since);
+            finding.head = (sequence, 0);
+        }
+        if self.has_lasted(finding) {
+            finding.kind = ProblemKind::DependencyFailing;
+        }
+        finding.waiting += last.0.saturating_sub(sequence.0) + 1;
+        part.reasons
+            .push((Reason::Text(trouble.reason.as_str().into()), true));
+        part.excused.push(Member {
+            generation: 0,
+            at: DeadLetterKey {
+                sequence,
+                destination,
+            },
+        });
+    }
+
+    fn add_casualties(&self, parts: &mut Parts, casualties: &[Casualty]) {
+        let interface = self.interface;
+        // A message that was retried in place and failed again is listed twice.
+        let mut unresolved: BTreeMap<DeadLetterKey, (&Casualty, u64)> = casualties
+            .iter()
+            .filter(|casualty| interface.is_unresolved(casualty.at))
+            .map(|casualty| (casualty.at, (casualty, 0)))
+            .collect();
+        if unresolved.is_empty() {
+            return;
+        }
+        for destination in interface.hold_scopes() {
+            for held in interface
+                .holds(destination)
+                .values()
+                .take(HOLDS_EXAMINED_MAX)
+            {
+                if let Some((_, generation)) = unresolved.get_mut(&DeadLetterKey {
+                    sequence: held.failed,
+                    destination,
+                }) {
+                    *generation = held.generation;
+                }
+            }
+        }
+        for (at, (casualty, generation)) in unresolved {
+            let Some((place, reason)) = self.failure_of(at) else {
+                continue;
+            };
+            let (finding, part) = parts.of(casualty.dependency, place);
+            if self.casualties.failing.contains(&casualty.dependency) {
+                finding.kind = ProblemKind::DependencyFailing;
+            }
+            finding.count += 1;
+            finding.members.push(Member { generation, at });
+            part.reasons.push((reason, casualty.is_current));
+        }
+    }
+
+    /// Where and why an unresolved message failed. `None` if it is parked, and so follows the decision about its key.
+    fn failure_of(&self, at: DeadLetterKey) -> Option<(DeadLetterPlace, Reason)> {
+        let interface = self.interface;
+        let Some(dead_letter) = interface.dead_letters.get(at) else {
+            let number = at.destination?;
+            let reason = interface.destination(number)?.reason.as_str();
+            return Some((
+                DeadLetterPlace::Destination(number),
+                Reason::Text(reason.into()),
+            ));
+        };
+        let group = interface.dead_letter_group(dead_letter.group().id(&interface.config))?;
+        (!dead_letter.parked).then_some((group.place, Reason::DeadLetter(at, group.id)))
+    }
+}
+
+/// True where the JMS bridge or the gateway reports something by rejecting a message of its own.
+fn rejects_on_purpose(interface: &Interface) -> bool {
+    interface.is_bridge_lock()
+        || matches!(&interface.config.stages[..], [only] if only.name == REFUSED_STAGE)
+}
+
+/// Gives all findings about one dependency the same kind.
+///
+/// For example, interface A has waited for a minute, B for a second, and C has only a casualty. All three belong to the
+/// failing dependency. Without A, the wait of B is no problem yet, and C has failed in an outage that is over.
+pub(super) fn conclude(rows: &mut [Row]) {
+    let failing: BTreeSet<DependencyId> = rows
+        .iter()
+        .flat_map(|row| &row.findings)
+        .filter(|finding| finding.kind == ProblemKind::DependencyFailing)
+        .filter_map(|finding| Some(finding.outage.as_ref()?.dependency))
+        .collect();
+    for row in rows {
+        let mut counted = Vec::new();
+        row.findings.retain_mut(|finding| {
+            let Some(part) = &mut finding.outage else {
+                return true;
+            };
+            if failing.contains(&part.dependency) {
+                finding.kind = ProblemKind::DependencyFailing;
+                counted.extend(finding.members.iter().map(|member| member.at));
+                finding.members.append(&mut part.excused);
+            } else {
+                finding.waiting = 0;
+                finding.since_ms = 0;
+                part.reasons.retain(|(_, is_current)| !is_current);
+            }
+            !finding.members.is_empty()
+        });
+        for finding in &mut row.findings {
+            let destination = match (finding.kind, finding.place) {
+                (ProblemKind::HeadHeld, _) => None,
+                (ProblemKind::DestinationHeld, Some(DeadLetterPlace::Destination(number))) => {
+                    Some(number)
+                }
+                _ => continue,
+            };
+            finding.is_symptom = counted.contains(&DeadLetterKey {
+                sequence: finding.head.0,
+                destination,
+            });
+        }
+    }
+}
+
+/// The workers' prefix or the receiver's name, as one interface of a problem knows it. The state has only its hash.
+pub(crate) fn dependency_name(
+    dependency: DependencyId,
+    problem: &v1::Problem,
+    interface: &Interface,
+    view: &LeaderView<'_>,
+) -> Option<String> {
+    let name = match interface.config.destination_number(&problem.destination) {
+        Some(destination) => view
+            .receiver_of(DestinationKey {
+                interface: interface.id,
+                destination,
+            })
+            .filter(|name| DependencyId::of_receiver(name) == dependency),
+        None => (0..=interface.name.len())
+            .filter_map(|length| interface.name.get(..length))
+            .find(|prefix| DependencyId::of_stage(&problem.stage, prefix) == dependency),
+    };
+    name.map(str::to_owned)
+}

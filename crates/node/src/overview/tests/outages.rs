@@ -1,0 +1,124 @@
+//! What counts as a failing dependency, and what as an ordinary day.
+
+use super::*;
+use ordo_core::StageConfig;
+
+/// Ingests a message with a key of its own, which its stage rejects for `reason`, or completes.
+fn process(cluster: &mut TestState, name: &str, reason: Option<&str>) {
+    let sequence = cluster
+        .state
+        .interface(id(name))
+        .expect("it was created")
+        .last_sequence
+        .0
+        + 1;
+    cluster.ingest(name, &sequence.to_string());
+    let complete = Outcome::Complete {
+        payload: None,
+        headers: Vec::new(),
+        destinations: Vec::new(),
+        key: None,
+    };
+    let outcome = reason.map_or(complete, |reason| Outcome::Reject {
+        reason: reason.to_owned(),
+    });
+    cluster.report(name, sequence, outcome);
+}
+
+#[test]
+fn a_few_invalid_orders_and_deliberate_rejections_are_no_outage() {
+    let mut cluster = cluster();
+    cluster.create("ward", one_stage());
+    for number in 0..2_000 {
+        process(
+            &mut cluster,
+            "ward",
+            (number % 100 == 99).then_some("invalid"),
+        );
+    }
+    let stages = vec![StageConfig::named("refused")];
+    cluster.create(
+        "frames",
+        InterfaceConfig {
+            stages,
+            ..one_stage()
+        },
+    );
+    create_consumed(&mut cluster, "jms-bridge/wards", InterfaceConfig::default());
+    for _ in 0..20 {
+        process(&mut cluster, "frames", Some("matches no message"));
+        let reason = "moved to the error queue".to_owned();
+        answer(
+            &mut cluster,
+            "jms-bridge/wards",
+            AnswerKind::Reject { reason },
+        );
+        cluster.ingest("jms-bridge/wards", "");
+    }
+    // A consumer may take this long to discover a new interface.
+    cluster.now_ms += 11_000;
+    for name in ["ward", "frames", "jms-bridge/wards"] {
+        assert_eq!(kinds(&cluster, name), [ProblemKind::DeadLetters], "{name}");
+    }
+}
+
+#[test]
+fn an_outage_has_the_commonest_reason_in_scope_and_keeps_its_id_when_it_is_over() {
+    let mut cluster = cluster();
+    cluster.create(
+        "a",
+        InterfaceConfig {
+            on_failure: OnFailure::Halt,
+            ..one_stage()
+        },
+    );
+    cluster.create("b", one_stage());
+    process(&mut cluster, "a", Some("rare"));
+    for number in 1..=9 {
+        assert_eq!(problems(&cluster)[0].kind(), ProblemKind::HeadHeld);
+        process(&mut cluster, "b", Some(&format!("no table {number}")));
+    }
+    let found = problems(&cluster);
+    assert_eq!(
+        (found[0].kind(), found[0].count),
+        (ProblemKind::DependencyFailing, 10)
+    );
+    assert_eq!(found[1].severity(), v1::Severity::Warning);
+    let rows = survey(&cluster).rows;
+    assert_eq!(problems_of(&rows, None, 1).0[0].interface, id("b"));
+    let (narrow, _) = problems_of(&rows[..1], None, 1);
+    assert_eq!((narrow[0].interface, narrow[0].problem.count), (id("a"), 1));
+
+    (0..40).for_each(|_| process(&mut cluster, "b", None));
+    let after = problems(&cluster);
+    assert_eq!(after[0].kind(), ProblemKind::HeadHeld);
+    assert_eq!(
+        (after[1].kind(), &after[1].id),
+        (ProblemKind::FailedInOutage, &found[0].id)
+    );
+}
+
+#[test]
+fn held_keys_with_rare_reasons_share_one_problem() {
+    let mut cluster = cluster();
+    cluster.create(
+        "ward",
+        InterfaceConfig {
+            hold_key: true,
+            ..one_stage()
+        },
+    );
+    for length in 1..=DEAD_LETTER_GROUPS_LISTED + 3 {
+        process(&mut cluster, "ward", Some(&"x".repeat(length)));
+    }
+    let row = survey(&cluster).rows.remove(0);
+    let held = row
+        .findings
+        .iter()
+        .filter(|finding| finding.kind == ProblemKind::KeysHeld);
+    let sizes: Vec<usize> = held.map(|finding| row.members(finding.id).len()).collect();
+    assert_eq!(
+        sizes,
+        [vec![1; DEAD_LETTER_GROUPS_LISTED], vec![3]].concat()
+    );
+}

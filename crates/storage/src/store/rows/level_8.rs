@@ -1,0 +1,57 @@
+//! The fields that stand before a row of version [`WITH_LEVEL_8`].
+
+use super::{WITH_LEVEL_8, decode_below_level_8, prepend_fields};
+use ordo_core::{DependencyId, Key, Row, Standing};
+
+/// Puts them before an encoded row, if it has any.
+pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
+    if !has_any(row) {
+        return;
+    }
+    match row {
+        Row::Stage(stage) => prepend_fields(WITH_LEVEL_8, &stage.standing, out),
+        Row::Slot(slot) => prepend_fields(WITH_LEVEL_8, &slot.last_waiter(), out),
+        Row::Destination(destination) => {
+            let fields = (destination.dependency, &destination.extension.standing);
+            prepend_fields(WITH_LEVEL_8, &fields, out);
+        }
+        _ => {}
+    }
+}
+
+fn has_any(row: &Row) -> bool {
+    match row {
+        Row::Stage(stage) => stage.standing != Standing::default(),
+        Row::Slot(slot) => slot.last_waiter().is_some(),
+        Row::Destination(destination) => {
+            destination.dependency != DependencyId::default()
+                || destination.extension.standing != Standing::default()
+        }
+        _ => false,
+    }
+}
+
+/// Reads what follows the version.
+pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
+    let mut dependency = DependencyId::default();
+    let mut standing = Standing::default();
+    let rest;
+    match key {
+        Key::Stage(..) => (standing, rest) = postcard::take_from_bytes(bytes).ok()?,
+        Key::Slot(..) => (standing.waiter, rest) = postcard::take_from_bytes(bytes).ok()?,
+        _ => ((dependency, standing), rest) = postcard::take_from_bytes(bytes).ok()?,
+    }
+    let mut row = decode_below_level_8(key, rest).ok()?;
+    match &mut row {
+        Row::Stage(stage) => stage.standing = standing,
+        Row::Slot(slot) => slot.set_waiter(standing.waiter?),
+        Row::Destination(destination) => {
+            let mut details = destination.details.take().unwrap_or_default();
+            details.extension.standing = standing;
+            destination.details = details.boxed();
+            destination.dependency = dependency;
+        }
+        _ => {}
+    }
+    has_any(&row).then_some(row)
+}

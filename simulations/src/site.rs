@@ -1,0 +1,110 @@
+//! A site whose interfaces share a dependency that breaks: a stage or a receiver. Its programs record every try, and
+//! the breaker is judged from that record alone.
+
+mod clerk;
+pub mod judge;
+pub mod plan;
+mod programs;
+pub mod record;
+
+use crate::network::{self, PUBLIC};
+use crate::run::Notes;
+use crate::workload::Clients;
+pub use clerk::Task;
+use ordo_client::Cluster;
+use plan::Plan;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use record::{Kind, Message, Record};
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
+use turmoil::Sim;
+
+const PROGRAMS: &str = "programs";
+const CLERK: &str = "clerk";
+
+pub struct Site {
+    pub plan: Plan,
+    record: Mutex<Record>,
+    /// The clerk's tasks. The first stays here until it is done.
+    tasks: Mutex<VecDeque<Task>>,
+    task_added: Notify,
+    rng: Mutex<StdRng>,
+    hosts: [String; 1],
+    nodes: Vec<String>,
+    notes: Notes,
+}
+
+impl Clients for Arc<Site> {
+    fn hosts(&self) -> &[String] {
+        &self.hosts
+    }
+
+    fn all_hosts(&self) -> impl Iterator<Item = String> {
+        [PROGRAMS, CLERK].into_iter().map(str::to_owned)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Site {
+    pub fn open(sim: &mut Sim<'_>, nodes: &[String], seed: u64, notes: &Notes) -> Arc<Self> {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let plan = Plan::draw(&mut rng);
+        notes.line(format_args!("{plan:?}"));
+        let site = Arc::new(Self {
+            record: Mutex::new(Record::new(plan.interfaces().end)),
+            plan,
+            tasks: Mutex::new([Task::CreateInterfaces].into()),
+            task_added: Notify::new(),
+            rng: Mutex::new(rng),
+            hosts: [PROGRAMS.to_owned()],
+            nodes: nodes
+                .iter()
+                .map(|name| format!("{name}:{PUBLIC}"))
+                .collect(),
+            notes: notes.clone(),
+        });
+        let shared = Arc::clone(&site);
+        sim.host(CLERK, move || clerk::run(Arc::clone(&shared)));
+        let shared = Arc::clone(&site);
+        sim.host(PROGRAMS, move || programs::run(Arc::clone(&shared)));
+        site
+    }
+
+    pub fn record(&self) -> MutexGuard<'_, Record> {
+        lock(&self.record)
+    }
+
+    pub fn ask(&self, task: Task) {
+        lock(&self.tasks).push_back(task);
+        self.task_added.notify_one();
+    }
+
+    pub fn is_clerk_idle(&self) -> bool {
+        lock(&self.tasks).is_empty()
+    }
+
+    pub fn send(&self, interface: usize, kind: Kind) {
+        let messages = &mut self.record().interfaces[interface];
+        let sequence = messages.len() as u64 + 1;
+        messages.push(Message::new(interface, sequence, kind, self.now_ms()));
+        self.ask(Task::Send(interface));
+    }
+
+    fn cluster(&self) -> Cluster {
+        network::cluster(&self.nodes, self.draw(0..u64::MAX), None)
+    }
+
+    fn draw(&self, range: Range<u64>) -> u64 {
+        lock(&self.rng).random_range(range)
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.notes.now_us() / 1_000
+    }
+}

@@ -1,0 +1,100 @@
+//! The site's producer and operator.
+
+use super::plan::{BUSIEST, name_of};
+use super::{Site, lock};
+use ordo_client::proto::{Decision, ResolveMessageRequest};
+use ordo_client::{Admin, Message};
+use std::sync::Arc;
+use std::time::Duration;
+
+#[derive(Clone, Copy, Debug)]
+pub enum Task {
+    CreateInterfaces,
+    /// Sends a message to this interface.
+    Send(usize),
+    /// Says that the messages of the burst are really bad.
+    Bypass,
+    ReadDeadLetters,
+}
+
+pub(super) async fn run(site: Arc<Site>) -> turmoil::Result {
+    let cluster = site.cluster();
+    let admin = cluster.admin();
+    let producer = cluster.producer().start()?;
+    loop {
+        let next = lock(&site.tasks).front().copied();
+        let Some(task) = next else {
+            site.task_added.notified().await;
+            continue;
+        };
+        match task {
+            Task::CreateInterfaces => create_interfaces(&site, &admin).await,
+            // The judge notices a message that was not accepted, because it is never done.
+            Task::Send(to) => drop(
+                producer
+                    .enqueue(&name_of(to), Message::new("order"))
+                    .await?,
+            ),
+            Task::Bypass => bypass(&site, &admin).await?,
+            Task::ReadDeadLetters => read_dead_letters(&site, &admin).await?,
+        }
+        lock(&site.tasks).pop_front();
+    }
+}
+
+async fn create_interfaces(site: &Site, admin: &Admin) {
+    for interface in 0..site.plan.interfaces().end {
+        let name = name_of(interface);
+        while admin
+            .create_interface(&name, site.plan.config(interface))
+            .await
+            .is_err()
+            && admin.get_interface(&name).await.is_err()
+        {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    }
+    site.record().has_interfaces = true;
+}
+
+async fn bypass(site: &Site, admin: &Admin) -> turmoil::Result {
+    let first = site.record().interfaces[BUSIEST]
+        .iter()
+        .find(|it| it.done_ms.is_none())
+        .map(|it| it.sequence);
+    let Some(sequence) = first else {
+        return Ok(());
+    };
+    site.notes.line(format_args!(
+        "SITE #{sequence} and those behind it are really bad"
+    ));
+    site.record().bypassed_ms = Some(site.now_ms());
+    let destination = if site.plan.dependency.is_stage() {
+        ""
+    } else {
+        "default"
+    };
+    let request = ResolveMessageRequest {
+        interface: name_of(BUSIEST),
+        sequence,
+        destination: destination.to_owned(),
+        decision: Decision::BypassBreaker.into(),
+        ..ResolveMessageRequest::default()
+    };
+    admin.resolve_message(request).await?;
+    Ok(())
+}
+
+async fn read_dead_letters(site: &Site, admin: &Admin) -> turmoil::Result {
+    for interface in 0..site.plan.interfaces().end {
+        let page = admin
+            .list_dead_letters(&name_of(interface), 0, 1_000)
+            .await?;
+        for letter in page.dead_letters {
+            site.record()
+                .message(interface, letter.sequence)
+                .failed_after = Some(letter.attempts);
+        }
+    }
+    Ok(())
+}

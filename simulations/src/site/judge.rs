@@ -1,0 +1,387 @@
+//! Checks the breaker's promises (guarantee 8) against the record of a run in which every message is done. It knows
+//! nothing of the breaker's state.
+
+use super::Site;
+use super::plan::{
+    ATTEMPTS, BUSIEST, BYSTANDER, FAILURES, Incident, ONE_ATTEMPT, Plan, Symptom, Traffic,
+};
+use super::record::{COMMIT_MS, Kind, Message, Record, Try};
+use crate::run::Notes;
+use std::fmt::Debug;
+use std::ops::Range;
+
+const PROBE_MS: u64 = 15_000;
+const FLOW_MS: u64 = 30_000;
+/// Time in which something that nothing holds back is tried.
+const PROMPT_MS: u64 = 1_000;
+/// Time in which a message uses up its attempts, with back-offs of about 1 and 2 s.
+const ATTEMPTS_MS: u64 = 6_000;
+/// Messages that a partial outage may reject. The promise is a mean of about 22, and this limit is for a single run.
+const PARTIAL_REJECTIONS_MAX: usize = 44;
+/// Tries for each message of a burst. The promise is about 6.
+const BURST_TRIES_MAX: usize = 7;
+
+const WHOLE: &str = "whole outages";
+const PARTIAL: &str = "partial outages";
+const REJECTING: &str = "partial outages that reject";
+const RELAPSES: &str = "relapses";
+const LONE: &str = "lone bad messages";
+const BURST: &str = "messages in bursts";
+const BYPASSES: &str = "bursts declared really bad";
+const PROBES: &str = "probes at the steady rate";
+const LONG_PAUSES: &str = "pauses longer than that between probes";
+const SINGLE_ATTEMPTS: &str = "failures under max_attempts = 1";
+
+/// Events that a sweep must have seen to mean anything.
+pub(crate) const COVERAGE: &[&str] = &[
+    WHOLE,
+    PARTIAL,
+    REJECTING,
+    RELAPSES,
+    LONE,
+    BURST,
+    BYPASSES,
+    PROBES,
+    LONG_PAUSES,
+    SINGLE_ATTEMPTS,
+];
+
+struct Judge<'a> {
+    plan: &'a Plan,
+    record: &'a Record,
+    notes: &'a Notes,
+}
+
+/// A try that did not pass, and the time of the next one.
+#[derive(Debug)]
+struct Wait<'a> {
+    message: &'a Message,
+    from_ms: u64,
+    /// The end of the pause that the program asked for.
+    due_ms: u64,
+    until_ms: u64,
+}
+
+pub fn judge(site: &Site) {
+    let record = &*site.record();
+    let judge = Judge {
+        plan: &site.plan,
+        record,
+        notes: &site.notes,
+    };
+    for outage in &record.outages {
+        judge.casualties(outage);
+        if site.plan.incident == Incident::Whole {
+            judge.probes(outage);
+        }
+    }
+    judge.count(RELAPSES, record.outages.len().saturating_sub(1));
+    match record.outages.last() {
+        Some(outage) => judge.recovery(outage.end),
+        None => judge.burst(),
+    }
+    for message in record.messages() {
+        judge.ending(message);
+        judge.first_try(message);
+        judge.reruns(message);
+        if message.kind == Kind::LoneBad {
+            judge.lone_bad(message);
+        }
+    }
+}
+
+fn done_ms(message: &Message) -> u64 {
+    message.done_ms.expect("the judge runs when all are done")
+}
+
+fn first_failure<'a>(message: &'a Message, outage: &Range<u64>) -> Option<&'a Try> {
+    message
+        .tries
+        .iter()
+        .find(|it| it.symptom.is_some() && outage.contains(&it.at_ms))
+}
+
+fn failed_in(message: &Message, outage: &Range<u64>) -> bool {
+    message.failed_after.is_some()
+        && message
+            .tries
+            .last()
+            .is_some_and(|it| outage.contains(&it.at_ms))
+}
+
+impl Judge<'_> {
+    fn check(&self, check: &str, holds: bool, what: impl Debug) {
+        if !holds {
+            self.notes.violation(check, format_args!("{what:?}"));
+        }
+    }
+
+    fn count(&self, what: &'static str, times: usize) {
+        (0..times).for_each(|_| self.notes.count(what));
+    }
+
+    /// The messages that need the dependency which breaks.
+    fn affected(&self) -> impl Iterator<Item = &Message> {
+        self.record
+            .messages()
+            .filter(|it| it.interface != BYSTANDER)
+    }
+
+    fn earlier(&self, message: &Message) -> &[Message] {
+        &self.record.interfaces[message.interface][..message.sequence as usize - 1]
+    }
+
+    /// An outage fails at most four messages, and on a busy site none, unless it rejects them.
+    fn casualties(&self, outage: &Range<u64>) {
+        let plan = self.plan;
+        let is_partial = plan.incident == Incident::Partial;
+        self.notes.count(if is_partial { PARTIAL } else { WHOLE });
+        let protected = self
+            .affected()
+            .filter(|it| !it.is_bad() && it.interface != ONE_ATTEMPT);
+        let failed: Vec<&Message> = protected.filter(|it| failed_in(it, outage)).collect();
+        let count = failed.len();
+        let most = match plan.outage_symptom {
+            Symptom::Unavailable => 0,
+            Symptom::Retry if plan.traffic == Traffic::Busy => 0,
+            Symptom::Reject if is_partial => {
+                self.notes.count(REJECTING);
+                self.count("valid messages that partial outages rejected", count);
+                PARTIAL_REJECTIONS_MAX
+            }
+            Symptom::Retry | Symptom::Reject => FAILURES - 1,
+        };
+        let last = failed
+            .iter()
+            .max_by_key(|it| it.tries.last().map(|it| it.at_ms));
+        self.check(
+            "an_outage_fails_few",
+            count <= most,
+            format_args!("{count} failed in {outage:?}, and {most} may; the last is {last:?}"),
+        );
+    }
+
+    /// All waits, by their end. A reported outage suspends an interface, whose next try may be with another message.
+    fn waits(&self) -> Vec<Wait<'_>> {
+        let mut waits = Vec::new();
+        for message in self.affected() {
+            for (failed, next) in message.reruns().filter(|(it, _)| it.symptom.is_some()) {
+                let mut until_ms = next.at_ms;
+                if failed.symptom == Some(Symptom::Unavailable) {
+                    let tries = self.record.interfaces[message.interface]
+                        .iter()
+                        .flat_map(|it| &it.tries);
+                    let later = tries
+                        .map(|it| it.at_ms)
+                        .filter(|it| *it > failed.at_ms + COMMIT_MS);
+                    until_ms = later.fold(until_ms, u64::min);
+                }
+                waits.push(Wait {
+                    message,
+                    from_ms: failed.at_ms,
+                    due_ms: failed.at_ms + failed.after_ms,
+                    until_ms,
+                });
+            }
+        }
+        waits.sort_by_key(|it| it.until_ms);
+        if self.plan.outage_symptom == Symptom::Unavailable {
+            waits.dedup_by_key(|it| (it.until_ms, it.message.interface));
+        }
+        waits
+    }
+
+    /// While nothing passes, the least recently tried message is probed every 15 s, and no other is tried again.
+    fn probes(&self, outage: &Range<u64>) {
+        let waits = self.waits();
+        let mut failures: Vec<u64> = self
+            .affected()
+            .filter_map(|it| Some(first_failure(it, outage)?.at_ms))
+            .collect();
+        failures.sort_unstable();
+        let needed = if self.plan.outage_symptom == Symptom::Unavailable {
+            1
+        } else {
+            FAILURES
+        };
+        let Some(opened_ms) = failures.get(needed - 1) else {
+            return;
+        };
+        // The first probes come sooner, and the messages that failed first still have their own back-off.
+        let settling_ms = PROBE_MS + ATTEMPTS_MS + self.plan.after_ms;
+        for (before, probe) in waits.iter().zip(waits.iter().skip(1)) {
+            let at_ms = probe.until_ms;
+            if at_ms < *opened_ms {
+                continue;
+            }
+            let waiting = || {
+                waits
+                    .iter()
+                    .filter(|it| it.until_ms >= at_ms && it.due_ms + PROMPT_MS < at_ms)
+            };
+            if let Some(due_ms) = waiting().map(|it| it.due_ms).min() {
+                let idle_ms = self.record.calm_ms(due_ms.max(before.until_ms), at_ms);
+                self.check(
+                    "probes_go_on",
+                    idle_ms <= PROBE_MS + PROMPT_MS,
+                    (before, probe),
+                );
+            }
+            let is_steady = (opened_ms + settling_ms..outage.end).contains(&at_ms)
+                && self.record.is_calm(at_ms - PROBE_MS, at_ms);
+            if is_steady {
+                self.notes.count(PROBES);
+                let is_probe = before.from_ms > opened_ms + COMMIT_MS;
+                self.check(
+                    "probes_are_rare",
+                    !is_probe || at_ms - before.until_ms >= PROBE_MS - PROMPT_MS,
+                    (before, probe),
+                );
+                let older = waiting().find(|it| it.from_ms + PROMPT_MS < probe.from_ms);
+                self.check("probes_take_turns", older.is_none(), (probe, older));
+            }
+        }
+    }
+
+    /// Flow resumes within 30 s of the first message that passes, except behind a bad message.
+    fn recovery(&self, ended_ms: u64) {
+        let tries = self
+            .affected()
+            .filter(|it| it.kind != Kind::Unwanted)
+            .flat_map(|it| &it.tries);
+        let passed = tries.filter(|it| it.symptom.is_none() && it.at_ms >= ended_ms);
+        let Some(passed_ms) = passed.map(|it| it.at_ms).min() else {
+            return;
+        };
+        for messages in &self.record.interfaces {
+            let left = messages
+                .iter()
+                .filter(|it| it.sent_ms < passed_ms && done_ms(it) > passed_ms);
+            let mut from_ms = passed_ms;
+            for message in left.take_while(|it| !it.is_bad()) {
+                let pauses = message.tries.iter().filter(|it| it.symptom.is_some());
+                from_ms = pauses
+                    .map(|it| it.at_ms + it.after_ms)
+                    .fold(from_ms, u64::max);
+                let took_ms = self.record.calm_ms(from_ms, done_ms(message));
+                self.check(
+                    "flow_resumes",
+                    took_ms <= FLOW_MS,
+                    format_args!("{message:?} took {took_ms} ms from {from_ms}"),
+                );
+            }
+        }
+    }
+
+    /// A burst costs few tries, delays no other interface, and ends when an operator says that it is really bad.
+    fn burst(&self) {
+        let burst = || self.affected().filter(|it| it.kind == Kind::Bad);
+        let messages = burst().count();
+        let tries = burst()
+            .flat_map(|it| &it.tries)
+            .filter(|it| !self.record.may_be_lost(it))
+            .count();
+        self.count(BURST, messages);
+        self.count("tries of messages in bursts", tries);
+        self.check(
+            "a_burst_costs_few_tries",
+            tries <= messages * BURST_TRIES_MAX,
+            format_args!("{tries} tries of {messages} messages"),
+        );
+        for message in self.record.messages() {
+            let is_behind_bad = self
+                .earlier(message)
+                .iter()
+                .any(|it| it.is_bad() && done_ms(it) >= message.sent_ms);
+            if message.interface != BUSIEST && !message.is_bad() && !is_behind_bad {
+                let took_ms = self.record.calm_ms(message.sent_ms, done_ms(message));
+                self.check("a_burst_delays_no_other", took_ms <= 2 * PROMPT_MS, message);
+            }
+        }
+        if let Some(at_ms) = self.record.bypassed_ms {
+            self.notes.count(BYPASSES);
+            let late = burst().find(|it| self.record.calm_ms(at_ms, done_ms(it)) > FLOW_MS);
+            self.check("really_bad_messages_fail", late.is_none(), late);
+        }
+    }
+
+    fn ending(&self, message: &Message) {
+        let is_right = match message.kind {
+            Kind::LoneBad | Kind::Bad => message.failed_after.is_some() && !message.is_filed,
+            Kind::Unwanted => message.failed_after.is_none() && !message.is_filed,
+            Kind::Valid | Kind::Cached if message.failed_after.is_none() => message.is_filed,
+            Kind::Valid | Kind::Cached => {
+                self.record.outages.iter().any(|it| failed_in(message, it))
+            }
+        };
+        self.check("every_message_ends_rightly", is_right, message);
+    }
+
+    /// A message is tried at once if nothing of its own interface is ahead of it.
+    fn first_try(&self, message: &Message) {
+        let free_ms = self
+            .earlier(message)
+            .last()
+            .map_or(0, done_ms)
+            .max(message.sent_ms);
+        let is_prompt = message
+            .tries
+            .first()
+            .is_some_and(|it| self.record.calm_ms(free_ms, it.at_ms) <= PROMPT_MS);
+        self.check("new_messages_are_tried", is_prompt, message);
+    }
+
+    fn reruns(&self, message: &Message) {
+        let has_one_attempt = message.interface == ONE_ATTEMPT;
+        self.count(
+            SINGLE_ATTEMPTS,
+            usize::from(has_one_attempt && message.failed_after.is_some()),
+        );
+        for (failed, next) in message.reruns() {
+            if failed.symptom.is_none() || self.record.may_be_lost(failed) {
+                continue;
+            }
+            // Tries that were under way together share the pause of the first.
+            self.check(
+                "pauses_are_kept",
+                next.at_ms + COMMIT_MS >= failed.at_ms + failed.after_ms,
+                message,
+            );
+            self.count(LONG_PAUSES, usize::from(failed.after_ms > PROBE_MS));
+            if failed.symptom != Some(Symptom::Unavailable) {
+                self.check("one_attempt_is_one_try", !has_one_attempt, message);
+                let may_have_arrived = !self.plan.dependency.is_stage() && !self.plan.has_replies;
+                self.check(
+                    "repeats_are_marked",
+                    next.is_marked || !may_have_arrived,
+                    message,
+                );
+            }
+        }
+    }
+
+    /// A lone bad message fails as it does without a breaker.
+    fn lone_bad(&self, message: &Message) {
+        if !self.record.is_calm(message.sent_ms, done_ms(message)) {
+            return;
+        }
+        self.notes.count(LONE);
+        let is_usual = match self.plan.bad_symptom {
+            Symptom::Retry => {
+                message.tries.len() == ATTEMPTS as usize && message.failed_after == Some(ATTEMPTS)
+            }
+            _ => message.tries.len() == 1,
+        };
+        let is_prompt = message
+            .tries
+            .iter()
+            .all(|it| it.at_ms <= message.sent_ms + ATTEMPTS_MS);
+        self.check("a_lone_bad_message_fails", is_usual && is_prompt, message);
+        if self.plan.dependency.is_stage() {
+            let has_moved = message
+                .reruns()
+                .all(|(failed, next)| failed.worker != next.worker);
+            self.check("a_retry_goes_to_another_worker", has_moved, message);
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! A run in which a [site](crate::site) has an outage or a burst of bad messages, between two lone bad messages, while
+//! leaders change and consumers restart.
+
+use super::{TICK_MS, World};
+use crate::faults::{Fault, Who};
+use crate::operator::Job;
+use crate::points::Down;
+use crate::site::plan::{BUSIEST, BYSTANDER, Incident, ONE_ATTEMPT, Symptom, Traffic};
+use crate::site::record::{COMMIT_MS, DISTURBED_MS, Kind};
+use crate::site::{Site, Task, judge};
+use rand::RngExt;
+use std::sync::Arc;
+
+/// Time limit for each phase. The judge has the limits that are promised.
+const WITHIN_MS: u64 = 400_000;
+/// Mean time between two faults during an incident.
+const FAULT_EVERY_MS: u64 = 40_000;
+/// Messages that must pass after an incident before a bad one counts as lone: the breaker lists so many failures.
+const LISTED: usize = 20;
+
+/// What goes on while time passes.
+#[derive(Clone, Copy)]
+struct Activity {
+    traffic: bool,
+    faults: bool,
+}
+
+const IDLE: Activity = Activity {
+    traffic: false,
+    faults: false,
+};
+const ORDINARY: Activity = Activity {
+    traffic: true,
+    faults: false,
+};
+const TROUBLED: Activity = Activity {
+    traffic: true,
+    faults: true,
+};
+
+impl World<'_, Arc<Site>> {
+    /// Returns the time that the cluster took to converge, or `None` if a guarantee was broken.
+    pub(super) fn live_through_incident(&mut self) -> Option<u64> {
+        let site = Arc::clone(&self.workload);
+        self.operator.send(Job::Init);
+        self.await_clerk()?;
+        self.pass(1_000)?;
+        site.send(BUSIEST, Kind::LoneBad);
+        self.finish_sent(ORDINARY)?;
+        self.pass_messages(1)?;
+
+        let aftermath = Activity {
+            traffic: !site.plan.is_night,
+            faults: true,
+        };
+        match site.plan.incident {
+            Incident::Burst(messages) => self.send_burst(messages, aftermath)?,
+            Incident::Whole | Incident::Partial => self.break_dependency()?,
+        }
+        self.finish_sent(aftermath)?;
+        self.finish_sent(IDLE)?;
+
+        self.pass_messages(LISTED)?;
+        site.send(BUSIEST, Kind::LoneBad);
+        self.finish_sent(IDLE)?;
+        self.heal();
+        let healed_ms = self.converge()?;
+        site.ask(Task::ReadDeadLetters);
+        self.await_clerk()?;
+        judge::judge(&site);
+        self.step().map(|()| healed_ms)
+    }
+
+    fn break_dependency(&mut self) -> Option<()> {
+        let site = Arc::clone(&self.workload);
+        let plan = &site.plan;
+        let mut healthy_ms = 3_000;
+        for _ in 0..=u8::from(plan.relapses) {
+            // A busy second costs many times as much to simulate as a quiet one.
+            let longest_ms = if plan.traffic == Traffic::Busy && self.rng.random_ratio(5, 6) {
+                40_000
+            } else {
+                120_000
+            };
+            let length_ms = self.rng.random_range(longest_ms / 4..longest_ms);
+            let start_ms = self.now_ms() + healthy_ms;
+            let outage = start_ms..start_ms + length_ms;
+            self.notes
+                .line(format_args!("SITE has an outage in {outage:?}"));
+            site.record().outages.push(outage);
+            self.go_on(healthy_ms + length_ms / 2, TROUBLED)?;
+            site.send(BYSTANDER, Kind::LoneBad);
+            site.send(ONE_ATTEMPT, Kind::Valid);
+            // Without other traffic, a bad message may be all that can be tried, and then it needs an operator.
+            if !plan.is_night && plan.traffic != Traffic::Single {
+                site.send(self.rng.random_range(plan.interfaces()), Kind::Bad);
+            }
+            self.go_on(length_ms / 2, TROUBLED)?;
+            let longest_ms = if self.rng.random() { 2_000 } else { 20_000 };
+            healthy_ms = self.rng.random_range(200..longest_ms);
+        }
+        Some(())
+    }
+
+    fn send_burst(&mut self, messages: usize, activity: Activity) -> Option<()> {
+        let site = Arc::clone(&self.workload);
+        (0..messages).for_each(|_| site.send(BUSIEST, Kind::Bad));
+        site.send(BUSIEST, Kind::Valid);
+        if site.plan.is_night {
+            self.go_on(25_000, activity)?;
+            self.pass(DISTURBED_MS)?;
+            site.ask(Task::Bypass);
+            self.await_clerk()?;
+        }
+        Some(())
+    }
+
+    /// Sends valid messages one by one, and waits until they are done.
+    fn pass_messages(&mut self, messages: usize) -> Option<()> {
+        (0..messages).try_for_each(|_| {
+            self.workload.send(BUSIEST, Kind::Valid);
+            self.finish_sent(IDLE)
+        })
+    }
+
+    fn await_clerk(&mut self) -> Option<()> {
+        self.run_until("everything_ends", WITHIN_MS, |world| {
+            world.workload.is_clerk_idle()
+        })?;
+        self.step()
+    }
+
+    /// Goes on until the messages that were sent so far are done.
+    fn finish_sent(&mut self, activity: Activity) -> Option<()> {
+        let begun_ms = self.now_ms();
+        loop {
+            match self.workload.record().unfinished(begun_ms) {
+                None => return Some(()),
+                Some(message) if self.now_ms() > begun_ms + WITHIN_MS => {
+                    self.notes
+                        .violation("recovery_needs_nobody", format_args!("{message:?}"));
+                }
+                Some(_) => {}
+            }
+            self.go_on(100, activity)?;
+        }
+    }
+
+    fn go_on(&mut self, ms: u64, activity: Activity) -> Option<()> {
+        for _ in 0..ms / TICK_MS {
+            if activity.traffic && self.is_due(self.workload.plan.interval_ms()) {
+                self.send_ordinary();
+            }
+            if activity.traffic && self.is_due(3_000) {
+                self.workload.send(BYSTANDER, Kind::Valid);
+            }
+            if activity.faults && self.is_due(FAULT_EVERY_MS) {
+                self.elect_or_restart();
+            }
+            self.step()?;
+        }
+        Some(())
+    }
+
+    /// Draws whether something that happens every `mean_ms` on average happens in this tick.
+    fn is_due(&mut self, mean_ms: u64) -> bool {
+        self.rng.random_range(0..mean_ms) < TICK_MS
+    }
+
+    fn send_ordinary(&mut self) {
+        let plan = &self.workload.plan;
+        let interface = if self.rng.random_ratio(1, 10) {
+            BUSIEST
+        } else {
+            self.rng.random_range(plan.interfaces())
+        };
+        let kind = if self.rng.random_ratio(3, 10) {
+            Kind::Cached
+        } else {
+            Kind::Valid
+        };
+        self.workload.send(interface, kind);
+        // A filtered probe resumes a suspended stage, which the judge would take for a probe too many.
+        if plan.dependency.is_stage()
+            && plan.outage_symptom != Symptom::Unavailable
+            && self.rng.random_ratio(1, 10)
+        {
+            self.workload.send(interface, Kind::Unwanted);
+        }
+    }
+
+    fn elect_or_restart(&mut self) {
+        let site = Arc::clone(&self.workload);
+        let now_ms = self.now_ms();
+        if !site.record().is_calm(now_ms - COMMIT_MS, now_ms) {
+            return;
+        }
+        let down_ms = self.rng.random_range(200..3_000);
+        if site.plan.has_restarts && (!site.plan.has_elections || self.rng.random()) {
+            site.record().restarts.push(now_ms);
+            self.inject(Fault::ClientCrash { down_ms });
+        } else if site.plan.has_elections {
+            site.record().elections.push(now_ms);
+            let crash = |down| Fault::Crash {
+                who: Who::Leader,
+                down,
+                down_ms,
+            };
+            let fault = match self.rng.random_range(0..3) {
+                0 => crash(Down::Killed),
+                1 => crash(Down::PowerLost),
+                _ => Fault::Transfer,
+            };
+            self.inject(fault);
+        }
+    }
+}

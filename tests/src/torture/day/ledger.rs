@@ -1,0 +1,168 @@
+//! The test's own record of what the wards sent and what the laboratories filed.
+
+use super::LABORATORIES;
+use crate::mllp::field;
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use ordo_client::proto::MessageEventKind;
+use ordo_client::{Admin, MessageSelector};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The segment that the stage `enrich` adds.
+pub const ENRICHMENT: &str = "NTE|1||enriched\r";
+/// The code of a valid test, of one at which the stage `validate` raises, and of one that laboratories reject.
+pub const VALID: &str = "GLU";
+pub const MALFORMED: &str = "MALFORMED";
+pub const UNKNOWN: &str = "UNKNOWN";
+
+#[derive(Clone, Copy, Debug)]
+pub struct Order {
+    pub ward: u32,
+    pub patient: u64,
+    pub laboratory: &'static str,
+    /// ORC-1.
+    pub action: &'static str,
+    pub test: &'static str,
+    /// False for an invalid order, and for its cancellation, which must not arrive alone.
+    pub is_due: bool,
+}
+
+impl Order {
+    fn text(&self, id: usize) -> String {
+        let Self {
+            ward,
+            patient,
+            laboratory,
+            action,
+            test,
+            ..
+        } = self;
+        format!(
+            "MSH|^~\\&|HIS|{ward}|LIS|{laboratory}|20260105080000||ORM^O01|{id}|P|2.5\r\
+             PID|1||{patient}||SYNTHETIC^PATIENT\rORC|{action}|{patient}\rOBR|1|{patient}||{test}\r"
+        )
+    }
+}
+
+#[derive(Clone, Default)]
+struct Entries {
+    /// An order's index is its control id.
+    sent: Vec<Order>,
+    /// With the laboratory, in the order of filing.
+    filed: Vec<(&'static str, Bytes)>,
+}
+
+#[derive(Clone, Default)]
+pub struct Ledger(Arc<Mutex<Entries>>);
+
+impl Ledger {
+    fn entries(&self) -> MutexGuard<'_, Entries> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records an order, and returns its message.
+    pub fn send(&self, order: Order) -> Bytes {
+        let sent = &mut self.entries().sent;
+        sent.push(order);
+        order.text(sent.len() - 1).into()
+    }
+
+    pub fn file(&self, laboratory: &'static str, message: Bytes) {
+        self.entries().filed.push((laboratory, message));
+    }
+
+    pub fn sent(&self) -> usize {
+        self.entries().sent.len()
+    }
+
+    /// Checks that the first `count` orders are filed, apart from those of `patients_max` patients.
+    pub fn check_filed(&self, count: usize, patients_max: usize) -> Result<()> {
+        let entries = self.entries();
+        let filed: BTreeSet<usize> = entries
+            .filed
+            .iter()
+            .filter_map(|(_, message)| id_of(message))
+            .collect();
+        let missing: BTreeMap<u64, &Order> = entries.sent[..count]
+            .iter()
+            .enumerate()
+            .filter(|(id, order)| order.is_due && !filed.contains(id))
+            .map(|(_, order)| (order.patient, order))
+            .collect();
+        ensure!(
+            missing.len() <= patients_max,
+            "orders of {} patients are not filed, such as {:?}",
+            missing.len(),
+            missing.values().take(5).collect::<Vec<_>>()
+        );
+        Ok(())
+    }
+
+    /// Checks that each laboratory filed only its valid orders, enriched, in order for each patient, and once unless the
+    /// cluster has marked a repeat.
+    pub async fn check(&self, admin: &Admin) -> Result<()> {
+        let Entries { sent, filed } = self.entries().clone();
+        let mut latest: BTreeMap<u64, usize> = BTreeMap::new();
+        let mut repeats: usize = 0;
+        for (laboratory, message) in &filed {
+            let id = id_of(message).filter(|id| *id < sent.len());
+            let id = id.with_context(|| format!("nobody has sent {message:?}"))?;
+            let order = &sent[id];
+            ensure!(
+                order.is_due
+                    && order.laboratory == *laboratory
+                    && *message == order.text(id) + ENRICHMENT,
+                "{laboratory} filed {message:?} for {order:?}"
+            );
+            let before = latest.insert(order.patient, id);
+            ensure!(
+                before <= Some(id),
+                "{order:?} was filed after a later order of its patient"
+            );
+            if before == Some(id) {
+                ensure!(
+                    is_marked(admin, order, id).await?,
+                    "{order:?} was filed twice without a mark"
+                );
+                repeats += 1;
+            }
+        }
+        for laboratory in LABORATORIES {
+            let count = filed.iter().filter(|it| it.0 == laboratory).count();
+            ensure!(count > 0, "{laboratory} filed nothing");
+            println!("{laboratory} filed {count} orders");
+        }
+        let kept_back = sent.iter().filter(|order| !order.is_due).count();
+        println!(
+            "{repeats} were marked repeats; {kept_back} invalid orders and their cancellations were kept back"
+        );
+        Ok(())
+    }
+}
+
+fn id_of(message: &[u8]) -> Option<usize> {
+    field(message, "MSH", 10).parse().ok()
+}
+
+/// Returns true if the order's history says that it may have arrived twice.
+async fn is_marked(admin: &Admin, order: &Order, id: usize) -> Result<bool> {
+    let interface = format!("in/{}", order.ward);
+    for sequence in 1..=admin.get_interface(&interface).await?.last_sequence {
+        let message = admin
+            .get_message(&interface, MessageSelector::Sequence(sequence))
+            .await?;
+        if message
+            .headers
+            .iter()
+            .any(|it| it.name == "MSH-10" && it.value == id.to_string())
+            && message
+                .events
+                .iter()
+                .any(|it| it.kind() == MessageEventKind::DeliveryRepeated)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
