@@ -4,6 +4,8 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.net.InetSocketAddress;
+import java.net.Socket;
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -24,7 +26,8 @@ import java.util.stream.Stream;
  */
 public final class OrdoServer implements AutoCloseable {
   private static final Duration WAIT_MAX = Duration.ofMinutes(3);
-  private static final String FREE_PORT = "127.0.0.1:0";
+  private static final String LOOPBACK = "127.0.0.1";
+  private static final String FREE_PORT = LOOPBACK + ":0";
   private static final int LOG_CHARS_MAX = 4096;
 
   private static OrdoServer shared;
@@ -35,6 +38,7 @@ public final class OrdoServer implements AutoCloseable {
   private final Path program;
   private final Path directory;
   private final Thread exitHook = new Thread(this::close, "ordo-dev-exit");
+  private final Socket reservation = new Socket();
   private volatile Process process;
   private volatile String announcement = "";
   private volatile boolean closed;
@@ -59,7 +63,7 @@ public final class OrdoServer implements AutoCloseable {
     OrdoServer server = new OrdoServer(Programs.executable("program", program.toString()), null);
     Runtime.getRuntime().addShutdownHook(server.exitHook);
     try {
-      server.launch(FREE_PORT);
+      server.launch(server.reserveAddress());
     } catch (RuntimeException e) {
       server.close();
       throw e;
@@ -203,6 +207,7 @@ public final class OrdoServer implements AutoCloseable {
     stopProcess();
     synchronized (this) {
       stopProcess();
+      releaseAddress();
       deleteDirectory();
       if (external != null) {
         external.close();
@@ -212,6 +217,31 @@ public final class OrdoServer implements AutoCloseable {
       Runtime.getRuntime().removeShutdownHook(exitHook);
     } catch (IllegalStateException ignored) {
       // The JVM is already exiting.
+    }
+  }
+
+  /**
+   * Keeps the system from giving the port away between a kill and a restart. Only Linux lets the
+   * node listen on a port to which another socket is bound.
+   */
+  private String reserveAddress() {
+    if (!"Linux".equals(System.getProperty("os.name"))) {
+      return FREE_PORT;
+    }
+    try {
+      reservation.setReuseAddress(true);
+      reservation.bind(new InetSocketAddress(LOOPBACK, 0));
+      return LOOPBACK + ":" + reservation.getLocalPort();
+    } catch (IOException e) {
+      throw new UncheckedIOException("cannot reserve a port for `ordo dev`", e);
+    }
+  }
+
+  private void releaseAddress() {
+    try {
+      reservation.close();
+    } catch (IOException ignored) {
+      // The port is free when the JVM ends.
     }
   }
 

@@ -5,7 +5,8 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.io.IOException;
 import java.net.BindException;
 import java.net.InetAddress;
-import java.net.ServerSocket;
+import java.net.InetSocketAddress;
+import java.net.Socket;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -149,8 +150,11 @@ public final class Scope implements AutoCloseable {
   int freePort() throws IOException {
     for (int tried = 0; tried < PORTS; tried++) {
       int port = PORT_MIN + nextPort++ % PORTS;
-      try (var socket = new ServerSocket(port, 1, InetAddress.getLoopbackAddress())) {
-        return socket.getLocalPort();
+      // A probe that listened would block the port for as long as a starting child has a copy.
+      try (var probe = new Socket()) {
+        probe.setReuseAddress(true);
+        probe.bind(new InetSocketAddress(InetAddress.getLoopbackAddress(), port));
+        return port;
       } catch (BindException taken) {
         // The next one may be free.
       }

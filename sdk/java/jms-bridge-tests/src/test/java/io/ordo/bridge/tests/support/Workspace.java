@@ -6,7 +6,8 @@ import java.io.UncheckedIOException;
 import java.lang.management.ManagementFactory;
 import java.net.BindException;
 import java.net.InetAddress;
-import java.net.ServerSocket;
+import java.net.InetSocketAddress;
+import java.net.Socket;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
@@ -43,8 +44,11 @@ public final class Workspace implements AutoCloseable {
   static int freePort() throws IOException {
     for (int tried = 0; tried < PORTS; tried++) {
       int port = PORT_MIN + nextPort.getAndIncrement() % PORTS;
-      try (var socket = new ServerSocket(port, 1, InetAddress.getLoopbackAddress())) {
-        return socket.getLocalPort();
+      // A probe that listened would block the port for as long as a starting child has a copy.
+      try (var probe = new Socket()) {
+        probe.setReuseAddress(true);
+        probe.bind(new InetSocketAddress(InetAddress.getLoopbackAddress(), port));
+        return port;
       } catch (BindException taken) {
         // The next one may be free.
       }
