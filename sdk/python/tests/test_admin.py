@@ -81,9 +81,9 @@ async def test_options_that_an_older_leader_would_ignore_are_refused(client, mon
     keeping = ordo.InterfaceConfig(kept_headers=["ward"])
     chain = ["s", ordo.StageConfig("t", chained=True)]
     configs = keeping, ordo.InterfaceConfig(keep_original=True), ordo.InterfaceConfig(managed_by="x")
-    configs += (ordo.InterfaceConfig(keep_id_hours=25),)
+    configs += (ordo.InterfaceConfig(keep_id_hours=25), ordo.InterfaceConfig(breaker_failures=2))
     options = {"held": True}, {"first_sequence": 2}, {"first_sequence_pending": True}, {"stages": chain}
-    for option in [*options, *({"config": config} for config in configs)]:
+    for option in [*options, {"safe": True}, *({"config": config} for config in configs)]:
         with pytest.raises(ordo.RefusedError) as raised:
             await admin.create_interface("a", **option)
         assert raised.value.reason is ordo.Reason.FEATURE_LEVEL
@@ -105,6 +105,30 @@ async def test_a_first_sequence_can_be_pending_and_a_hold_is_ended_by_its_reason
     assert len((await admin.hold_delivery("a", reason="downtime")).destinations[0].operator_holds) == 2
     (left,) = (await admin.end_delivery_hold("a", reason="created held")).destinations[0].operator_holds
     assert left.reason == "downtime"
+
+
+async def test_the_safe_preset_yields_to_other_settings_and_weakens_nothing(client: ordo.Client) -> None:
+    def settings(interface: ordo.Interface) -> tuple[object, ...]:
+        it = interface.config
+        policies = [destination.on_failure for destination in it.destinations]
+        return it.breaker_failures, it.hold_key, it.keep_payload_hours, it.keep_original, *policies
+
+    admin = client.admin
+    halt, hold_key = ordo.FailurePolicy(ordo.FailureAction.HALT), ordo.FailurePolicy(ordo.FailureAction.HOLD_KEY)
+    assert settings(await admin.create_interface("a", safe=True)) == (5, True, 168, True, hold_key)
+
+    config = ordo.InterfaceConfig(breaker_failures=0, keep_payload_hours=24, keep_original=False)
+    skipping = ordo.DestinationConfig("x", on_failure=ordo.FailurePolicy())
+    weak = await admin.create_interface("b", config, destinations=[skipping, "y"], safe=True)
+    assert settings(weak) == (None, True, 24, None, None, hold_key)
+    updated = await admin.update_interface("b", weak.config, config_version=weak.config_version, safe=True)
+    assert settings(updated) == (5, True, 168, True, hold_key, hold_key)
+
+    config = ordo.InterfaceConfig(breaker_failures=9, keep_payload_hours=720, on_failure=halt)
+    halting = ordo.DestinationConfig("default", on_failure=halt)
+    strict = await admin.create_interface("c", config, destinations=[halting], safe=True)
+    updated = await admin.update_interface("c", ordo.InterfaceConfig(), config_version=strict.config_version, safe=True)
+    assert settings(strict) == settings(updated) == (9, False, 720, True, halt)
 
 
 async def test_a_live_update_with_a_mask_changes_only_the_stages(client):

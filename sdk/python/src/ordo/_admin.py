@@ -29,6 +29,7 @@ from ._model import (
     from_wire,
     to_wire,
 )
+from ._preset import make_safe
 from ._values import UINT32_MAX, UINT64_MAX, to_int, to_name
 
 _PAGE = 1000
@@ -45,6 +46,7 @@ _HOLD_REASONS_LEVEL = 5
 _LIVE_LEVEL = 6
 _MASK_LEVEL = 6
 _KEPT_IDS_LEVEL = 7
+_BREAKER_LEVEL = 8
 _KEEP_ID_HOURS_DEFAULT = 24
 
 
@@ -83,8 +85,13 @@ class Admin:
         held: bool = False,
         first_sequence: int = 1,
         first_sequence_pending: bool = False,
+        safe: bool = False,
     ) -> Interface:
         """Creates an interface. `stages` and `destinations` are appended to those of `config`.
+
+        `safe` adds the settings of `ordo interface create --safe`: the circuit breaker, key holds in stages and at
+        every destination, and payloads and originals kept for seven days. Fields of `config` that differ from their
+        defaults override it. It needs feature level 8.
 
         With `exist_ok`, an interface that already has the name is returned as it is, whatever its configuration.
         With `held`, every destination starts with an operator hold. That, and a `first_sequence` above 1, need feature
@@ -98,6 +105,8 @@ class Admin:
             to_wire(
                 DestinationConfig(to) if isinstance(to, str) else to, request.config.destinations.add(), "destinations"
             )
+        if safe:
+            make_safe(request.config, pb.InterfaceConfig())
         if _first_sequence(first_sequence) > 1 and first_sequence_pending:
             raise ValueError(f"first_sequence: {first_sequence} is invalid; allowed: 1 with first_sequence_pending")
         if first_sequence_pending:
@@ -119,6 +128,8 @@ class Admin:
         return interface
 
     async def _check_config(self, config: pb.InterfaceConfig) -> None:
+        if config.breaker_failures:
+            await self._require_level("breaker_failures, which safe sets,", _BREAKER_LEVEL)
         if config.kept_headers.names:
             await self._require_level("kept_headers", _KEPT_HEADERS_LEVEL)
         if any(stage.chained for stage in config.stages):
@@ -166,6 +177,7 @@ class Admin:
         discard: bool = False,
         live: bool = False,
         update_mask: Iterable[str] | None = None,
+        safe: bool = False,
     ) -> Interface:
         """Replaces the configuration. Refused with CONFIG_VERSION if it has changed since `config_version`.
 
@@ -174,7 +186,11 @@ class Admin:
             discard: Allows removing destinations that have a backlog or dead letters.
             live: Allows adding, removing and reordering stages while there are messages. Needs feature level 6.
             update_mask: Changes only these fields, such as "window" or "stages.lease_ms". Needs feature level 6.
+            safe: Adds the preset, as `create_interface` does. It never shortens a retention, or replaces a policy that
+                holds or halts. Not with `update_mask`.
         """
+        if safe and update_mask is not None:
+            raise ValueError("update_mask: a mask is invalid with safe; allowed: None")
         request = pb.UpdateInterfaceRequest(
             name=to_name("name", name),
             config_version=to_int("config_version", config_version, 0, UINT64_MAX),
@@ -188,11 +204,17 @@ class Admin:
             await self._require_level("update_mask", _MASK_LEVEL)
             request.update_mask.SetInParent()
             request.update_mask.paths.extend([update_mask] if isinstance(update_mask, str) else update_mask)
-        return await self._update(request, config)
+        return await self._update(request, config, safe)
 
-    async def _update(self, request: pb.UpdateInterfaceRequest, config: InterfaceConfig) -> Interface:
+    async def _update(
+        self, request: pb.UpdateInterfaceRequest, config: InterfaceConfig, safe: bool = False
+    ) -> Interface:
         request.config.SetInParent()
         to_wire(config, request.config, "config")
+        if safe:
+            read = pb.GetInterfaceRequest(name=request.name)
+            found = await self._call(Kind.READ, "GetInterface", read, pb.GetInterfaceResponse)
+            make_safe(request.config, found.interface.config)
         await self._check_config(request.config)
         updated = await self._call(Kind.CHANGE, "UpdateInterface", request, pb.UpdateInterfaceResponse)
         return from_wire(Interface, updated.interface)

@@ -94,6 +94,8 @@ class InterfaceConfig:
     """The program that needs this interface, so that it is not pruned. With None, an update keeps the current value."""
     keep_id_hours: int | None = None
     """How long a finished message's id is known; 0 stands for 24. With None, an update keeps the current value."""
+    breaker_failures: int | None = None
+    """The circuit breaker opens at so many failing messages, 2 to 20; 0 is off. With None, an update keeps it."""
 
 
 @dataclass(frozen=True)

@@ -68,6 +68,7 @@ public final class Admin {
   private static final int HOLD_REASONS_LEVEL = 5;
   private static final int LIVE_LEVEL = 6;
   private static final int KEPT_IDS_LEVEL = 7;
+  private static final int BREAKER_LEVEL = 8;
 
   private final Caller caller;
 
@@ -508,6 +509,9 @@ public final class Admin {
 
   private ordo.v1.Admin.InterfaceConfig checked(InterfaceConfig config) {
     var converted = ConfigMapping.toWire(config);
+    if (config.breakerFailures() > 0) {
+      requireLevel("breakerFailures, which safe() sets,", BREAKER_LEVEL);
+    }
     ConfigMapping.settingOfLevel3(config).ifPresent(it -> requireLevel(it, POLICIES_LEVEL));
     if (!config.keptHeaders().isEmpty()) {
       requireLevel("keptHeaders", KEPT_HEADERS_LEVEL);

@@ -41,10 +41,15 @@ final class ConfigMapping {
   /** The settings that this client knows. An update with this mask leaves all others alone. */
   static FieldMask mask(
       ordo.v1.Admin.InterfaceConfig config, ordo.v1.Admin.InterfaceConfig current) {
-    // A leader of version 0.5 refuses a path that it does not know.
-    return keepIdHours(config) != keepIdHours(current)
-        ? KNOWN.toBuilder().addPaths("keep_id_hours").build()
-        : KNOWN;
+    // An older leader refuses a path that it does not know.
+    var mask = KNOWN.toBuilder();
+    if (keepIdHours(config) != keepIdHours(current)) {
+      mask.addPaths("keep_id_hours");
+    }
+    if (config.getBreakerFailures() != current.getBreakerFailures()) {
+      mask.addPaths("breaker_failures");
+    }
+    return mask.build();
   }
 
   private static int keepIdHours(ordo.v1.Admin.InterfaceConfig config) {
@@ -63,6 +68,7 @@ final class ConfigMapping {
     wire.setKeepOriginal((config.hasKeepOriginal() ? config : current).getKeepOriginal());
     wire.setManagedBy((config.hasManagedBy() ? config : current).getManagedBy());
     wire.setKeepIdHours((config.hasKeepIdHours() ? config : current).getKeepIdHours());
+    wire.setBreakerFailures((config.hasBreakerFailures() ? config : current).getBreakerFailures());
     // The first stage is never chained.
     for (int index = 1; index < wire.getStagesCount(); index++) {
       var stage = wire.getStages(index);
@@ -108,6 +114,9 @@ final class ConfigMapping {
     }
     if (!config.keepIds().isZero() || specified.contains(OptionalSetting.KEEP_IDS)) {
       wire.setKeepIdHours(hours("keepIds", config.keepIds()));
+    }
+    if (config.breakerFailures() != 0 || specified.contains(OptionalSetting.BREAKER_FAILURES)) {
+      wire.setBreakerFailures(count("breakerFailures", config.breakerFailures()));
     }
     return wire.build();
   }
@@ -185,6 +194,7 @@ final class ConfigMapping {
         .keepOriginal(config.getKeepOriginal())
         .managedBy(config.getManagedBy())
         .keepIds(Duration.ofHours(config.getKeepIdHours()))
+        .breakerFailures(config.getBreakerFailures())
         .build();
   }
 
@@ -203,10 +213,13 @@ final class ConfigMapping {
   }
 
   private static DestinationConfig fromWire(ordo.v1.Admin.DestinationConfig destination) {
-    return DestinationConfig.named(destination.getName())
+    var builder = DestinationConfig.named(destination.getName());
+    if (destination.hasOnFailure()) {
+      builder.onFailure(fromWire(destination.getOnFailure()));
+    }
+    return builder
         .maxAttempts(destination.getMaxAttempts())
         .maxInFlight(destination.getMaxInFlight())
-        .onFailure(fromWire(destination.getOnFailure()))
         .maxLosses(destination.getMaxLosses())
         .haltAfterFailures(destination.getHaltAfterFailures())
         .build();

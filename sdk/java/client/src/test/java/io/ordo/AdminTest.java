@@ -72,6 +72,7 @@ class AdminTest extends SharedServerTest {
             .keepOriginal(true)
             .managedBy("a-test")
             .keepIds(Duration.ofHours(25))
+            .breakerFailures(6)
             .indexMessageIds(true)
             .silenceAlarm(Duration.ofDays(260))
             .build();
@@ -89,9 +90,35 @@ class AdminTest extends SharedServerTest {
   }
 
   @Test
+  void theSafePresetYieldsToOtherCallsAndWeakensNothing() {
+    assertThat(admin.createInterface(name, InterfaceConfig.builder().safe().build()).config())
+        .matches(it -> it.breakerFailures() == 5 && it.holdKey() && it.keepOriginal())
+        .matches(it -> it.keepPayload().toDays() == 7)
+        .matches(it -> it.destinations().get(0).onFailure().equals(FailurePolicy.holdKey()));
+
+    var strict = InterfaceConfig.builder().safe().destinations("a").keepOriginal(false);
+    strict.destination(DestinationConfig.named("b").onFailure(FailurePolicy.skip()).build());
+    strict.destination(DestinationConfig.named("c").onFailure(FailurePolicy.halt()).build());
+    strict.onFailure(FailurePolicy.halt()).keepPayload(Duration.ofDays(30)).breakerFailures(0);
+    String other = name + "-strict";
+    InterfaceConfig created = admin.createInterface(other, strict.build()).config();
+    assertThat(created).matches(it -> it.breakerFailures() == 0 && !it.keepOriginal());
+    assertThat(created.destinations().stream().map(DestinationConfig::onFailure))
+        .containsExactly(FailurePolicy.holdKey(), FailurePolicy.skip(), FailurePolicy.halt());
+
+    InterfaceConfig updated = admin.updateInterface(other, it -> it.safe()).config();
+    assertThat(updated)
+        .matches(it -> it.breakerFailures() == 5 && !it.holdKey() && it.keepOriginal())
+        .matches(it -> it.keepPayload().toDays() == 30);
+    assertThat(updated.destinations().stream().map(DestinationConfig::onFailure))
+        .containsExactly(FailurePolicy.holdKey(), FailurePolicy.holdKey(), FailurePolicy.halt());
+  }
+
+  @Test
   void anUpdateKeepsTheNewerSettingsThatItDoesNotName() {
     StageConfig chained = StageConfig.named("b").chained(true).build();
     var full = InterfaceConfig.builder().stages("a").stage(chained).keptHeaders("MSH-10");
+    full.breakerFailures(6);
     InterfaceInfo created =
         admin.createInterface(
             name, full.keepOriginal(true).keepIds(Duration.ofDays(2)).managedBy("x").build());

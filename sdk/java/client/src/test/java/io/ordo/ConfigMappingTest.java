@@ -35,6 +35,7 @@ class ConfigMappingTest {
             .keepOriginal(false)
             .managedBy("")
             .keepIds(Duration.ZERO)
+            .breakerFailures(0)
             .build();
     assertThat(newerSettings(cleared.toBuilder().build())).allMatch(Setting::sent);
   }
@@ -62,6 +63,7 @@ class ConfigMappingTest {
     var usual = ConfigMapping.toWire(plain.keepIds(Duration.ofHours(24)).build());
     var longer = ConfigMapping.toWire(plain.keepIds(Duration.ofHours(25)).build());
     assertThat(ConfigMapping.mask(usual, usual).getPathsList()).doesNotContain("keep_id_hours");
+    assertThat(ConfigMapping.mask(usual, usual).getPathsList()).doesNotContain("breaker_failures");
     assertThat(ConfigMapping.mask(longer, usual).getPathsList()).contains("keep_id_hours");
     assertThat(ConfigMapping.mask(usual, longer).getPathsList()).contains("keep_id_hours");
   }

@@ -19,6 +19,9 @@ public record DestinationConfig(
     FailurePolicy onFailure,
     int maxLosses,
     int haltAfterFailures) {
+  /** Equal to {@code skip()}. Only its identity tells that nobody has chosen it. */
+  private static final FailurePolicy DEFAULT_POLICY = FailurePolicy.skip();
+
   /** Returns a builder for a destination with default settings. */
   public static Builder named(String name) {
     return new Builder(name);
@@ -35,12 +38,18 @@ public record DestinationConfig(
     return builder;
   }
 
+  @SuppressWarnings("ReferenceEquality")
+  DestinationConfig holdingKeysByDefault() {
+    boolean isChosen = onFailure != DEFAULT_POLICY;
+    return isChosen ? this : toBuilder().onFailure(FailurePolicy.holdKey()).build();
+  }
+
   /** Builds a {@link DestinationConfig}, which describes the settings. */
   public static final class Builder {
     private final String name;
     private int maxAttempts;
     private int maxInFlight;
-    private FailurePolicy onFailure = FailurePolicy.skip();
+    private FailurePolicy onFailure = DEFAULT_POLICY;
     private int maxLosses;
     private int haltAfterFailures;
 

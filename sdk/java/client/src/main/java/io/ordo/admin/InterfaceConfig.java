@@ -39,6 +39,8 @@ import java.util.Set;
  * @param specified the optional settings that an update sends even if they have their default
  * @param keepIds how long the id of a finished message is known, in whole hours up to {@code
  *     keepRecords}; default 24 hours; more needs feature level 7
+ * @param breakerFailures the failing messages at which the circuit breaker opens, from 2 to 20;
+ *     default off; needs feature level 8
  */
 public record InterfaceConfig(
     List<StageConfig> stages,
@@ -63,8 +65,9 @@ public record InterfaceConfig(
     boolean keepOriginal,
     String managedBy,
     Set<OptionalSetting> specified,
-    Duration keepIds) {
-  /** Copies the collections. The last three components may be null, which stands for empty. */
+    Duration keepIds,
+    int breakerFailures) {
+  /** Copies the collections. Null stands for empty in managedBy, specified and keepIds. */
   public InterfaceConfig {
     stages = List.copyOf(stages);
     destinations = List.copyOf(destinations);
@@ -73,6 +76,58 @@ public record InterfaceConfig(
     managedBy = Objects.requireNonNullElse(managedBy, "");
     specified = specified == null ? Set.of() : Set.copyOf(specified);
     keepIds = Objects.requireNonNullElse(keepIds, Duration.ZERO);
+  }
+
+  /** Creates a configuration without {@link #breakerFailures}. */
+  public InterfaceConfig(
+      List<StageConfig> stages,
+      List<DestinationConfig> destinations,
+      int window,
+      long backlog,
+      int dedupMessages,
+      boolean paused,
+      boolean draining,
+      int payloadBytesMax,
+      int deadLettersMax,
+      long deadLetterBytesMax,
+      FailurePolicy onFailure,
+      int haltAfterFailures,
+      boolean holdKey,
+      Duration keepPayload,
+      Duration keepRecords,
+      List<String> indexedHeaders,
+      boolean indexMessageIds,
+      Duration silenceAlarm,
+      List<String> keptHeaders,
+      boolean keepOriginal,
+      String managedBy,
+      Set<OptionalSetting> specified,
+      Duration keepIds) {
+    this(
+        stages,
+        destinations,
+        window,
+        backlog,
+        dedupMessages,
+        paused,
+        draining,
+        payloadBytesMax,
+        deadLettersMax,
+        deadLetterBytesMax,
+        onFailure,
+        haltAfterFailures,
+        holdKey,
+        keepPayload,
+        keepRecords,
+        indexedHeaders,
+        indexMessageIds,
+        silenceAlarm,
+        keptHeaders,
+        keepOriginal,
+        managedBy,
+        specified,
+        keepIds,
+        0);
   }
 
   /** Creates a configuration without {@link #keepIds}. */
@@ -251,6 +306,7 @@ public record InterfaceConfig(
     builder.keepOriginal = keepOriginal;
     builder.managedBy = managedBy;
     builder.keepIds = keepIds;
+    builder.breakerFailures = breakerFailures;
     builder.specified.addAll(specified);
     return builder;
   }
@@ -289,11 +345,24 @@ public record InterfaceConfig(
         keptHeaders,
         keepOriginal,
         managedBy,
-        keepIds);
+        keepIds,
+        breakerFailures);
   }
 
   /** Builds an {@link InterfaceConfig}, which describes the settings. */
   public static final class Builder {
+    private static final int SAFE_BREAKER_FAILURES = 5;
+    private static final Duration SAFE_RETENTION = Duration.ofDays(7);
+
+    /** The settings whose methods override {@link #safe}. */
+    private enum Given {
+      BREAKER_FAILURES,
+      HOLD_KEY,
+      KEEP_PAYLOAD,
+      KEEP_ORIGINAL,
+      KEEP_RECORDS
+    }
+
     private final List<StageConfig> stages = new ArrayList<>();
     private final List<DestinationConfig> destinations = new ArrayList<>();
     private int window;
@@ -316,9 +385,31 @@ public record InterfaceConfig(
     private boolean keepOriginal;
     private String managedBy = "";
     private Duration keepIds = Duration.ZERO;
+    private int breakerFailures;
+    private boolean safe;
+    private final Set<Given> given = EnumSet.noneOf(Given.class);
     private final Set<OptionalSetting> specified = EnumSet.noneOf(OptionalSetting.class);
 
     private Builder() {}
+
+    /**
+     * Adds the settings of {@code ordo interface create --safe}: the circuit breaker, key holds in
+     * stages and at every destination, and payloads and originals kept for seven days. Other calls
+     * override it, in any order. It never shortens a retention, or replaces a policy that holds or
+     * halts. Needs feature level 8.
+     */
+    public Builder safe() {
+      safe = true;
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#breakerFailures()}. Without this call, an update keeps it. */
+    public Builder breakerFailures(int breakerFailures) {
+      this.breakerFailures = breakerFailures;
+      specified.add(OptionalSetting.BREAKER_FAILURES);
+      given.add(Given.BREAKER_FAILURES);
+      return this;
+    }
 
     /** Replaces the stages with the named ones, which get default settings. */
     public Builder stages(String... names) {
@@ -381,6 +472,7 @@ public record InterfaceConfig(
     public Builder keepOriginal(boolean keepOriginal) {
       this.keepOriginal = keepOriginal;
       specified.add(OptionalSetting.KEEP_ORIGINAL);
+      given.add(Given.KEEP_ORIGINAL);
       return this;
     }
 
@@ -461,18 +553,21 @@ public record InterfaceConfig(
     /** Sets {@link InterfaceConfig#holdKey()}. */
     public Builder holdKey(boolean holdKey) {
       this.holdKey = holdKey;
+      given.add(Given.HOLD_KEY);
       return this;
     }
 
     /** Sets {@link InterfaceConfig#keepPayload()}. */
     public Builder keepPayload(Duration keepPayload) {
       this.keepPayload = Objects.requireNonNull(keepPayload, "keepPayload");
+      given.add(Given.KEEP_PAYLOAD);
       return this;
     }
 
     /** Sets {@link InterfaceConfig#keepRecords()}. */
     public Builder keepRecords(Duration keepRecords) {
       this.keepRecords = Objects.requireNonNull(keepRecords, "keepRecords");
+      given.add(Given.KEEP_RECORDS);
       return this;
     }
 
@@ -490,6 +585,43 @@ public record InterfaceConfig(
 
     /** Returns the configuration. */
     public InterfaceConfig build() {
+      return safe ? withPreset() : withoutPreset();
+    }
+
+    private InterfaceConfig withPreset() {
+      Builder result = withoutPreset().toBuilder();
+      if (!given.contains(Given.BREAKER_FAILURES) && breakerFailures == 0) {
+        result.breakerFailures(SAFE_BREAKER_FAILURES);
+      }
+      // For a message with a key, holdKey would take the place of a policy that holds or halts.
+      if (!given.contains(Given.HOLD_KEY) && onFailure.action() == FailurePolicy.Action.SKIP) {
+        result.holdKey(true);
+      }
+      if (destinations.isEmpty()) {
+        result.destinations("default");
+      }
+      result.destinations.replaceAll(DestinationConfig::holdingKeysByDefault);
+      if (!given.contains(Given.KEEP_ORIGINAL)) {
+        result.keepOriginal(true);
+      }
+      // Payloads cannot outlive their records.
+      boolean hasRecords = given.contains(Given.KEEP_RECORDS) && !keepRecords.isZero();
+      if (!given.contains(Given.KEEP_PAYLOAD)) {
+        boolean isShorter = hasRecords && keepRecords.compareTo(SAFE_RETENTION) < 0;
+        result.keepPayload(longer(keepPayload, isShorter ? keepRecords : SAFE_RETENTION));
+      }
+      if (!hasRecords) {
+        Duration records = keepRecords.isZero() ? SAFE_RETENTION : keepRecords;
+        result.keepRecords(longer(records, result.keepPayload));
+      }
+      return result.build();
+    }
+
+    private static Duration longer(Duration one, Duration other) {
+      return one.compareTo(other) < 0 ? other : one;
+    }
+
+    private InterfaceConfig withoutPreset() {
       return new InterfaceConfig(
           stages,
           destinations,
@@ -513,7 +645,8 @@ public record InterfaceConfig(
           keepOriginal,
           managedBy,
           specified,
-          keepIds);
+          keepIds,
+          breakerFailures);
     }
   }
 }

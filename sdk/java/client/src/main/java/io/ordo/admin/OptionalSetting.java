@@ -15,5 +15,7 @@ public enum OptionalSetting {
   /** {@link InterfaceConfig#managedBy()}. */
   MANAGED_BY,
   /** {@link InterfaceConfig#keepIds()}. */
-  KEEP_IDS
+  KEEP_IDS,
+  /** {@link InterfaceConfig#breakerFailures()}. */
+  BREAKER_FAILURES
 }
