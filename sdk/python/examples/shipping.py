@@ -33,7 +33,7 @@ async def track(work: ordo.Assignment) -> ordo.Outcome:
     number = work.headers["tracking"]
     if not work.defer_state or work.text == "backorder":  # The simulated parcel has not left yet.
         return ordo.Outcome.defer(0.2, state=number)
-    await producer.send(mail, f"{work.text} shipped as {number}", message_id=uuid5(NAMESPACE_OID, number))
+    await producer.send(mail, f"{work.text} shipped as {number}", key=number, message_id=uuid5(NAMESPACE_OID, number))
     return ordo.Outcome.complete()
 
 
@@ -44,10 +44,11 @@ async def notify(delivery: ordo.Delivery) -> None:
 
 async def main() -> None:
     async with client:
-        await client.admin.create_interface(interface, stages=[ordo.StageConfig("book", max_attempts=1), "track"])
-        await client.admin.create_interface(mail)
+        booking = ordo.StageConfig("book", max_attempts=1)
+        await client.admin.create_interface(interface, stages=[booking, "track"], safe=True)
+        await client.admin.create_interface(mail, safe=True)
         for order, item in enumerate(["backorder", "gloves", "gowns", "masks", "swabs"]):
-            await producer.send(interface, item, headers={"order": str(order)})
+            await producer.send(interface, item, key=f"order-{order}", headers={"order": str(order)})
         async with worker, consumer:
             for _ in range(4):
                 print(await shipped.get())

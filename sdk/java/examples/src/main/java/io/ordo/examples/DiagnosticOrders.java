@@ -50,6 +50,7 @@ public final class DiagnosticOrders {
         "interface",
         "create",
         "diagnostics",
+        "--safe",
         "--stage=validate",
         "--stage=enrich",
         "--stage=route");

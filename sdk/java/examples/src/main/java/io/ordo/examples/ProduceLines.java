@@ -14,8 +14,9 @@ public final class ProduceLines {
     try (OrdoClient client = OrdoClient.fromEnvironment()) {
       Producer producer = client.producer().start();
       var lines = new BufferedReader(new InputStreamReader(System.in, UTF_8.newDecoder())).lines();
+      var messages = lines.map(line -> Message.of(line).withKey("customer-7"));
       // Waits for queue capacity, not for the response. Messages keep the order of these calls.
-      var receipts = lines.map(line -> producer.sendAsync("orders", Message.of(line))).toList();
+      var receipts = messages.map(message -> producer.sendAsync("orders", message)).toList();
       receipts.forEach(receipt -> System.out.println("accepted as " + receipt.join().sequence()));
     }
   }

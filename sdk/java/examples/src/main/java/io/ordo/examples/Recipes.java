@@ -54,7 +54,7 @@ public final class Recipes {
       return Outcome.defer(Duration.ofMillis(200), number.getBytes(UTF_8));
     }
     UUID id = UUID.nameUUIDFromBytes(number.getBytes(UTF_8));
-    producer.send("MAIL", Message.of("shipped as " + number).withId(id));
+    producer.send("MAIL", Message.of("shipped as " + number).withId(id).withKey(number));
     return Outcome.complete();
   }
 

@@ -25,7 +25,11 @@ public final class Hospital {
   public void sendOrders() {
     try (JMSContext jms = broker.createContext(JMSContext.SESSION_TRANSACTED)) {
       for (int number = 1; number <= ORDERS; number++) {
-        jms.createProducer().send(jms.createQueue("orders"), order(number));
+        var producer = jms.createProducer();
+        if (hasPatient(number)) {
+          producer.setProperty("JMSXGroupID", patient(number)); // Becomes the message's key.
+        }
+        producer.send(jms.createQueue("orders"), order(number));
       }
       jms.commit();
     }
@@ -74,9 +78,13 @@ public final class Hospital {
 
   static String order(int number) {
     return "MSH|^~\\&|HIS|WARD|LIS|LAB|20260101120000||ORM^O01|%d|P|2.5\r".formatted(number)
-        + (hasPatient(number) ? "PID|1||%d\r".formatted(1000 + number % 17) : "")
+        + (hasPatient(number) ? "PID|1||%s\r".formatted(patient(number)) : "")
         + "ORC|NW|%d\r".formatted(number)
         + "OBR|1|%d||%s\r".formatted(number, isBloodCount(number) ? "CBC" : "GLU");
+  }
+
+  private static String patient(int number) {
+    return String.valueOf(1000 + number % 17);
   }
 
   private static boolean hasPatient(int number) {
