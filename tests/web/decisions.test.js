@@ -251,3 +251,24 @@ test("a typed time names one instant, also when clocks go back or forward", asyn
   assert.equal(await user.open("/messages?interface=ward&from=2025-10-26T02:30"), 400);
   assert.match(await user.text(), /with its zone/);
 });
+
+test("an outage lists its messages, lets the waiting ones fail, and sends those that failed in it", async () => {
+  await api.post("interfaces", { name: "night", settings: { breaker_failures: 5 } });
+  for (let number = 1; number <= 6; number++) await api.send("night", `order ${number}`);
+  workspace.start("broken", ORDO, ["consume", "night", "--exec=test -e repaired || exit 65"], environment);
+  const untilDeadLetters = (count) =>
+    until(`${count} dead letters`, async () => (await api.get("interface", { interface: "night" })).dead_letters === count);
+  const outage = (kind) => user.main.locator(`[data-kind="${kind}"]`).filter({ hasText: "night" });
+  await user.open("/");
+  await user.follow("Show messages", outage("dependency_failing"));
+  assert.match(await user.text(), /#4\s+Dead letter.*#5\s+Waits for its dependency/s);
+  await user.follow("Let them fail");
+  assert.match(await user.confirm("Bypass the circuit breaker for 1 queue", "really bad"), /Done/);
+  await untilDeadLetters(6);
+
+  workspace.write("repaired", "");
+  await user.open("/");
+  await user.follow("Retry the failed", outage("failed_in_outage"));
+  assert.match(await user.confirm("Retry 4 failed messages", "repaired"), /Done/);
+  await untilDeadLetters(2);
+});

@@ -1,4 +1,4 @@
-// A laboratory is down and 20 messages are poison: found and fixed in the console, then at the command line.
+// A laboratory is down and four messages are poison: found and fixed in the console, then at the command line.
 //
 // The tests are the steps of one story, and run in order. ORDO_TEST_INTERFACES sets the size of the cluster.
 
@@ -13,10 +13,11 @@ import { laboratory, order, send } from "./support/hl7.js";
 import { freeAddress, ORDO, until } from "./support/processes.js";
 
 const INTERFACES = Number(process.env.ORDO_TEST_INTERFACES ?? 200);
-const POISONED = 20;
+/** So few that their failures, with retries and a second incident, never count as an outage of their stage. */
+const POISONED = 4;
 const names = (count) => Array.from({ length: count }, (_, index) => String(index + 1).padStart(5, "0"));
 /** Each of these sends to the laboratory through the interface `lab/WARD`. */
-const WARDS = names(Math.max(POISONED + 5, Math.ceil(INTERFACES / 50)));
+const WARDS = names(Math.max(25, Math.ceil(INTERFACES / 50)));
 const [EDITED, DISCARDED, RETRIED] = WARDS;
 const REJECTION = "unknown test code";
 const PATIENT = "QUIXOTE^ALONSO";
@@ -148,7 +149,7 @@ test("the open overview shows the incident, grouped by cause", async () => {
   assert.ok((await unreachable.innerText()).includes(labAddress));
   assert.ok((await problem(`${POISONED} interfaces wait in stage check`).innerText()).includes(REJECTION));
   await problem(`${POISONED} dead letters`).waitFor();
-  assert.equal(await problem("").count(), 3);
+  assert.equal(await problem("").count(), 3, await user.text());
   await user.check();
 
   await user.follow(`lab/${EDITED}`, unreachable);
@@ -328,7 +329,7 @@ test("ordo status groups the same incident, and its commands fix it as they are 
 
   await check(0, /^ORDO OK - .* \| critical=0;.*\n$/);
   await breakDown([4, 5, 6]);
-  await check(2, /^ORDO CRITICAL - .* dead_letters=20;.*\n$/);
+  await check(2, /^ORDO CRITICAL - .* dead_letters=4;.*\n$/);
   await check(0, /^ORDO OK/, "--prefix=archive/");
   await check(3, /^ORDO UNKNOWN/, "--prefix=nowhere/");
 

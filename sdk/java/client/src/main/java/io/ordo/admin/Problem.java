@@ -114,6 +114,12 @@ public record Problem(
     REPAIR_UNCHECKED,
     /** The result of a repair differs from its preview. */
     REPAIR_DIFFERS,
+    /** A stage or a receiver fails for many messages. */
+    DEPENDENCY_FAILING,
+    /** Messages failed during an outage that is over, and are not resolved. */
+    FAILED_IN_OUTAGE,
+    /** One message keeps suspending its destination while others pass. */
+    MESSAGE_SUSPENDS_DESTINATION,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
   }
