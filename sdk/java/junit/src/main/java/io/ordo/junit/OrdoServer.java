@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.Socket;
 import java.net.URI;
@@ -26,8 +27,7 @@ import java.util.stream.Stream;
  */
 public final class OrdoServer implements AutoCloseable {
   private static final Duration WAIT_MAX = Duration.ofMinutes(3);
-  private static final String LOOPBACK = "127.0.0.1";
-  private static final String FREE_PORT = LOOPBACK + ":0";
+  private static final String FREE_PORT = "127.0.0.1:0";
   private static final int LOG_CHARS_MAX = 4096;
 
   private static OrdoServer shared;
@@ -230,8 +230,9 @@ public final class OrdoServer implements AutoCloseable {
     }
     try {
       reservation.setReuseAddress(true);
-      reservation.bind(new InetSocketAddress(LOOPBACK, 0));
-      return LOOPBACK + ":" + reservation.getLocalPort();
+      InetAddress loopback = InetAddress.getByAddress(new byte[] {127, 0, 0, 1});
+      reservation.bind(new InetSocketAddress(loopback, 0));
+      return loopback.getHostAddress() + ":" + reservation.getLocalPort();
     } catch (IOException e) {
       throw new UncheckedIOException("cannot reserve a port for `ordo dev`", e);
     }
