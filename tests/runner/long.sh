@@ -48,7 +48,7 @@ platform_test() { # NAME
         return
     fi
     if [[ -z ${ORDO_TEST_ARTIFACTS:-} ]]; then build --quiet; fi
-    if [[ $1 =~ kubernetes|systemd ]]; then earlier_releases b641b4f3; fi
+    if [[ $1 =~ kubernetes|systemd ]]; then earlier_releases 29ef98bf; fi
     tests/platforms/run.sh "$1" "$target/debug/ordo"
 }
 
@@ -96,8 +96,12 @@ section_clients() {
 
 section_day() {
     release_program
+    build --quiet
+    ordo_python_venv
+    sdk/python/check setup
+    "$target/debug/torture" day --interfaces "${ORDO_DAY_INTERFACES:-25000}" --phase-seconds "${ORDO_DAY_PHASE_SECONDS:-65}"
     "$ORDO_TEST_PROGRAM" bench --secure --backup --preload "${ORDO_DAY_RECORDS:-3000000}" \
-        --rate 12 --messages "$((12 * ${ORDO_DAY_SECONDS:-600}))"
+        --rate 12 --messages "$((12 * ${ORDO_DAY_SECONDS:-90}))"
 }
 
 section_python-long() {
@@ -121,6 +125,7 @@ section_sweep() {
     "$target/debug/simulations" --scenario members --replay 2 --seeds 100 --jobs "$(nproc)"
     "$target/debug/simulations" --scenario gateway --replay 2 --seeds 100 --jobs "$(nproc)"
     "$target/debug/simulations" --scenario repairs --replay 2 --seeds 100 --jobs "$(nproc)"
+    "$target/debug/simulations" --scenario outages --replay 2 --seeds 300 --jobs "$(nproc)"
     # A watch is on a node that is removed, which leaves a single member.
     "$target/debug/simulations" --scenario progress --seed 1406
 }
@@ -128,6 +133,12 @@ section_sweep() {
 # The search takes hundreds of seeds, so optimizing the program saves more time than it takes.
 section_planted() {
     cargo run --locked --release --package simulations -- --mutants --jobs "$(nproc)"
+}
+
+section_slow() {
+    end_to_end_tools
+    tests_that_can_run '^slow' --test end_to_end -- --ignored
+    conformance self-test self-test
 }
 
 section_full() {

@@ -38,6 +38,7 @@ section_simulations() {
     nice -n 5 "$target/debug/simulations" --scenario members --seed 1291
     nice -n 5 "$target/debug/simulations" --scenario gateway --seeds 8 --jobs "$(nproc)"
     nice -n 5 "$target/debug/simulations" --scenario repairs --replay 1 --seeds 8 --jobs "$(nproc)"
+    nice -n 5 "$target/debug/simulations" --scenario outages --seeds 2 --jobs "$(nproc)"
 }
 
 section_processes() {
@@ -112,6 +113,5 @@ section_conformance() {
     conformance rust run || status=$?
     conformance python run -- "${python_driver[@]}" || status=$?
     conformance java run -- "${java_driver[@]}" || status=$?
-    conformance self-test self-test || status=$?
     return "$status"
 }

@@ -85,6 +85,7 @@ async fn ingest_alone_is_measured_without_deliveries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_killed_leader_is_measured_and_costs_no_message() {
     let _alone = DEMONSTRATION.lock().await;
     let directory = tempfile::tempdir().unwrap();

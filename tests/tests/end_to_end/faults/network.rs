@@ -98,11 +98,13 @@ async fn a_leader_whose_links_swallow_everything_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_leader_whose_messages_do_not_reach_its_peers_is_replaced() {
     a_leader_that_keeps_its_clients(Way::Hole, Way::Open).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_leader_that_receives_nothing_from_its_peers_does_no_harm() {
     let mut broken = with_traffic().await;
     let (leader, others) = broken.leader().await;
@@ -160,7 +162,7 @@ async fn clients_that_are_half_open_hold_up_nobody_for_good() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root"]
+#[ignore = "slow; needs root"]
 async fn a_leader_whose_network_interface_goes_down_is_replaced() {
     let mut nodes = Nodes::configure(3, "").unwrap();
     let namespaces = Namespaces::around(&mut nodes).expect("namespaces need root and ip");
@@ -362,6 +364,7 @@ async fn one_voter_in_each_room_and_a_tie_breaker_survive_the_loss_of_any_site()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn two_voters_in_each_room_and_a_tie_breaker_survive_the_loss_of_any_site() {
     survives_the_loss_of_any_site([&[1, 2], &[3, 4]]).await;
 }

@@ -56,6 +56,7 @@ async fn a_leader_that_stood_still_is_believed_by_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_follower_that_stood_still_catches_up_and_disturbs_nobody() {
     let (mut nodes, traffic) = with_traffic(STABLE_LEADER).await;
     let leader = nodes.leader().await;

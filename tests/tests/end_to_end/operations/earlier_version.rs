@@ -309,11 +309,13 @@ async fn the_data_of_05bdb0c_is_used_and_its_archive_is_continued() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_data_of_765fce11_is_used_and_its_archive_is_continued() {
     use_data_and_continue_archive(&V0_3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_data_of_0d3382e3_is_used_and_its_archive_is_continued() {
     use_data_and_continue_archive(&V0_4).await;
 }
@@ -358,11 +360,13 @@ async fn the_encrypted_backups_of_05bdb0c_are_restored_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_encrypted_backups_of_765fce11_are_restored_whole() {
     restore_whole(&V0_3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_encrypted_backups_of_0d3382e3_are_restored_whole() {
     restore_whole(&V0_4).await;
 }

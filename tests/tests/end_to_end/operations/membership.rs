@@ -54,6 +54,7 @@ async fn a_node_that_was_away_too_long_catches_up_by_a_snapshot() {
 
 /// `torture snapshot` is the long version.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_state_gets_through_a_narrow_link_that_breaks_and_onto_a_slow_disk() {
     let conditions = TransferConditions {
         bytes: 24 << 20,

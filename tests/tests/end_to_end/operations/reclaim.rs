@@ -117,7 +117,7 @@ async fn space_comes_back_after_a_delivery_and_after_a_deletion_with_a_restart()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root"]
+#[ignore = "takes a minute; needs root"]
 async fn a_stage_replaces_every_payload_of_a_backlog_that_fills_the_disk() {
     let (mut nodes, disks) = on_disks(&[DISK], &["map"]).await;
     let sent = fill(&mut nodes, DISK).await;
@@ -137,7 +137,7 @@ async fn a_stage_replaces_every_payload_of_a_backlog_that_fills_the_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root"]
+#[ignore = "takes a minute; needs root"]
 async fn a_follower_with_a_smaller_disk_falls_behind_and_catches_up_after_the_delivery() {
     let (mut nodes, disks) = on_disks(&[DISK, DISK, DISK / 3], &[]).await;
     let sent = fill(&mut nodes, DISK).await;
