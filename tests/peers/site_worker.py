@@ -1,0 +1,32 @@
+"""One stage of `torture day`. The handlers know nothing about outages: they simply raise.
+
+Usage: site_worker.py NAME STAGE SERVICE_ADDRESS good|bad
+"""
+
+import sys
+import urllib.request
+
+import ordo
+
+name, stage, service, release = sys.argv[1:]
+http = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+def validate(work: ordo.Assignment) -> None:
+    if b"|MALFORMED" in work.payload:
+        raise ValueError("the test code is malformed")
+
+
+def enrich(work: ordo.Assignment) -> ordo.Outcome:
+    with http.open(f"http://{service}/", timeout=20) as response:
+        return ordo.Outcome.complete(work.payload + response.read())
+
+
+def route(work: ordo.Assignment) -> ordo.Outcome:
+    laboratory = work.text.split("|")[5 if release == "good" else 500]
+    return ordo.Outcome.complete(destinations=[laboratory])
+
+
+worker = ordo.Client().worker(name=name)
+worker.stage(stage)({"validate": validate, "enrich": enrich, "route": route}[stage])
+ordo.run(worker)
