@@ -190,7 +190,7 @@
           <parameter>
             <!-- japicmp takes a new element of an annotation for a break, even if it has a default. -->
             <excludes>
-              <exclude>io.ordo.spring.OrdoConsumer#interfacePrefix()</exclude>
+              <exclude>io.ordo.spring.OrdoConsumer#receiver()</exclude>
             </excludes>
           </parameter>
         </configuration>

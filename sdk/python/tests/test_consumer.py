@@ -8,7 +8,7 @@ import psycopg
 import pytest
 
 import ordo
-from ordo import _lease, _subscription
+from ordo import _lease, _pauses, _subscription
 
 from support import PATIENCE, SECRET, checkpoint_reaches, dead_letter, receive, send, until
 
@@ -298,6 +298,33 @@ async def test_a_user_can_replace_the_rule_for_outages(client, monkeypatch):
     async with consumer:
         await checkpoint_reaches(client, "a", 1)
     assert attempts == [0, 0, 1]
+
+
+async def test_with_the_breaker_the_leader_spaces_the_tries_of_an_outage(client, monkeypatch):
+    monkeypatch.setattr(_subscription, "_backoff", lambda _: 3600)
+    await client.admin.create_interface("a", safe=True)
+    await send(client, "a", "1")
+    consumer, errors = client.consumer(), [ConnectionRefusedError()]
+
+    @consumer.on("a", receiver="lis:2575")
+    async def handle(delivery):
+        if errors:
+            raise errors.pop()
+
+    async with consumer:
+        await checkpoint_reaches(client, "a", 1)
+
+
+def test_with_the_breaker_a_pause_grows_only_while_others_pass():
+    pauses = _pauses.OutagePauses()
+    assert pauses.failed("lis", 1, 60) == 1
+    pauses.passed("archive", 2)
+    assert pauses.failed("lis", 1, 60) == 1
+    pauses.passed("lis", 3)
+    assert [pauses.failed("lis", subscription, 60) for subscription in (1, 3)] == [60, 15]
+    pauses.passed("lis", 1)
+    pauses.forget("lis", 3)
+    assert pauses.failed("lis", 1, 60) == 1
 
 
 def test_only_what_any_message_would_get_is_an_outage(tmp_path):

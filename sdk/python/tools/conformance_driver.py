@@ -173,7 +173,10 @@ class Driver:
             at = to.get("position")
             position = at and ordo.Position(UUID(at["interface_id"]), at["incarnation"], at["sequence"])
             destination = to["destination"] or "default"
-            consumer.subscribe(to["interface"], handle, destination=destination, position=position, on_skip=handle)
+            receiver = to.get("receiver", "")
+            consumer.subscribe(
+                to["interface"], handle, destination=destination, position=position, on_skip=handle, receiver=receiver
+            )
         self.parts[c["name"]] = consumer
         consumer.start()
         self.spawn(self.supervise(c["name"], consumer.run()))

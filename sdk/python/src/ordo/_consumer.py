@@ -23,6 +23,7 @@ from ._enums import Reason
 from ._errors import ClosedError, Failure, OrdoError, RefusedError
 from ._handlers import Handler, Threads
 from ._outages import is_outage
+from ._pauses import OutagePauses
 from ._session import Service, Session
 from ._subscription import Subscription
 from ._tasks import Signal, cancel
@@ -82,6 +83,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         if not callable(is_outage) or inspect.iscoroutinefunction(is_outage):
             raise TypeError("is_outage: expected a plain function that takes the exception")
         self._is_outage = is_outage
+        self._pauses = OutagePauses()
         self._error: OrdoError | None = None
         self._lease = _lease.Lease()
         self._progress = Signal()
@@ -114,6 +116,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         on_skip: SkipHandler | None = None,
         credits: int = 0,
         credit_bytes: int = 0,
+        receiver: str = "",
     ) -> Callable[[H], H]:
         """Returns a decorator that subscribes a handler to each of the interfaces. See `subscribe`."""
         if not values.to_names("interfaces", interfaces):
@@ -131,6 +134,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
                     on_skip=on_skip,
                     credits=credits,
                     credit_bytes=credit_bytes,
+                    receiver=receiver,
                 )
             return handler
 
@@ -146,6 +150,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         on_skip: SkipHandler | None = None,
         credits: int = 0,
         credit_bytes: int = 0,
+        receiver: str = "",
     ) -> Subscription:
         """Adds a subscription, before or after the start. While another consumer has the grant, it waits in line.
 
@@ -157,12 +162,15 @@ class Consumer(Session[pb.DeliverResponse], Service):
             credits: The most unacknowledged deliveries. 0 is as many as the destination allows.
             credit_bytes: No further delivery is sent while the payloads of the unacknowledged ones have this many
                 bytes or more. 0 is no limit.
+            receiver: The system that gets the messages. Subscriptions with the same name share one circuit breaker,
+                also across consumers. Viewers see it. Without it, this consumer has one for each destination's name.
         """
         if self._stopping:
             raise ClosedError("the consumer is closed")
         skips = None if on_skip is None else Handler(on_skip)
+        number = next(self._numbers)
         new = Subscription(
-            self, next(self._numbers), interface, destination, Handler(handler), skips, position, credits, credit_bytes
+            self, number, interface, destination, Handler(handler), skips, position, credits, credit_bytes, receiver
         )
         earlier = self._latest.get((interface, destination))
         if earlier is not None and not earlier._closing:
@@ -275,6 +283,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
             self._sendable.set()
             return
         del self._subscriptions[subscription._number]
+        self._pauses.forget(subscription._dependency, subscription._number)
         self._interrupted.discard(subscription)
         subscription.state = "ended"
         if subscription._successor is not None:

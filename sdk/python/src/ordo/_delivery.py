@@ -58,6 +58,7 @@ class Grant(NamedTuple):
     epoch: int
     history: tuple[bytes, int]
     """The interface's id and the incarnation."""
+    has_breaker: bool = False
 
 
 class _Received:

@@ -47,6 +47,7 @@ class Subscription:
         position: Position | None,
         credits: int,
         credit_bytes: int,
+        receiver: str = "",
     ) -> None:
         self.interface = values.to_name("interface", interface)
         self.destination = values.to_name("destination", destination)
@@ -61,6 +62,8 @@ class Subscription:
         self._number = number
         self._handler = handler
         self._on_skip = on_skip
+        self._receiver = values.to_name("receiver", receiver, 0)
+        self._dependency = receiver, "" if receiver else destination
         self._outages = 0
         self._credits = values.to_int("credits", credits, 0, values.UINT32_MAX)
         self._credit_bytes = values.to_int("credit_bytes", credit_bytes, 0, values.UINT32_MAX)
@@ -108,6 +111,7 @@ class Subscription:
             credits=self._credits,
             credit_bytes=self._credit_bytes,
             position=position,
+            receiver=self._receiver,
         )
 
     def _granted(self, granted: pb.SubscriptionGranted) -> None:
@@ -119,7 +123,7 @@ class Subscription:
             self._revoke()
             self._history, self._handled = history, 0
         self._drop_grant()
-        self._grant = Grant(self.interface, self.destination, granted.epoch, history)
+        self._grant = Grant(self.interface, self.destination, granted.epoch, history, granted.has_breaker)
         self.checkpoint = self._received = self._acked = granted.checkpoint
         self._handled = max(self._handled, granted.checkpoint)
         self.state = "granted"
@@ -237,7 +241,11 @@ class Subscription:
             reason = describe_failure(error, delivery, self._consumer._exception_text)
             if self._is_outage(error):
                 self._outages += 1
-                return Answer.unavailable(reason, after=_backoff(self._outages - 1))
+                pause = _backoff(self._outages - 1)
+                # A skip marker is repeated here, and not by the leader.
+                if delivery._grant.has_breaker and isinstance(delivery, Delivery):
+                    pause = self._consumer._pauses.failed(self._dependency, self._number, pause)
+                return Answer.unavailable(reason, after=pause)
         elif result is None:
             return ACK
         elif isinstance(result, Answer):
@@ -264,6 +272,8 @@ class Subscription:
         if answer is not None and (answer._kind == "ack" or (is_skip and answer._kind == "reject")):
             self._outages = 0
             self._skip_failures = 0
+            if not is_skip:
+                self._consumer._pauses.passed(self._dependency, self._number)
             # This counts after the grant has ended, too: the receiver has the message.
             if delivery._grant.history == self._history and sequence > self._handled:
                 self._handled = sequence

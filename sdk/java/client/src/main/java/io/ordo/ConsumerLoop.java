@@ -84,6 +84,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
 
   final Lease lease;
   final Dispatcher dispatcher;
+  final OutagePauses pauses = new OutagePauses();
 
   /** Like {@link #ended}, but fails as soon as a subscription without a failure callback does. */
   final CompletableFuture<Void> outcome = new CompletableFuture<>();
@@ -467,6 +468,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
             .setDestination(subscription.destination())
             .setConsumerId(consumerId)
             .setName(name)
+            .setReceiver(subscription.to.receiver)
             .setCredits(subscription.to.credits)
             .setCreditBytes(subscription.to.creditBytes);
     Position position = subscription.position(slot.stored);

@@ -1,5 +1,6 @@
 package io.ordo;
 
+import java.time.Duration;
 import java.time.Instant;
 import java.util.Map;
 import java.util.Optional;
@@ -106,6 +107,16 @@ public final class Delivery implements Contents {
       throw new IllegalArgumentException("the answer is " + unavailable + "; allowed: unavailable");
     }
     subscription.giveWay(this, unavailable);
+  }
+
+  /**
+   * Returns the pause for an {@link Answer#unavailable} of a handler whose pauses grow from {@code
+   * least} and have reached {@code usual}. With the circuit breaker, the leader spaces the tries,
+   * so it is {@code least} while the receiver accepts nothing. Call it only to give that answer.
+   */
+  public Duration outagePause(Duration least, Duration usual) {
+    // A skip marker is repeated by the consumer, and not by the leader.
+    return isSkip() ? usual : subscription.outagePause(least, usual);
   }
 
   /** Returns the id that the producer chose, also for a skip marker. */

@@ -135,7 +135,8 @@ final class Dispatcher {
     } else {
       reason = failures.handlerFailed(delivery.toString(), thrown, sendExceptionText);
       if (isOutage(thrown)) {
-        return Answer.unavailable(backOff(delivery.subscription().outages()), reason);
+        Duration usual = backOff(delivery.subscription().outages());
+        return Answer.unavailable(delivery.outagePause(backOff(0), usual), reason);
       }
     }
     return retry(delivery, reason);

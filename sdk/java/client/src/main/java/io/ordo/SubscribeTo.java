@@ -8,6 +8,7 @@ import java.util.List;
 public final class SubscribeTo {
   private final String interfaceName;
   private String destination = "default";
+  String receiver = "";
   int credits;
   int creditBytes;
   boolean skipMarkers;
@@ -39,6 +40,17 @@ public final class SubscribeTo {
   public SubscribeTo destination(String name) {
     SubscribeTo copy = copy();
     copy.destination = Settings.name("destination", name, 1);
+    return copy;
+  }
+
+  /**
+   * Names the system that gets the messages, in at most 255 bytes. Subscriptions with the same name
+   * share one circuit breaker, also across consumers. Viewers see it. Default: this consumer's
+   * subscriptions to destinations of the same name share one.
+   */
+  public SubscribeTo receiver(String name) {
+    SubscribeTo copy = copy();
+    copy.receiver = Settings.name("receiver", name, 0);
     return copy;
   }
 
@@ -116,9 +128,15 @@ public final class SubscribeTo {
     return List.of(interfaceName, destination);
   }
 
+  /** Equal for the subscriptions of a consumer that share a circuit breaker. */
+  List<String> dependency() {
+    return List.of(receiver, receiver.isEmpty() ? destination : "");
+  }
+
   private SubscribeTo copy() {
     SubscribeTo copy = new SubscribeTo(interfaceName);
     copy.destination = destination;
+    copy.receiver = receiver;
     copy.credits = credits;
     copy.creditBytes = creditBytes;
     copy.skipMarkers = skipMarkers;

@@ -51,6 +51,7 @@ public final class Subscription implements AutoCloseable {
   private boolean scheduled;
   private boolean listed;
   private boolean paused;
+  private boolean hasBreaker;
   private int outages;
 
   Subscription(ConsumerLoop loop, int number, SubscribeTo to, DeliveryHandler handler) {
@@ -183,6 +184,7 @@ public final class Subscription implements AutoCloseable {
       }
       if (answer.wire.hasAck() || (delivery.isSkip() && answer.wire.hasReject())) {
         deliveries.ack(delivery.epoch, delivery.sequence());
+        loop.pauses.forget(this, !delivery.isSkip());
       } else if (delivery.isSkip() && !answer.wire.getUnavailable().hasStored()) {
         // The cluster cannot be asked to send a skip marker again.
         paused = true;
@@ -200,6 +202,12 @@ public final class Subscription implements AutoCloseable {
   int outages() {
     synchronized (lock) {
       return outages;
+    }
+  }
+
+  Duration outagePause(Duration least, Duration usual) {
+    synchronized (lock) {
+      return hasBreaker && !closed ? loop.pauses.failed(this, least, usual) : usual;
     }
   }
 
@@ -274,6 +282,7 @@ public final class Subscription implements AutoCloseable {
         abort();
       }
       state = State.GRANTED;
+      hasBreaker = granted.getHasBreaker();
       if (grant != null && grant.isLost()) {
         abort();
       } else if (grant != null) {
@@ -295,6 +304,7 @@ public final class Subscription implements AutoCloseable {
   boolean failed(OrdoException cause) {
     synchronized (lock) {
       revoked(State.ENDED);
+      loop.pauses.forget(this, false);
       boolean first = failure == null;
       failure = first ? cause : failure;
       closed = true;
@@ -388,6 +398,7 @@ public final class Subscription implements AutoCloseable {
       if (inFlight != null) {
         return false;
       }
+      loop.pauses.forget(this, false);
       abort();
       return lastGrant == null || !lastGrant.lost.hasRunningCallbacks(() -> loop.closed(this));
     }

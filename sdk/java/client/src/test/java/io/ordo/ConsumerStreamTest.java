@@ -67,6 +67,29 @@ class ConsumerStreamTest {
     assertThat(take(events)).isEqualTo("1/1");
   }
 
+  @Test
+  void withTheBreakerAPauseGrowsOnlyWhileOthersPass() {
+    Duration least = Duration.ofSeconds(1);
+    Duration usual = Duration.ofSeconds(60);
+    start(1);
+    assertThat(subscription.outagePause(least, usual)).isEqualTo(usual);
+    DeliverResponse.Builder response = granted(2, 1);
+    DeliveryOuterClass.SubscriptionState.Builder state = response.getStates(0).toBuilder();
+    state.setGranted(state.getGranted().toBuilder().setHasBreaker(true));
+    call.send(response.setStates(0, state).build());
+    await().until(() -> subscription.isEpoch(2));
+    assertThat(subscription.outagePause(least, usual)).isEqualTo(least);
+
+    OutagePauses pauses = new OutagePauses();
+    Subscription other = new Subscription(null, 2, SubscribeTo.of("b"), null);
+    assertThat(pauses.failed(subscription, least, usual)).isEqualTo(least);
+    pauses.forget(new Subscription(null, 3, SubscribeTo.of("c").receiver("archive"), null), true);
+    assertThat(pauses.failed(subscription, least, usual)).isEqualTo(least);
+    pauses.forget(other, true);
+    assertThat(pauses.failed(subscription, least, usual)).isEqualTo(usual);
+    assertThat(pauses.failed(other, least, usual)).hasSeconds(15);
+  }
+
   /** A suspended machine's monotonic clock stands still, and its wall clock does not. */
   @ParameterizedTest
   @ValueSource(booleans = {false, true})

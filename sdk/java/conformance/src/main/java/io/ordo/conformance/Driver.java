@@ -204,6 +204,7 @@ public final class Driver {
       SubscribeTo to =
           SubscribeTo.of(subscription.text("interface"))
               .destination(subscription.text("destination"))
+              .receiver(subscription.optional("receiver").orElse(""))
               .skipMarkers(true);
       if (subscription.has("position")) {
         Fields position = subscription.object("position");

@@ -67,11 +67,12 @@ final class TransactionalHandler implements DeliveryHandler {
                   () ->
                       delivery.giveWay(
                           Answer.unavailableSent(
-                              nextPause(), "the database or the handler exceeded its time limit")));
+                              nextPause(delivery),
+                              "the database or the handler exceeded its time limit")));
     } catch (SQLException | RuntimeException e) {
       return database.breaker().isDown()
           ? giveWay(delivery, "cannot connect to the database" + describe(e))
-          : unavailable("no connection to the database was free" + describe(e));
+          : unavailable(delivery, "no connection to the database was free" + describe(e));
     }
     try (transaction) {
       delivery.onAbort(transaction::abort);
@@ -109,10 +110,12 @@ final class TransactionalHandler implements DeliveryHandler {
     Position last = stored.position();
     Position next = delivery.position();
     if (!last.interfaceId().equals(next.interfaceId())) {
-      return Optional.of(unavailable("the stored position is of another interface with this name"));
+      return Optional.of(
+          unavailable(delivery, "the stored position is of another interface with this name"));
     }
     if (stored.epoch() > delivery.epoch() || last.incarnation() > next.incarnation()) {
-      return Optional.of(unavailable("the database has seen a consumer with a higher epoch"));
+      return Optional.of(
+          unavailable(delivery, "the database has seen a consumer with a higher epoch"));
     }
     Optional<Position> known = last.sequence() > 0 ? Optional.of(last) : beganAfter;
     Optional<Answer> behind = known.flatMap(delivery::answerIfBehind);
@@ -126,6 +129,7 @@ final class TransactionalHandler implements DeliveryHandler {
     if (!presented.equals(Optional.of(last))) {
       return Optional.of(
           unavailable(
+              delivery,
               "the stored position from before the restore has changed since this consumer"
                   + " subscribed; stop the consumers of the old cluster, and restart this one"));
     }
@@ -143,7 +147,7 @@ final class TransactionalHandler implements DeliveryHandler {
       // fails, whereas PostgreSQL's commit would silently roll back.
       table.write(transaction, key, new Row(delivery.position(), delivery.epoch()));
       if (delivery.isAborted()) {
-        return unavailable("the grant ended before the commit");
+        return unavailable(delivery, "the grant ended before the commit");
       }
       committing = true;
       transaction.commit();
@@ -160,27 +164,28 @@ final class TransactionalHandler implements DeliveryHandler {
       }
       // When it comes again, the stored position tells whether the commit took effect.
       return committing
-          ? Answer.unavailableSent(nextPause(), "the commit was not confirmed" + describe(e))
-          : unavailable("the database is unavailable" + describe(e));
+          ? Answer.unavailableSent(
+              nextPause(delivery), "the commit was not confirmed" + describe(e))
+          : unavailable(delivery, "the database is unavailable" + describe(e));
     }
   }
 
-  private Answer unavailable(String reason) {
-    return Answer.unavailable(nextPause(), reason);
+  private Answer unavailable(Delivery delivery, String reason) {
+    return Answer.unavailable(nextPause(delivery), reason);
   }
 
   /** A standby may reach a database that works. */
   private Answer giveWay(Delivery delivery, String reason) {
-    Answer answer = unavailable(reason);
+    Answer answer = unavailable(delivery, reason);
     delivery.giveWay(answer);
     return answer;
   }
 
-  private Duration nextPause() {
+  private Duration nextPause(Delivery delivery) {
     Duration current = pause;
     Duration doubled = current.multipliedBy(2);
     pause = doubled.compareTo(PAUSE_MAX) < 0 ? doubled : PAUSE_MAX;
-    return current;
+    return delivery.outagePause(PAUSE_MIN, current);
   }
 
   /** Leaves out the text, in which drivers quote values. */

@@ -203,6 +203,9 @@ final class EndpointScanner {
       throw new IllegalArgumentException("give either interfaces or interfacePrefix");
     }
     String destination = checkName("destination", resolve(annotation.destination()));
+    String receiver = resolve(annotation.receiver());
+    // Checked now, so that the error names the method.
+    var unused = SubscribeTo.of(destination).receiver(receiver);
     PositionLookup positions =
         annotation.positions().isEmpty()
             ? null
@@ -216,7 +219,7 @@ final class EndpointScanner {
         prefix,
         destination,
         to -> {
-          SubscribeTo target = to.skipMarkers(annotation.skipMarkers());
+          SubscribeTo target = to.skipMarkers(annotation.skipMarkers()).receiver(receiver);
           return positions == null
               ? target
               : target.position(() -> positions.read(to.interfaceName(), destination));

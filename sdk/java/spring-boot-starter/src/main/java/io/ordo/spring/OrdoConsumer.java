@@ -43,6 +43,12 @@ public @interface OrdoConsumer {
   String destination() default "default";
 
   /**
+   * The system that gets the messages. Consumers that give the same name share one circuit breaker.
+   * By default this method has its own.
+   */
+  String receiver() default "";
+
+  /**
    * Whether the method is also called for skip markers, which are otherwise acknowledged without a
    * call. A marker has no contents, so the method must then take only the {@code Delivery}.
    */
