@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 
 use anyhow::{Error, Result};
-use ordo_client::proto::{Held, Interface};
+use ordo_client::Admin;
+use ordo_client::proto::{Held, Interface, ListProblemsRequest, ProblemKind};
+use ordo_model::command::option;
 use ordo_model::holds::HoldSelection;
 use ordo_model::query::no_such_prefix;
 use ordo_model::resume::PlanError;
@@ -95,12 +97,36 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     if let Some(text) = about_receivers {
         output::line(&format!("\n{text}"))?;
     }
+    if args.problem.is_none() && !output.is_json() {
+        note_outages(&admin, &prefix).await;
+    }
     if !has_holds || output.is_json() {
         return Ok(());
     }
     output::line(
         "\nReplace `retry` with `skip` to skip the message, or with `edit` to retry it with new contents.",
     )
+}
+
+/// Points to the messages that wait for a circuit breaker. They need no operator, so they are not listed as holds, and a
+/// failure to find them does not fail the command.
+async fn note_outages(admin: &Admin, prefix: &str) {
+    let request = ListProblemsRequest {
+        prefix: prefix.to_owned(),
+        ..ListProblemsRequest::default()
+    };
+    let Ok(listed) = admin.list_problems(request).await else {
+        return;
+    };
+    for problem in listed.problems {
+        if problem.kind() == ProblemKind::DependencyFailing && problem.waiting > 0 {
+            output::note(&format!(
+                "messages wait for a failing dependency; see `ordo held --problem {}{}`",
+                problem.id,
+                option("prefix", prefix)
+            ));
+        }
+    }
 }
 
 /// Gives the failure to read a problem its exit status.

@@ -5,7 +5,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::Problem;
-use super::sentences::has_similar_reasons;
+use super::sentences::{has_similar_reasons, is_unanswered};
 use crate::behind::Behind;
 use crate::command::{about, hold_with, option, scope};
 use crate::holds::{HoldAction, HoldSelection};
@@ -50,7 +50,7 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
         ProblemKind::MessageSuspendsDestination => {
             "Each failure suspends the destination, and uses no attempt. Later messages are not delivered meanwhile."
         }
-        ProblemKind::DestinationUnreachable if problem.has_answered => {
+        ProblemKind::DestinationUnreachable if !is_unanswered(problem) => {
             "Check the receiver. Delivery is retried automatically."
         }
         ProblemKind::Quarantined => "This is a bug in Ordo. Keep the nodes' logs for a report.",

@@ -7,6 +7,15 @@ use crate::span;
 
 /// Most characters of a reason in a sentence.
 const REASON_CHARS_MAX: usize = 200;
+/// How the gateway and the operating system say that nothing has answered, in lower case.
+const UNANSWERED: [&str; 6] = [
+    "no connection to ",
+    "no acknowledgement",
+    "no complete response",
+    "the connection failed",
+    "did not read the message",
+    "connection refused",
+];
 
 /// Formats as `500 interfaces wait for destination lab, unreachable for 12 min 3 s (1200 messages waiting): REASON`.
 pub(super) fn sentence(problem: &proto::Problem, now_ms: u64) -> String {
@@ -43,6 +52,13 @@ pub(super) fn has_similar_reasons(problem: &proto::Problem) -> bool {
         _ => 0,
     };
     failures > 1 && crate::reasons::may_differ(&problem.reason)
+}
+
+/// Returns true if it is known that the receiver has not answered. The lack of a reply does not show that, since most
+/// consumers pass on none: a read-only database looks the same as one that is down.
+pub(super) fn is_unanswered(problem: &proto::Problem) -> bool {
+    let reason = problem.reason.to_ascii_lowercase();
+    !problem.has_answered && UNANSWERED.iter().any(|phrase| reason.contains(*phrase))
 }
 
 fn statement(problem: &proto::Problem, now_ms: u64) -> String {
@@ -89,7 +105,7 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
             counted(problem.count, "message"),
             dependency(problem)
         ),
-        ProblemKind::DestinationUnreachable if problem.has_answered => {
+        ProblemKind::DestinationUnreachable if !is_unanswered(problem) => {
             at_destination("unavailable")
         }
         ProblemKind::DestinationUnreachable => at_destination("unreachable"),

@@ -101,7 +101,7 @@ fn the_worst_problem_comes_first_with_commands_for_its_group() {
         ..found(
             ProblemKind::DestinationUnreachable,
             500,
-            "10.0.0.5:2575 refused",
+            "no connection to 10.0.0.5:2575",
         )
     };
     let attention = attention(status(2, |_| {}), vec![lab]);
@@ -110,7 +110,7 @@ fn the_worst_problem_comes_first_with_commands_for_its_group() {
     assert_eq!(
         lab.sentence,
         "500 interfaces wait for destination lab, unreachable for 12 min 3 s (1200 messages waiting): \
-         10.0.0.5:2575 refused"
+         no connection to 10.0.0.5:2575"
     );
     assert_eq!(
         commands(lab),
@@ -124,6 +124,31 @@ fn the_worst_problem_comes_first_with_commands_for_its_group() {
         "node 3 is unreachable; one more failure would stop the cluster"
     );
     assert_eq!(Check::from(&attention).state, CheckState::Critical);
+}
+
+#[test]
+fn the_network_is_blamed_only_if_nothing_has_answered() {
+    for (reason, has_answered, is_blamed) in [
+        ("[Errno 111] Connection refused", false, true),
+        ("attempt to write a readonly database", false, false),
+        (
+            "the endpoint responded 503: connection refused",
+            true,
+            false,
+        ),
+    ] {
+        let wire = proto::Problem {
+            has_answered,
+            ..found(ProblemKind::DestinationUnreachable, 1, reason)
+        };
+        let problem = Problem::new(wire, "", NOW_MS);
+        assert_eq!(
+            problem.sentence.contains("unreachable"),
+            is_blamed,
+            "{reason}"
+        );
+        assert_eq!(problem.advice.contains("network"), is_blamed, "{reason}");
+    }
 }
 
 #[test]

@@ -61,9 +61,14 @@ impl HoldPlan {
     /// The risks of its redrive that someone has to accept, by answering a question or by naming the plan's id.
     pub fn risks_to_accept(&self) -> Vec<String> {
         self.redrive
-            .as_ref()
-            .map(RepairPlan::risks)
-            .unwrap_or_default()
+            .iter()
+            .flat_map(|redrive| {
+                redrive
+                    .risks()
+                    .into_iter()
+                    .chain(redrive.keyless_redrives())
+            })
+            .collect()
     }
 
     pub(super) async fn run_redrive(&mut self, admin: &Admin) -> Redriven {

@@ -283,7 +283,7 @@ mod tests {
         assert!(headline.starts_with("500 interfaces wait"), "{headline}");
         assert!(!headline.contains("waiting)"), "{headline}");
         assert!(!headline.contains(": "), "{headline}");
-        assert_eq!(label(&problem), "Unreachable");
+        assert_eq!(label(&problem), "Unavailable");
     }
 
     #[test]

@@ -164,6 +164,9 @@ async fn bad_messages_fail_after_a_bypass(place: Place) {
     let outage = problem(&shell, "dependency_failing", 4).await;
     assert_eq!(outage["waiting"], 4);
     shell
+        .says("ordo held ward", 0, "wait for a failing dependency")
+        .await;
+    shell
         .says("ordo why ward", 0, "waits for the circuit breaker")
         .await;
     shell
@@ -181,6 +184,13 @@ async fn bad_messages_fail_after_a_bypass(place: Place) {
         outage["id"]
     );
     assert_eq!(received(&shell, "ward").await, "");
+
+    // Without keys, nothing keeps the later message behind the casualties, so a script has to confirm the plan.
+    let retry = command(&outage, "retry");
+    shell.says(retry, 4, "nothing was sent").await;
+    let plan = shell.json(&format!("{retry} --dry-run")).await;
+    let confirmed = format!("{retry} --plan-id {}", plan["plan_id"].as_str().unwrap());
+    shell.says(&confirmed, 0, "retried 4 of 4").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
