@@ -32,6 +32,8 @@ const EARLIER_CLUSTER: uuid::Uuid = uuid::uuid!("6f72646f-0000-4000-8000-0000000
 pub struct NodeSetup {
     /// The cluster that it initializes begins at feature level 2.
     pub founds_earlier: bool,
+    /// It does not check the whole state after every apply batch, which is slow with many messages.
+    pub skips_invariants: bool,
     /// Its node id, if that is not the machine's number.
     pub node_id: Option<u64>,
     /// Its `[access]` section.
@@ -62,7 +64,7 @@ impl NodeSetup {
             wall: Arc::new(move || clock.wall_ms()),
             boot: BootClock::new(move || machine.suspended()),
             seed: Some(boot.seed),
-            check_invariants: true,
+            check_invariants: !self.skips_invariants,
             // The hashes travel with the polls of memory and disk.
             resources: (boot.config.raft.compare_interval_ms > 0)
                 .then(|| Arc::new(|| (None, None)) as _),

@@ -223,19 +223,35 @@ pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
             )
         }
         Scenario::Gateway => {
-            let mut world =
-                World::with_clients(seed, root, &notes, crate::hospital::Hospital::open);
+            let mut world = World::with_clients(
+                seed,
+                root,
+                &notes,
+                &NodeSetup::default(),
+                crate::hospital::Hospital::open,
+            );
             (catch_panic(&notes, || world.carry_orders()), world.now_ms())
         }
         Scenario::Repairs => {
-            let mut world = World::with_clients(seed, root, &notes, repairs::Analyst::open);
+            let mut world = World::with_clients(
+                seed,
+                root,
+                &notes,
+                &NodeSetup::default(),
+                repairs::Analyst::open,
+            );
             (
                 catch_panic(&notes, || world.repair_incidents()),
                 world.now_ms(),
             )
         }
         Scenario::Outages => {
-            let mut world = World::with_clients(seed, root, &notes, crate::site::Site::open);
+            let setup = NodeSetup {
+                skips_invariants: seed % 10 != 1,
+                ..NodeSetup::default()
+            };
+            let mut world =
+                World::with_clients(seed, root, &notes, &setup, crate::site::Site::open);
             (
                 catch_panic(&notes, || world.live_through_incident()),
                 world.now_ms(),

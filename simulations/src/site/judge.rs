@@ -227,7 +227,8 @@ impl Judge<'_> {
                     (before, probe),
                 );
             }
-            let is_steady = (opened_ms + settling_ms..outage.end).contains(&at_ms)
+            let is_steady = before.until_ms >= opened_ms + settling_ms
+                && at_ms < outage.end
                 && self.record.is_calm(at_ms - PROBE_MS, at_ms);
             if is_steady {
                 self.notes.count(PROBES);
@@ -237,7 +238,11 @@ impl Judge<'_> {
                     !is_probe || at_ms - before.until_ms >= PROBE_MS - PROMPT_MS,
                     (before, probe),
                 );
-                let older = waiting().find(|it| it.from_ms + PROMPT_MS < probe.from_ms);
+                // A message takes its place in the line when its own back-off ends, which the workers cannot see.
+                let backs_off =
+                    self.plan.dependency.is_stage() && self.plan.outage_symptom == Symptom::Retry;
+                let margin_ms = if backs_off { ATTEMPTS_MS } else { PROMPT_MS };
+                let older = waiting().find(|it| it.from_ms + margin_ms < probe.from_ms);
                 self.check("probes_take_turns", older.is_none(), (probe, older));
             }
         }

@@ -28,7 +28,7 @@ pub(super) async fn run(site: Arc<Site>) -> turmoil::Result {
     let cluster = site.cluster();
     let mut workers = Vec::new();
     if site.plan.dependency.is_stage() {
-        for interface in [BUSIEST, BUSIEST, BYSTANDER] {
+        for interface in [BUSIEST, BUSIEST, BYSTANDER, BYSTANDER] {
             workers.push(start_worker(&site, &cluster, interface, workers.len())?);
         }
     }

@@ -21,11 +21,12 @@ const FAULTS_MS: u64 = 30_000;
 const WITHIN_MS: u64 = 400_000;
 
 impl<C: Clients> World<'_, C> {
-    /// Three nodes with default settings, and the clients that `open` adds, given the nodes' names and a seed.
+    /// Three nodes with default timing, and the clients that `open` adds, given the nodes' names and a seed.
     pub(super) fn with_clients(
         seed: u64,
         root: &Path,
         notes: &Notes,
+        setup: &NodeSetup,
         open: fn(&mut turmoil::Sim<'_>, &[String], u64, &Notes) -> C,
     ) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
@@ -34,7 +35,7 @@ impl<C: Clients> World<'_, C> {
         let watch = Watch::new(notes.clone());
         let hosts = machines(&mut rng, (3, 0), &RaftTiming::default(), root, notes);
         for host in &hosts {
-            Machine::add(&mut sim, host, watch.clone(), NodeSetup::default());
+            Machine::add(&mut sim, host, watch.clone(), setup.clone());
         }
         let names: Vec<String> = hosts.iter().map(|host| host.name.clone()).collect();
         let operator = Operator::new(&names, rng.random(), None, notes.clone());

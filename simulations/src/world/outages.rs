@@ -75,13 +75,14 @@ impl World<'_, Arc<Site>> {
         let site = Arc::clone(&self.workload);
         let plan = &site.plan;
         let mut healthy_ms = 3_000;
-        for _ in 0..=u8::from(plan.relapses) {
+        for relapse in 0..=u8::from(plan.relapses) {
             // A busy second costs many times as much to simulate as a quiet one.
-            let longest_ms = if plan.traffic == Traffic::Busy && self.rng.random_ratio(5, 6) {
-                40_000
-            } else {
-                120_000
-            };
+            let longest_ms =
+                if relapse > 0 || (plan.traffic == Traffic::Busy && self.rng.random_ratio(5, 6)) {
+                    40_000
+                } else {
+                    120_000
+                };
             let length_ms = self.rng.random_range(longest_ms / 4..longest_ms);
             let start_ms = self.now_ms() + healthy_ms;
             let outage = start_ms..start_ms + length_ms;

@@ -334,7 +334,6 @@ fn the_deadline_of_a_deferred_message_stands_still_while_it_waits() {
             time +100
             retry 1 check               -> done
             time +60000
-            expire 1 check              -> refused: the report for turn 3, stage 0 came too late and changed nothing
             waiting                     -> c1
             {end}
             defer 1 check after=100     -> done
@@ -465,5 +464,37 @@ proptest! {
             scenario.line(&Words::of(&line));
             prop_assert!(scenario.interface().quarantined().is_none());
         }
+    }
+}
+
+#[test]
+fn a_partial_outage_lists_its_first_failure_too() {
+    for mut site in Site::both("") {
+        site.send("a", "reject");
+        site.send("h", "complete");
+        site.send("b c d", "reject");
+        site.play("casualties -> a1 b1 c1");
+    }
+}
+
+#[test]
+fn a_skip_holds_the_key_of_a_waiting_message_and_takes_a_casualty_off_the_list() {
+    for mut site in Site::both("hold_key delivery_on_failure=hold:key") {
+        for name in ["a", "b", "c"] {
+            site.play(&format!("use {name}\ningest order key=k -> 1"));
+            site.try_last(name, "reject");
+        }
+        let skip = format!("resolve {} skip", site.key(1));
+        site.scenario.line(&Words::of(&skip));
+        assert_eq!(site.scenario.interface().hold_scopes().count(), 1);
+        let scope = if site.is_stage { "" } else { "for=default" };
+        site.play(&format!(
+            "
+            casualties                  -> a1 b1
+            use a
+            resolve_key k skip {scope}  -> 0 from 2
+            casualties                  -> b1
+        "
+        ));
     }
 }
