@@ -238,11 +238,7 @@ impl Judge<'_> {
                     !is_probe || at_ms - before.until_ms >= PROBE_MS - PROMPT_MS,
                     (before, probe),
                 );
-                // A message takes its place in the line when its own back-off ends, which the workers cannot see.
-                let backs_off =
-                    self.plan.dependency.is_stage() && self.plan.outage_symptom == Symptom::Retry;
-                let margin_ms = if backs_off { ATTEMPTS_MS } else { PROMPT_MS };
-                let older = waiting().find(|it| it.from_ms + margin_ms < probe.from_ms);
+                let older = waiting().find(|it| it.from_ms + PROMPT_MS < probe.from_ms);
                 self.check("probes_take_turns", older.is_none(), (probe, older));
             }
         }
