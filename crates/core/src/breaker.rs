@@ -87,9 +87,9 @@ impl Breaker {
     }
 
     /// Lists the failures that have led up to this moment as casualties of an outage.
-    pub(crate) fn note_outage(&mut self) {
+    pub(crate) fn note_outage(&mut self, reason_hash: u64) {
         self.failures
-            .list_casualties(|message| self.evidence.has(message));
+            .list_casualties(reason_hash, |message| self.evidence.has(message));
     }
 }
 
@@ -153,6 +153,16 @@ impl Breakers {
         self.all.remove(&quietest);
         self.dirty.remove(&quietest);
         Some(quietest)
+    }
+
+    /// Takes a failed message that an operator has skipped out of its outage, so that sending the casualties does not
+    /// undo that decision.
+    pub(crate) fn forget_failure(&mut self, message: TriedMessage) {
+        for (id, breaker) in &mut self.all {
+            if breaker.failures.forget(message) {
+                self.dirty.insert(*id);
+            }
+        }
     }
 
     /// Drops some casualties of the breaker [`Self::to_tidy`] that have been resolved.

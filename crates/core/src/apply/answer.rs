@@ -382,7 +382,7 @@ impl InterfaceContext<'_> {
             let by = RejectedBy::Failure;
             return self.reject_delivery(number, sequence, (cause, reason), attempts, by);
         }
-        self.count_failure_at(number, sequence);
+        self.count_failure_at(number, sequence, &reason);
         let at_ms = self.interface.time_ms(self.clock.cluster_time);
         let place = self.interface.destination_name(number).to_owned();
         self.event(sequence, EventKind::DeliveryHeld, place, reason.clone());
@@ -412,7 +412,7 @@ impl InterfaceContext<'_> {
             return Err(Refusal::DeadLettersFull { count, bytes });
         }
         if by == RejectedBy::Failure {
-            self.count_failure_at(number, sequence);
+            self.count_failure_at(number, sequence, &reason);
         }
         let Some(slot) = self.interface.slot_mut(sequence) else {
             self.broken(UNFINISHED);
@@ -436,7 +436,15 @@ impl InterfaceContext<'_> {
                 self.set_failures_in_a_row(number, failures.saturating_add(1));
                 self.hold_refused_key(number, sequence);
             }
-            RejectedBy::Operator => self.set_failures_in_a_row(number, 0),
+            RejectedBy::Operator => {
+                self.set_failures_in_a_row(number, 0);
+                self.breakers.forget_failure((self.interface.id, key));
+                // As in a stage, skipping a message that has not failed only makes it fail. Whether the later
+                // messages of its key may pass is a second decision.
+                if self.interface.has_breaker() && self.destination(number).refused.is_none() {
+                    self.hold_refused_key(number, sequence);
+                }
+            }
         }
         let has_replied = self.destination(number).head_attempts().is_refused();
         let by = match by {

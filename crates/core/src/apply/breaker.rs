@@ -10,9 +10,10 @@ use super::InterfaceContext;
 use crate::breaker::{Breaker, DependencyId};
 use crate::effect::Effect;
 use crate::ids::{DeadLetterKey, Sequence};
-use crate::interface::{Standing, Trouble};
+use crate::interface::{Standing, Trouble, normalize_reason};
 use crate::level::FeatureLevel;
 use crate::mutation::Key;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// A try that has ended with `retry` or `reject`.
 struct FailedTry {
@@ -44,7 +45,7 @@ impl InterfaceContext<'_> {
     }
 
     /// Counts a failed try, and returns true if it is excused.
-    fn is_excused(&mut self, failed: &FailedTry) -> bool {
+    fn is_excused(&mut self, failed: &FailedTry, reason: &str) -> bool {
         let message = (self.interface.id, failed.message);
         let is_evidence = !self.is_redrive(failed.message.sequence);
         let may_wait = self.interface.has_breaker() && failed.max_attempts > 1;
@@ -58,14 +59,14 @@ impl InterfaceContext<'_> {
         let is_excused = may_wait && breaker.evidence.is_open(rules, failures);
         if is_excused {
             breaker.has_had_waiters = true;
-            breaker.note_outage();
+            breaker.note_outage(hash_of(reason));
         }
         is_excused
     }
 
     /// Counts a message that is about to fail for good. A redrive counts only during an outage, so that it stays listed
     /// with that if it was sent too early.
-    fn count_failure(&mut self, dependency: DependencyId, key: DeadLetterKey) {
+    fn count_failure(&mut self, dependency: DependencyId, key: DeadLetterKey, reason: &str) {
         let is_redrive = self.is_redrive(key.sequence);
         let now = self.clock.cluster_time;
         let message = (self.interface.id, key);
@@ -73,9 +74,10 @@ impl InterfaceContext<'_> {
         if is_redrive && !breaker.is_failing(now) {
             return;
         }
-        breaker.failures.fail(message, now);
+        let reason_hash = hash_of(reason);
+        breaker.failures.fail(message, reason_hash, now);
         if breaker.is_failing(now) {
-            breaker.note_outage();
+            breaker.note_outage(reason_hash);
         } else {
             self.breakers.to_tidy = Some(dependency);
         }
@@ -152,4 +154,11 @@ impl InterfaceContext<'_> {
             breaker.evidence.dismiss(self.interface.id);
         }
     }
+}
+
+/// Equal for reasons that differ only in numbers and ids.
+fn hash_of(reason: &str) -> u64 {
+    let mut normalized = Vec::new();
+    normalize_reason(reason, |part| normalized.extend_from_slice(part));
+    xxh3_64(&normalized)
 }

@@ -75,6 +75,10 @@ impl CommandContext<'_> {
         let block = context.block(scope, members)?;
         let terms = match command.decision {
             Decision::Edit(edit) => context.edit_dead_letter(failed, edit, None)?,
+            Decision::Skip => {
+                context.breakers.forget_failure((command.interface, failed));
+                Vec::new()
+            }
             _ => Vec::new(),
         };
         let first = context.interface.last_sequence.next();

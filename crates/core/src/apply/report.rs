@@ -370,7 +370,7 @@ impl InterfaceContext<'_> {
     ) {
         let sequence = assigned.sequence;
         if exhausted {
-            self.count_failure_in_stage(assigned);
+            self.count_failure_in_stage(assigned, &reason);
             self.fail(sequence, Failure { cause, reason })
         } else {
             self.interface.touch_slot(sequence);
@@ -393,7 +393,7 @@ impl InterfaceContext<'_> {
             self.stage_name(stage),
             reason.clone(),
         );
-        self.count_failure_in_stage(assigned);
+        self.count_failure_in_stage(assigned, &reason);
         self.fail(
             sequence,
             Failure {

@@ -134,6 +134,10 @@ impl InterfaceContext<'_> {
     }
 
     pub(super) fn mark_given_up(&mut self, sequence: Sequence, by: GivenUp) {
+        if by == GivenUp::ByOperator {
+            self.breakers
+                .forget_failure((self.interface.id, DeadLetterKey::of(sequence)));
+        }
         if let Some(slot) = self.interface.slot_mut(sequence) {
             slot.turn = slot.turn.next();
             slot.details_mut().given_up = Some(by);

@@ -26,10 +26,8 @@ pub(crate) struct Failures {
     periods: [Period; 2],
     /// The last failures, oldest first, each with the number of its outcome.
     last: VecDeque<(TriedMessage, u64)>,
-    /// The failures of the current run that are not casualties.
-    run: VecDeque<TriedMessage>,
-    /// True if the current run has been found to be an outage.
-    is_outage: bool,
+    /// The failures of the current run that are not casualties, each with the hash of its reason.
+    run: VecDeque<(TriedMessage, u64)>,
     pub(super) casualties: VecDeque<TriedMessage>,
 }
 
@@ -49,18 +47,17 @@ impl Failures {
             .is_none_or(|(_, outcome)| self.outcomes - outcome > GAP_MAX)
         {
             self.run.clear();
-            self.is_outage = false;
         }
     }
 
-    pub(crate) fn fail(&mut self, message: TriedMessage, now: ClusterTime) {
+    pub(crate) fn fail(&mut self, message: TriedMessage, reason_hash: u64, now: ClusterTime) {
         self.count(1, now).failed += 1;
         push_bounded(
             &mut self.last,
             (message, self.outcomes),
             RECENT_MIN as usize,
         );
-        push_bounded(&mut self.run, message, CASUALTIES_MAX);
+        push_bounded(&mut self.run, (message, reason_hash), CASUALTIES_MAX);
     }
 
     fn count(&mut self, messages: u64, now: ClusterTime) -> &mut Period {
@@ -97,19 +94,29 @@ impl Failures {
         self.last.iter().rev().map(|(message, _)| *message)
     }
 
-    /// Makes casualties of the current run. A single failure that an acceptance separates from the outage is left out,
-    /// because that is what an ordinary invalid message looks like.
-    pub(super) fn list_casualties(&mut self, is_evidence: impl Fn(TriedMessage) -> bool) {
-        if !self.is_outage
-            && self.run.front().is_some_and(|first| !is_evidence(*first))
-            && self.run.get(1).is_none_or(|second| is_evidence(*second))
+    /// Makes casualties of the current run, from its first failure that is still evidence or has the outage's reason.
+    /// Any before that are ordinary invalid messages.
+    pub(super) fn list_casualties(
+        &mut self,
+        reason_hash: u64,
+        is_evidence: impl Fn(TriedMessage) -> bool,
+    ) {
+        let run = self.run.drain(..);
+        for (message, _) in
+            run.skip_while(|(message, hash)| *hash != reason_hash && !is_evidence(*message))
         {
-            self.run.pop_front();
-        }
-        self.is_outage = true;
-        for message in self.run.drain(..) {
             push_bounded(&mut self.casualties, message, CASUALTIES_MAX);
         }
+    }
+
+    /// Takes a message off all lists. Returns false if it was on none.
+    pub(super) fn forget(&mut self, message: TriedMessage) -> bool {
+        let listed = |lists: &Self| lists.last.len() + lists.run.len() + lists.casualties.len();
+        let before = listed(self);
+        self.last.retain(|(failed, _)| *failed != message);
+        self.run.retain(|(failed, _)| *failed != message);
+        self.casualties.retain(|failed| *failed != message);
+        listed(self) < before
     }
 
     pub(super) fn tidy(&mut self, is_unresolved: impl Fn(TriedMessage) -> bool) {

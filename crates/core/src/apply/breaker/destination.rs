@@ -87,7 +87,7 @@ impl InterfaceContext<'_> {
             max_attempts: self.interface.config.destinations[usize::from(number.0)].max_attempts,
         };
         self.change_standing(number, |standing| standing.unavailable = None);
-        if !self.is_excused(&failed) {
+        if !self.is_excused(&failed, reason) {
             return Ok(false);
         }
         // A handler may have failed halfway. Only the receiver's own refusal shows that the next try is no repeat.
@@ -151,6 +151,7 @@ impl InterfaceContext<'_> {
         &mut self,
         number: DestinationNumber,
         sequence: Sequence,
+        reason: &str,
     ) {
         if self.is_watched_at(number, sequence) {
             let dependency = self.dependency_at(number);
@@ -160,6 +161,7 @@ impl InterfaceContext<'_> {
                     sequence,
                     destination: Some(number),
                 },
+                reason,
             );
         }
     }

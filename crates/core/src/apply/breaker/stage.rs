@@ -75,7 +75,7 @@ impl InterfaceContext<'_> {
             is_first: attempts == 0 && last_waiter.is_none(),
             max_attempts: config.max_attempts,
         };
-        if !self.is_excused(&failed) {
+        if !self.is_excused(&failed, reason) {
             return Ok(false);
         }
         let now = self.clock.cluster_time;
@@ -98,11 +98,12 @@ impl InterfaceContext<'_> {
         Ok(true)
     }
 
-    pub(in crate::apply) fn count_failure_in_stage(&mut self, assigned: Assigned) {
+    pub(in crate::apply) fn count_failure_in_stage(&mut self, assigned: Assigned, reason: &str) {
         if self.is_watched_in_stage(assigned) {
             self.count_failure(
                 self.dependency_of(assigned),
                 DeadLetterKey::of(assigned.sequence),
+                reason,
             );
         }
     }
