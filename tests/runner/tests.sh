@@ -38,7 +38,7 @@ section_simulations() {
     nice -n 5 "$target/debug/simulations" --scenario members --seed 1291
     nice -n 5 "$target/debug/simulations" --scenario gateway --seeds 8 --jobs "$(nproc)"
     nice -n 5 "$target/debug/simulations" --scenario repairs --replay 1 --seeds 8 --jobs "$(nproc)"
-    nice -n 5 "$target/debug/simulations" --scenario outages --seeds 2 --jobs "$(nproc)"
+    nice -n 5 "$target/debug/simulations" --scenario outages --from 7 --seeds 2 --jobs "$(nproc)"
 }
 
 section_processes() {

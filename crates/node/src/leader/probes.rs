@@ -1,6 +1,6 @@
 //! Decides when the waiters of each dependency are tried again (guarantee 8).
 //!
-//! They stand in one line for each dependency, ordered by the ends of their own pauses, so that with equal pauses the
+//! They stand in one line for each dependency, in which, apart from those with a long pause of their own, the
 //! least recently tried comes first. A timer wakes one as a *probe*, and each message that passes wakes three. A broken
 //! dependency therefore gets one repeated try every 15 s however many interfaces wait, while a recovered one is back at
 //! full flow after a few round trips: 1, 3, 9, 27 and so on.
@@ -30,9 +30,15 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
+    /// Its place in the line: the time of its last try, or later if its own pause outlasts the next probe.
+    fn place(&self) -> ClusterTime {
+        let ready = ClusterTime(self.not_before.0.saturating_sub(self.probe_ms_max));
+        self.waiter.tried_at.max(ready)
+    }
+
     /// The time of the probe that follows a try. The pause is as long as the wait so far, so a blip costs only a second.
-    fn probe_after(&self, tried_at: ClusterTime) -> ClusterTime {
-        let waited_ms = tried_at.0.saturating_sub(self.waiter.since.0);
+    fn probe_after(&self, since: ClusterTime, tried_at: ClusterTime) -> ClusterTime {
+        let waited_ms = tried_at.0.saturating_sub(since.0);
         tried_at.after_ms(waited_ms.max(PAUSE_MS_DEFAULT).min(self.probe_ms_max))
     }
 }
@@ -43,6 +49,8 @@ pub(super) struct Probes<K> {
     /// Everything that is in a line or in `woken`. Some of it may have been canceled or deleted.
     waiting: BTreeMap<K, Waiting>,
     lines: BTreeMap<DependencyId, BTreeSet<(ClusterTime, K)>>,
+    /// The start of the longest wait that each line has had.
+    since: BTreeMap<DependencyId, ClusterTime>,
     timers: Deadlines<ClusterTime, DependencyId>,
     /// The number of waiters that are still to be woken in each line.
     wakes: BTreeMap<DependencyId, usize>,
@@ -55,6 +63,7 @@ impl<K> Default for Probes<K> {
         Self {
             waiting: BTreeMap::new(),
             lines: BTreeMap::new(),
+            since: BTreeMap::new(),
             timers: Deadlines::default(),
             wakes: BTreeMap::new(),
             woken: Deadlines::default(),
@@ -76,14 +85,18 @@ impl<K: Ord + Copy + Hash> Probes<K> {
             return false;
         };
         let dependency = waiting.waiter.dependency;
+        let since = self.since.entry(dependency).or_insert(waiting.waiter.since);
+        *since = waiting.waiter.since.min(*since);
         if !self.lines.contains_key(&dependency) {
-            self.timers
-                .set(dependency, waiting.probe_after(waiting.waiter.tried_at));
+            self.timers.set(
+                dependency,
+                waiting.probe_after(*since, waiting.waiter.tried_at),
+            );
         }
         self.lines
             .entry(dependency)
             .or_default()
-            .insert((waiting.not_before, key));
+            .insert((waiting.place(), key));
         self.waiting.insert(key, waiting);
         true
     }
@@ -91,10 +104,11 @@ impl<K: Ord + Copy + Hash> Probes<K> {
     fn leave_line(&mut self, key: K, waiting: &Waiting) {
         let dependency = waiting.waiter.dependency;
         if let Some(line) = self.lines.get_mut(&dependency)
-            && line.remove(&(waiting.not_before, key))
+            && line.remove(&(waiting.place(), key))
             && line.is_empty()
         {
             self.lines.remove(&dependency);
+            self.since.remove(&dependency);
             self.timers.clear(dependency);
             self.wakes.remove(&dependency);
         }
@@ -123,7 +137,12 @@ impl<K: Ord + Copy + Hash> Probes<K> {
             if let Some(dependency) = self.timers.pop_due(now)
                 && let Some((_, first)) = self.first_of(dependency)
             {
-                self.timers.set(dependency, first.probe_after(now));
+                let next = first.probe_after(self.since[&dependency], now);
+                if first.not_before > now {
+                    self.timers.set(dependency, next.min(first.not_before));
+                    continue;
+                }
+                self.timers.set(dependency, next);
                 self.wakes.entry(dependency).or_insert(1);
             }
             let Some((dependency, wakes)) = self.wakes.pop_first() else {
