@@ -97,6 +97,11 @@ pub fn losses(interface: &Interface, new: &InterfaceConfig, options: &Options) -
             format!("breaker_failures {from} → 0 lets an outage fail every message that meets it");
         add("breaker_failures", false, text);
     }
+    if old.breaker_failures() == 0 && new.breaker_failures() > 0 && interface.dead_letters > 0 {
+        let text = "the new settings begin no key hold for existing dead letters, so later messages can still overtake \
+                    them; send them with `ordo dlq redrive --repeat-later`";
+        add("breaker_failures", false, text.to_owned());
+    }
     if old.index_message_ids && !new.index_message_ids {
         let text = "index_ids true → false ends the search by id for messages that deduplication has forgotten";
         add("index_message_ids", false, text.to_owned());

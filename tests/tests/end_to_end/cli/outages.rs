@@ -224,3 +224,13 @@ async fn a_message_that_is_reported_unavailable_while_others_pass_can_be_skipped
         a_suspect_is_skipped(Place::Destination, "message_suspends_destination"),
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_preset_warns_that_it_does_not_cover_earlier_failures() {
+    let (shell, _clients) = site(Place::Stage, &[("a", "")]).await;
+    shell.ok("echo invalid | ordo produce a --key k").await;
+    problem(&shell, "dead_letters", 1).await;
+    shell
+        .says("ordo interface update a --safe", 0, "can still overtake")
+        .await;
+}
