@@ -141,7 +141,7 @@ fn config() -> impl Strategy<Value = InterfaceConfig> {
             keep_original: false,
             managed_by: Default::default(),
             numbered_stages: Vec::new(),
-            breaker_failures: failures % 21,
+            breaker_failures: failures.0 % 21,
         },
     )
 }

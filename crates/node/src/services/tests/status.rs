@@ -104,8 +104,11 @@ async fn problems_and_totals_cover_only_the_callers_scope() {
     let listed = listed.await.unwrap().into_inner();
     assert_eq!(listed.totals.unwrap().interfaces, 2);
     let is_held = |it: &&v1::Problem| it.kind() == v1::ProblemKind::KeysHeld;
-    let held = listed.problems.iter().find(is_held).unwrap();
-    assert_eq!((held.interfaces, &*held.common_prefix), (2, "lab/"));
+    let held = listed.problems.iter().filter(is_held);
+    // Each has failed in a stage of its own.
+    let mut held: Vec<_> = held.map(|problem| &*problem.common_prefix).collect();
+    held.sort_unstable();
+    assert_eq!(held, ["lab/a", "lab/b"]);
     let text = format!("{listed:?}");
     assert!(
         !text.contains("adt") && !text.contains("MARK-key"),
