@@ -143,6 +143,14 @@ impl Judge<'_> {
         let count = failed.len();
         let most = match plan.outage_symptom {
             Symptom::Unavailable => 0,
+            Symptom::Retry
+                if is_partial
+                    && failed
+                        .iter()
+                        .all(|message| self.has_failed_early(message, outage)) =>
+            {
+                FAILURES - 1
+            }
             Symptom::Retry if plan.traffic == Traffic::Busy => 0,
             Symptom::Reject if is_partial => {
                 self.notes.count(REJECTING);
@@ -159,6 +167,20 @@ impl Judge<'_> {
             count <= most,
             format_args!("{count} failed in {outage:?}, and {most} may; the last is {last:?}"),
         );
+    }
+
+    /// True if a message has failed while the outage's failing messages were fewer than five ahead of its passing ones.
+    /// The traffic is random, so in the first seconds far more than 30% can pass, and neither rule need hold.
+    fn has_failed_early(&self, message: &Message, outage: &Range<u64>) -> bool {
+        let until_ms = message.tries.last().map_or(0, |last| last.at_ms);
+        let first_tries = self
+            .affected()
+            .filter(|other| other.kind != Kind::Unwanted)
+            .filter_map(|other| other.tries.first());
+        let (failing, passing): (Vec<&Try>, Vec<&Try>) = first_tries
+            .filter(|first| (outage.start..=until_ms).contains(&first.at_ms))
+            .partition(|first| first.symptom.is_some());
+        failing.len() < passing.len() + FAILURES
     }
 
     /// All waits, by their end. A reported outage suspends an interface, whose next try may be with another message.
