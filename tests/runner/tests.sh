@@ -39,6 +39,8 @@ section_simulations() {
     nice -n 5 "$target/debug/simulations" --scenario gateway --seeds 8 --jobs "$(nproc)"
     nice -n 5 "$target/debug/simulations" --scenario repairs --replay 1 --seeds 8 --jobs "$(nproc)"
     nice -n 5 "$target/debug/simulations" --scenario outages --from 7 --seeds 2 --jobs "$(nproc)"
+    # A consumer that names no receiver restarts during a reported outage.
+    nice -n 5 "$target/debug/simulations" --scenario outages --seed 271
 }
 
 section_processes() {

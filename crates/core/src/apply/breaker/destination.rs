@@ -51,6 +51,12 @@ impl InterfaceContext<'_> {
             DependencyId::of_consumer(consumer, self.interface.destination_name(number))
         };
         self.interface.touch_destination(number);
+        // A waiting head moves to the new dependency, whose passes must wake it.
+        let destination = self.destination(number);
+        if destination.extension.standing.waiter.is_some() {
+            let dependency = destination.dependency;
+            self.troubled(dependency).has_had_waiters = true;
+        }
     }
 
     fn is_watched_at(&mut self, number: DestinationNumber, sequence: Sequence) -> bool {
