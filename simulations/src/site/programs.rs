@@ -106,15 +106,15 @@ async fn consume(site: Arc<Site>, mut subscription: Subscription) -> turmoil::Re
             Answer::Unavailable { .. } => None,
             _ => Some("AE"),
         };
-        match code.filter(|_| site.plan.has_replies) {
-            Some(code) => delivery.answer_with(
+        match code {
+            Some(code) if site.plan.has_replies => delivery.answer_with(
                 answer,
                 ReceiverReply {
                     code: code.to_owned(),
                     ..ReceiverReply::default()
                 },
             )?,
-            None => delivery.answer(answer)?,
+            _ => delivery.answer(answer)?,
         }
     }
     Ok(())

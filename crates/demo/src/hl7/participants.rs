@@ -199,7 +199,11 @@ fn gateway_config(labs: &[Vec<Lab>], has_keys: bool, mllp: Option<&MllpTls>) -> 
             .messages
             .headers
             .extend(HEADER_FIELDS.into_iter().filter_map(KeyField::parse));
-        listen.messages.key = KeyField::parse(PATIENT_FIELD).filter(|_| has_keys);
+        listen.messages.key = if has_keys {
+            KeyField::parse(PATIENT_FIELD)
+        } else {
+            None
+        };
     }
     let mut send = Vec::new();
     for (index, (destination, addresses)) in LABS.iter().zip(labs).enumerate() {

@@ -88,7 +88,9 @@ impl Examination<'_> {
         for (group, finding) in groups {
             let id = group.map(|group| group.id(&interface.config));
             holding.extend(id.map(|id| (id, finding.count)));
-            if let Some(id) = id.filter(|_| found.len() < self.groups_max) {
+            if let Some(id) = id
+                && found.len() < self.groups_max
+            {
                 found.push(Finding {
                     place: interface.dead_letter_group(id).map(|group| group.place),
                     reason: Reason::DeadLetter(finding.members[0].at, id),

@@ -136,7 +136,9 @@ impl<'a> Group<'a> {
                 current: 0,
                 all: 0,
             });
-            tally.current += u64::from(*is_current);
+            if *is_current {
+                tally.current += 1;
+            }
             tally.all += 1;
         }
         self.has_answered |= finding.has_answered;

@@ -621,9 +621,8 @@ fn destination_sentence(
             "destination {name} gets nothing until the interface's delivery is released; {waits}"
         );
     }
-    if let Some((_, trouble)) = interface
-        .excused_at(number)
-        .filter(|_| destination.holder.is_some())
+    if let Some((_, trouble)) = interface.excused_at(number)
+        && destination.holder.is_some()
     {
         let excused = failures::excused(trouble, "receiver", view);
         return format!("destination {name}: sequence {head} {excused}{repeats}; {waits}");

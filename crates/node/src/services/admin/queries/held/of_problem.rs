@@ -109,9 +109,11 @@ fn describe(interface: &Interface, view: &LeaderView<'_>, member: Member) -> Opt
     {
         return Some(head);
     }
-    let unreleased = interface
-        .slot(at.sequence)
-        .filter(|_| at.is_in_place(interface.watermark));
+    let unreleased = if at.is_in_place(interface.watermark) {
+        interface.slot(at.sequence)
+    } else {
+        None
+    };
     Some(v1::Held {
         since_ms: dead_letter.failed_at.0,
         reason: dead_letter.reason,
