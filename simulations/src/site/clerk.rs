@@ -60,8 +60,8 @@ async fn create_interfaces(site: &Site, admin: &Admin) {
 async fn bypass(site: &Site, admin: &Admin) -> turmoil::Result {
     let first = site.record().interfaces[BUSIEST]
         .iter()
-        .find(|it| it.done_ms.is_none())
-        .map(|it| it.sequence);
+        .find(|message| message.done_ms.is_none())
+        .map(|message| message.sequence);
     let Some(sequence) = first else {
         return Ok(());
     };

@@ -98,7 +98,7 @@ fn first_failure<'a>(message: &'a Message, outage: &Range<u64>) -> Option<&'a Tr
     message
         .tries
         .iter()
-        .find(|it| it.symptom.is_some() && outage.contains(&it.at_ms))
+        .find(|tried| tried.symptom.is_some() && outage.contains(&tried.at_ms))
 }
 
 fn failed_in(message: &Message, outage: &Range<u64>) -> bool {
@@ -106,7 +106,7 @@ fn failed_in(message: &Message, outage: &Range<u64>) -> bool {
         && message
             .tries
             .last()
-            .is_some_and(|it| outage.contains(&it.at_ms))
+            .is_some_and(|tried| outage.contains(&tried.at_ms))
 }
 
 impl Judge<'_> {
@@ -124,7 +124,7 @@ impl Judge<'_> {
     fn affected(&self) -> impl Iterator<Item = &Message> {
         self.record
             .messages()
-            .filter(|it| it.interface != BYSTANDER)
+            .filter(|message| message.interface != BYSTANDER)
     }
 
     fn earlier(&self, message: &Message) -> &[Message] {
@@ -138,8 +138,10 @@ impl Judge<'_> {
         self.notes.count(if is_partial { PARTIAL } else { WHOLE });
         let protected = self
             .affected()
-            .filter(|it| !it.is_bad() && it.interface != ONE_ATTEMPT);
-        let failed: Vec<&Message> = protected.filter(|it| failed_in(it, outage)).collect();
+            .filter(|message| !message.is_bad() && message.interface != ONE_ATTEMPT);
+        let failed: Vec<&Message> = protected
+            .filter(|message| failed_in(message, outage))
+            .collect();
         let count = failed.len();
         let most = match plan.outage_symptom {
             Symptom::Unavailable => 0,
@@ -161,7 +163,7 @@ impl Judge<'_> {
         };
         let last = failed
             .iter()
-            .max_by_key(|it| it.tries.last().map(|it| it.at_ms));
+            .max_by_key(|message| message.tries.last().map(|tried| tried.at_ms));
         self.check(
             "an_outage_fails_few",
             count <= most,
@@ -192,10 +194,10 @@ impl Judge<'_> {
                 if failed.symptom == Some(Symptom::Unavailable) {
                     let tries = self.record.interfaces[message.interface]
                         .iter()
-                        .flat_map(|it| &it.tries);
+                        .flat_map(|message| &message.tries);
                     let later = tries
-                        .map(|it| it.at_ms)
-                        .filter(|it| *it > failed.at_ms + COMMIT_MS);
+                        .map(|tried| tried.at_ms)
+                        .filter(|at_ms| *at_ms > failed.at_ms + COMMIT_MS);
                     until_ms = later.fold(until_ms, u64::min);
                 }
                 waits.push(Wait {
@@ -206,9 +208,9 @@ impl Judge<'_> {
                 });
             }
         }
-        waits.sort_by_key(|it| it.until_ms);
+        waits.sort_by_key(|wait| wait.until_ms);
         if self.plan.outage_symptom == Symptom::Unavailable {
-            waits.dedup_by_key(|it| (it.until_ms, it.message.interface));
+            waits.dedup_by_key(|wait| (wait.until_ms, wait.message.interface));
         }
         waits
     }
@@ -218,7 +220,7 @@ impl Judge<'_> {
         let waits = self.waits();
         let mut failures: Vec<u64> = self
             .affected()
-            .filter_map(|it| Some(first_failure(it, outage)?.at_ms))
+            .filter_map(|message| Some(first_failure(message, outage)?.at_ms))
             .collect();
         failures.sort_unstable();
         let needed = if self.plan.outage_symptom == Symptom::Unavailable {
@@ -239,9 +241,9 @@ impl Judge<'_> {
             let waiting = || {
                 waits
                     .iter()
-                    .filter(|it| it.until_ms >= at_ms && it.due_ms + PROMPT_MS < at_ms)
+                    .filter(|wait| wait.until_ms >= at_ms && wait.due_ms + PROMPT_MS < at_ms)
             };
-            if let Some(due_ms) = waiting().map(|it| it.due_ms).min() {
+            if let Some(due_ms) = waiting().map(|wait| wait.due_ms).min() {
                 let idle_ms = self.record.calm_ms(due_ms.max(before.until_ms), at_ms);
                 self.check(
                     "probes_go_on",
@@ -260,7 +262,7 @@ impl Judge<'_> {
                     !is_probe || at_ms - before.until_ms >= PROBE_MS - PROMPT_MS,
                     (before, probe),
                 );
-                let older = waiting().find(|it| it.from_ms + PROMPT_MS < probe.from_ms);
+                let older = waiting().find(|wait| wait.from_ms + PROMPT_MS < probe.from_ms);
                 self.check("probes_take_turns", older.is_none(), (probe, older));
             }
         }
@@ -270,21 +272,21 @@ impl Judge<'_> {
     fn recovery(&self, ended_ms: u64) {
         let tries = self
             .affected()
-            .filter(|it| it.kind != Kind::Unwanted)
-            .flat_map(|it| &it.tries);
-        let passed = tries.filter(|it| it.symptom.is_none() && it.at_ms >= ended_ms);
-        let Some(passed_ms) = passed.map(|it| it.at_ms).min() else {
+            .filter(|message| message.kind != Kind::Unwanted)
+            .flat_map(|message| &message.tries);
+        let passed = tries.filter(|tried| tried.symptom.is_none() && tried.at_ms >= ended_ms);
+        let Some(passed_ms) = passed.map(|tried| tried.at_ms).min() else {
             return;
         };
         for messages in &self.record.interfaces {
             let left = messages
                 .iter()
-                .filter(|it| it.sent_ms < passed_ms && done_ms(it) > passed_ms);
+                .filter(|message| message.sent_ms < passed_ms && done_ms(message) > passed_ms);
             let mut from_ms = passed_ms;
-            for message in left.take_while(|it| !it.is_bad()) {
-                let pauses = message.tries.iter().filter(|it| it.symptom.is_some());
+            for message in left.take_while(|message| !message.is_bad()) {
+                let pauses = message.tries.iter().filter(|tried| tried.symptom.is_some());
                 from_ms = pauses
-                    .map(|it| it.at_ms + it.after_ms)
+                    .map(|tried| tried.at_ms + tried.after_ms)
                     .fold(from_ms, u64::max);
                 let took_ms = self.record.calm_ms(from_ms, done_ms(message));
                 self.check(
@@ -298,11 +300,11 @@ impl Judge<'_> {
 
     /// A burst costs few tries, delays no other interface, and ends when an operator says that it is really bad.
     fn burst(&self) {
-        let burst = || self.affected().filter(|it| it.kind == Kind::Bad);
+        let burst = || self.affected().filter(|message| message.kind == Kind::Bad);
         let messages = burst().count();
         let tries = burst()
-            .flat_map(|it| &it.tries)
-            .filter(|it| !self.record.may_be_lost(it))
+            .flat_map(|message| &message.tries)
+            .filter(|tried| !self.record.may_be_lost(tried))
             .count();
         self.count(BURST, messages);
         self.count("tries of messages in bursts", tries);
@@ -315,7 +317,7 @@ impl Judge<'_> {
             let is_behind_bad = self
                 .earlier(message)
                 .iter()
-                .any(|it| it.is_bad() && done_ms(it) >= message.sent_ms);
+                .any(|other| other.is_bad() && done_ms(other) >= message.sent_ms);
             if message.interface != BUSIEST && !message.is_bad() && !is_behind_bad {
                 let took_ms = self.record.calm_ms(message.sent_ms, done_ms(message));
                 self.check("a_burst_delays_no_other", took_ms <= 2 * PROMPT_MS, message);
@@ -323,7 +325,8 @@ impl Judge<'_> {
         }
         if let Some(at_ms) = self.record.bypassed_ms {
             self.notes.count(BYPASSES);
-            let late = burst().find(|it| self.record.calm_ms(at_ms, done_ms(it)) > FLOW_MS);
+            let late =
+                burst().find(|message| self.record.calm_ms(at_ms, done_ms(message)) > FLOW_MS);
             self.check("really_bad_messages_fail", late.is_none(), late);
         }
     }
@@ -333,9 +336,11 @@ impl Judge<'_> {
             Kind::LoneBad | Kind::Bad => message.failed_after.is_some() && !message.is_filed,
             Kind::Unwanted => message.failed_after.is_none() && !message.is_filed,
             Kind::Valid | Kind::Cached if message.failed_after.is_none() => message.is_filed,
-            Kind::Valid | Kind::Cached => {
-                self.record.outages.iter().any(|it| failed_in(message, it))
-            }
+            Kind::Valid | Kind::Cached => self
+                .record
+                .outages
+                .iter()
+                .any(|outage| failed_in(message, outage)),
         };
         self.check("every_message_ends_rightly", is_right, message);
     }
@@ -350,7 +355,7 @@ impl Judge<'_> {
         let is_prompt = message
             .tries
             .first()
-            .is_some_and(|it| self.record.calm_ms(free_ms, it.at_ms) <= PROMPT_MS);
+            .is_some_and(|tried| self.record.calm_ms(free_ms, tried.at_ms) <= PROMPT_MS);
         self.check("new_messages_are_tried", is_prompt, message);
     }
 
@@ -398,7 +403,7 @@ impl Judge<'_> {
         let is_prompt = message
             .tries
             .iter()
-            .all(|it| it.at_ms <= message.sent_ms + ATTEMPTS_MS);
+            .all(|tried| tried.at_ms <= message.sent_ms + ATTEMPTS_MS);
         self.check("a_lone_bad_message_fails", is_usual && is_prompt, message);
         if self.plan.dependency.is_stage() {
             let has_moved = message

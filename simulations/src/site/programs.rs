@@ -137,7 +137,7 @@ async fn receive(site: &Site, delivery: &Delivery) -> Answer {
     let mut record = site.record();
     let is_overtaken = record.interfaces[interface][sequence as usize..]
         .iter()
-        .any(|it| it.is_filed);
+        .any(|tried| tried.is_filed);
     let message = record.message(interface, sequence);
     if is_overtaken && !message.is_filed {
         site.notes
@@ -157,8 +157,12 @@ async fn try_message(
 ) -> Try {
     let plan = &site.plan;
     let at_ms = site.now_ms();
-    let is_broken =
-        interface != BYSTANDER && site.record().outages.iter().any(|it| it.contains(&at_ms));
+    let is_broken = interface != BYSTANDER
+        && site
+            .record()
+            .outages
+            .iter()
+            .any(|outage| outage.contains(&at_ms));
     let kind = site.record().message(interface, sequence).kind;
     let symptom = match kind {
         Kind::Unwanted => None,
@@ -189,7 +193,7 @@ async fn try_message(
         .record()
         .outages
         .first()
-        .and_then(|it| it.start.checked_sub(at_ms));
+        .and_then(|outage| outage.start.checked_sub(at_ms));
     if plan.has_stragglers
         && symptom.is_none()
         && interface != BYSTANDER

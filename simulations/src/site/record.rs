@@ -75,7 +75,7 @@ impl Message {
 
 impl fmt::Debug for Message {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let tries: Vec<u64> = self.tries.iter().map(|it| it.at_ms).collect();
+        let tries: Vec<u64> = self.tries.iter().map(|tried| tried.at_ms).collect();
         write!(
             f,
             "{} #{} ({:?}, sent at {}, tried at {tries:?})",
@@ -119,7 +119,7 @@ impl Record {
     /// A message that was sent by `sent_ms` and is not done.
     pub fn unfinished(&self, sent_ms: u64) -> Option<&Message> {
         self.messages()
-            .find(|it| it.sent_ms <= sent_ms && it.done_ms.is_none())
+            .find(|message| message.sent_ms <= sent_ms && message.done_ms.is_none())
     }
 
     /// The periods in which a fault may delay messages and lose outcomes. They do not overlap.
@@ -130,7 +130,7 @@ impl Record {
 
     pub fn is_calm(&self, from_ms: u64, to_ms: u64) -> bool {
         self.disturbances()
-            .all(|it| to_ms < it.start || it.end <= from_ms)
+            .all(|period| to_ms < period.start || period.end <= from_ms)
     }
 
     /// The time between two moments, without disturbances.

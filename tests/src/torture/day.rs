@@ -207,12 +207,12 @@ impl Day {
         for problem in status
             .problems()
             .iter()
-            .filter(|it| it["kind"] == "failed_in_outage")
+            .filter(|problem| problem["kind"] == "failed_in_outage")
         {
             let commands = problem["commands"].as_array().into_iter().flatten();
             let arguments = commands
-                .filter_map(|it| it["command"].as_str()?.strip_prefix("ordo "))
-                .find(|it| it.starts_with("resolve ") && it.contains(" retry"))
+                .filter_map(|remedy| remedy["command"].as_str()?.strip_prefix("ordo "))
+                .find(|line| line.starts_with("resolve ") && line.contains(" retry"))
                 .with_context(|| format!("no command sends the messages of {problem}"))?;
             println!("  {} failed: ordo {arguments}", problem["count"]);
             self.processes.run(arguments).await?;

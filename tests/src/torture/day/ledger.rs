@@ -129,7 +129,7 @@ impl Ledger {
             }
         }
         for laboratory in LABORATORIES {
-            let count = filed.iter().filter(|it| it.0 == laboratory).count();
+            let count = filed.iter().filter(|entry| entry.0 == laboratory).count();
             ensure!(count > 0, "{laboratory} filed nothing");
             println!("{laboratory} filed {count} orders");
         }
@@ -155,11 +155,11 @@ async fn is_marked(admin: &Admin, order: &Order, id: usize) -> Result<bool> {
         if message
             .headers
             .iter()
-            .any(|it| it.name == "MSH-10" && it.value == id.to_string())
+            .any(|header| header.name == "MSH-10" && header.value == id.to_string())
             && message
                 .events
                 .iter()
-                .any(|it| it.kind() == MessageEventKind::DeliveryRepeated)
+                .any(|event| event.kind() == MessageEventKind::DeliveryRepeated)
         {
             return Ok(true);
         }

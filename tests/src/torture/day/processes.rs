@@ -39,7 +39,11 @@ impl Processes {
     /// Starts the nodes, and configures the gateways.
     pub async fn start(neighbors: &Neighbors) -> Result<Self> {
         let nodes = Nodes::three().await?;
-        let cluster: Vec<String> = nodes.nodes.iter().map(|it| it.public.to_string()).collect();
+        let cluster: Vec<String> = nodes
+            .nodes
+            .iter()
+            .map(|node| node.public.to_string())
+            .collect();
         let listeners = free_addresses(GATEWAYS);
         for (number, listener) in listeners.iter().enumerate() {
             let mut config = format!(
@@ -124,12 +128,12 @@ impl Processes {
         let gateways = self
             .clients
             .keys()
-            .filter(|it| it.starts_with("gateway"))
+            .filter(|name| name.starts_with("gateway"))
             .count() as u64;
         until("the gateways to serve every destination", async || {
             let clients = self.connected().await?;
-            let grants: u64 = clients.iter().map(|it| it.grants).sum();
-            let subscriptions: u64 = clients.iter().map(|it| it.subscriptions).sum();
+            let grants: u64 = clients.iter().map(|client| client.grants).sum();
+            let subscriptions: u64 = clients.iter().map(|client| client.subscriptions).sum();
             ensure!(
                 grants == self.destinations && subscriptions == gateways * self.destinations,
                 "they have {grants} grants and {subscriptions} subscriptions"
@@ -160,7 +164,10 @@ impl Processes {
         self.spawn(stage, Command::new(PYTHON_SDK).args(arguments))?;
         until("a worker", async || {
             ensure!(
-                self.connected().await?.iter().any(|it| it.name == name),
+                self.connected()
+                    .await?
+                    .iter()
+                    .any(|client| client.name == name),
                 "{name} is not connected"
             );
             Ok(())

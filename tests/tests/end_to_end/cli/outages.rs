@@ -57,10 +57,10 @@ async fn problem(shell: &Shell, kind: &str, count: u64) -> Value {
         let problems = status["problems"].as_array().unwrap();
         let found = problems
             .iter()
-            .find(|it| it["kind"] == kind && it["count"] == count)?;
+            .find(|problem| problem["kind"] == kind && problem["count"] == count)?;
         let is_alone = problems
             .iter()
-            .all(|it| it == found || it["severity"] != "critical");
+            .all(|problem| problem == found || problem["severity"] != "critical");
         is_alone.then(|| found.clone())
     })
     .await
