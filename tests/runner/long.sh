@@ -99,7 +99,9 @@ section_day() {
     build --quiet
     ordo_python_venv
     sdk/python/check setup
-    "$target/debug/torture" day --interfaces "${ORDO_DAY_INTERFACES:-25000}" --phase-seconds "${ORDO_DAY_PHASE_SECONDS:-65}"
+    # The logs of a failure must outlive this run.
+    mkdir -p "$target/tmp"
+    TMPDIR=$target/tmp "$target/debug/torture" day --interfaces "${ORDO_DAY_INTERFACES:-25000}" --phase-seconds "${ORDO_DAY_PHASE_SECONDS:-65}"
     "$ORDO_TEST_PROGRAM" bench --secure --backup --preload "${ORDO_DAY_RECORDS:-3000000}" \
         --rate 12 --messages "$((12 * ${ORDO_DAY_SECONDS:-90}))"
 }
