@@ -656,7 +656,7 @@ async fn a_redrive_without_a_key_warns_and_says_how_to_restore_the_order() {
     assert_eq!(incident.received().await, "cancel!");
     incident.deploy(RIGHT).await;
     shell
-        .until("ordo why lab/a | grep '1 dead letter; see `ordo dlq list`'")
+        .until("ordo why lab/a | grep '1 dead letter; see `ordo dlq list lab/a`'")
         .await;
     shell
         .says("ordo resolve lab/a 3 retry", 4, "`ordo dlq redrive`")

@@ -583,9 +583,10 @@ fn destination_sentence(
         .saturating_sub(destination.checkpoint.0);
     if waiting == 0 && !interface.dead_letters.is_empty() {
         return format!(
-            "destination {name} has reached sequence {}, but the interface has {}; see `ordo dlq list`",
+            "destination {name} has reached sequence {}, but the interface has {}; see `ordo dlq list {}`",
             destination.checkpoint,
-            counted(interface.dead_letters.len() as u64, "dead letter")
+            counted(interface.dead_letters.len() as u64, "dead letter"),
+            interface.name
         );
     }
     if waiting == 0 {
