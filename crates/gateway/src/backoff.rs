@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Longest time between two probes of a receiver by the leader's circuit breaker.
-pub(crate) const PROBE_EVERY: Duration = Duration::from_secs(15);
+pub(crate) const PROBE_EVERY: Duration = Duration::from_millis(ordo_wire::limits::PROBE_MS);
 
 /// Doubles from `min` to `max`, until [`Backoff::reset`].
 #[derive(Debug, Clone)]
