@@ -313,6 +313,7 @@ pub fn reply_from_proto(reply: v1::ReceiverReply) -> Box<ordo_core::ReceiverRepl
         body: reply.body,
         body_bytes: reply.body_bytes,
         is_absent: reply.is_absent,
+        is_implied: reply.is_implied,
         is_late: reply.is_late,
     })
 }
@@ -325,6 +326,7 @@ pub fn reply_to_proto(reply: &ordo_core::ReceiverReply) -> v1::ReceiverReply {
         body: reply.body.clone(),
         body_bytes: reply.body_bytes,
         is_absent: reply.is_absent,
+        is_implied: reply.is_implied,
         is_late: reply.is_late,
         // An entry has these in the commands that follow the answer.
         is_rejection: false,

@@ -617,6 +617,7 @@ fn reply_for(number: u64) -> Option<Box<ReceiverReply>> {
             body: "MSA|AR".into(),
             body_bytes: number as u32,
             is_absent: number.is_multiple_of(2),
+            is_implied: number.is_multiple_of(4),
             is_late: number.is_multiple_of(5),
         })
     })

@@ -70,6 +70,8 @@ pub struct ReceiverReply {
     pub body_bytes: u32,
     /// True if the receiver did not reply, and the consumer has decided.
     pub is_absent: bool,
+    /// True if the receiver replies only to errors, so that the absence of a reply is its way to accept.
+    pub is_implied: bool,
     /// True if the reply belongs to the previous attempt, and the message was not sent again.
     pub is_late: bool,
 }

@@ -98,7 +98,7 @@ fn a_lone_bad_message_counts_once_and_fails_as_usual() {
                 .bench
                 .state
                 .interfaces()
-                .map(|it| it.dead_letters.len())
+                .map(|interface| interface.dead_letters.len())
                 .sum::<usize>(),
             4
         );
@@ -177,6 +177,7 @@ fn only_the_word_of_the_receiver_counts() {
         ("complete reply=absent", "c1"),
         ("reject reply=absent", "c1"),
         ("complete reply=CA", ""),
+        ("complete reply=implied", ""),
     ] {
         let mut site = Site::new(false, "");
         site.send("a", "reject");
@@ -371,7 +372,7 @@ fn level_7_keeps_no_evidence() {
         interface
             .stages
             .values()
-            .all(|it| it.standing == Default::default())
+            .all(|state| state.standing == Default::default())
     );
     assert!(
         !scenario

@@ -5,7 +5,7 @@ use ordo_hl7::message::Message;
 use ordo_hl7::msh::is_blank;
 
 use super::reply::party_hash;
-use crate::config::{Await, Match, SendConfig};
+use crate::config::{Await, Match, Replies, SendConfig};
 use crate::connection::WriteError;
 use crate::mllp::{END_OF_FRAME, START_OF_FRAME};
 
@@ -19,6 +19,8 @@ pub(super) struct Header {
     pub(super) is_final: bool,
     /// It asks for no reply that would settle it as accepted.
     pub(super) is_unasked: bool,
+    /// True if a reply is expected in case of an error, so that silence says something about the receiver.
+    pub(super) expects_errors: bool,
     /// It asks for a commit before any other reply.
     pub(super) asks_commit: bool,
     pub(super) commit: Commit,
@@ -93,6 +95,10 @@ impl Header {
             sender: party_hash(msh.sending_application(), msh.sending_facility()),
             is_final,
             is_unasked,
+            expects_errors: !is_final
+                && (accept == AckMode::OnError
+                    || application == b"ER"
+                    || to.replies == Some(Replies::Never)),
             asks_commit: matches!(accept, AckMode::Always | AckMode::OnSuccess),
             commit,
             follows,

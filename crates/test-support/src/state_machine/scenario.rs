@@ -858,7 +858,8 @@ impl Scenario {
             reply: words.value("reply").map(|code| {
                 Box::new(ordo_core::ReceiverReply {
                     code: code.to_owned(),
-                    is_absent: code == "absent",
+                    is_absent: matches!(code, "absent" | "implied"),
+                    is_implied: code == "implied",
                     ..Default::default()
                 })
             }),

@@ -172,7 +172,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Counts an acknowledgment, before the checkpoint moves. Skip markers and a silent receiver are no acceptances, but
+    /// Counts an acknowledgment, before the checkpoint moves. Skip markers and mere silence are no acceptances, but
     /// a waiter that gets through in such a way still wakes the next ones.
     #[inline]
     pub(in crate::apply) fn count_ack(
@@ -192,7 +192,7 @@ impl InterfaceContext<'_> {
             .take(PASSED_AT_ONCE as usize)
             .filter_map(|sequence| self.interface.slot(Sequence(sequence)));
         let messages = slots.filter(|slot| slot.is_message_for(number)).count() as u64;
-        if messages > 0 && reply.is_none_or(|reply| !reply.is_absent) {
+        if messages > 0 && reply.is_none_or(|reply| !reply.is_absent || reply.is_implied) {
             self.count_passed(dependency, messages, began_index);
         } else {
             if let Some(breaker) = self.breakers.get_mut(dependency) {

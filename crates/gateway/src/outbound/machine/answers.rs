@@ -198,6 +198,7 @@ impl Machine {
             log!(error, self, id, "the receiver refused an order");
         }
         kept.is_absent = reply.is_none();
+        kept.is_implied = kept.is_absent && flight.job.header.expects_errors;
         kept.is_late = flight.is_reported;
         kept.awaited = awaited;
         kept.habits = self.untold_habits(id);

@@ -552,3 +552,22 @@ fn with_the_breaker_the_gateway_resumes_no_interface() {
         assert_eq!(script.reply(1, "AA|1"), expected);
     }
 }
+
+#[test]
+fn silence_is_an_acceptance_for_the_breaker_only_where_errors_get_replies() {
+    for (settings, modes, expected) in [
+        ("", "ER|NE", true),
+        ("", "NE|ER", true),
+        ("replies = 'never'", "", true),
+        ("", "NE|NE", false),
+    ] {
+        let mut script = Script::new(settings);
+        script.deliver(0, 1, modes);
+        script.machine.now += Duration::from_secs(1);
+        script.machine.advance();
+        let Some(Output::Accept(_, _, reply)) = script.machine.outputs.pop_front() else {
+            panic!("{modes} was not accepted");
+        };
+        assert_eq!(reply.is_implied, expected, "{modes}");
+    }
+}

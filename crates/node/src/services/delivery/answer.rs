@@ -171,6 +171,9 @@ fn command_of(
             .is_some_and(|reply| reply.is_rejection);
     let awaited = answer.reply.as_ref().and_then(|reply| reply.awaited);
     let habits = answer.reply.as_ref().and_then(|reply| reply.habits);
+    if let Some(reply) = &mut answer.reply {
+        reply.is_implied &= level >= FeatureLevel::V8;
+    }
     let reply = answer.reply.map(reply_of).transpose()?;
     if let Some(v1::answer::Answer::Ack(ack)) = &mut answer.answer {
         check_reply(ack)?;
