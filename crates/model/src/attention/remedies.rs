@@ -42,7 +42,8 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
             "Fix the cause. The waiting messages use no attempts, and are retried automatically."
         }
         ProblemKind::DependencyFailing => {
-            "Fix the cause. Messages fail until then, unless their interface has a circuit breaker (--safe)."
+            "Fix the cause. Messages fail until then, unless their interface has a circuit breaker (--safe). That works less \
+             well if a consumer serves several receivers without naming them, as gateways before version 0.7 do."
         }
         ProblemKind::FailedInOutage => {
             "These messages may be valid. Ordo does not send them again by itself."
