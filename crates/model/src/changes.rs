@@ -312,7 +312,7 @@ impl ChangePlan {
         for (step, outcome) in self.steps.iter().zip(outcomes) {
             let action = match step.change {
                 Change::Create(_) => Action::Create,
-                Change::Update(_) => Action::Update,
+                Change::Update(_) | Change::Hold(_) | Change::EndHold(_) => Action::Update,
                 Change::Delete(_) => Action::Delete,
             };
             match outcome {

@@ -1,5 +1,7 @@
 //! Operator holds and switches of many interfaces: first a plan that records what was read, then its execution.
 
+mod batches;
+
 use std::collections::BTreeMap;
 
 use ordo_client::proto::{self, ProblemKind};
@@ -97,6 +99,9 @@ pub struct PlannedControl {
     pub first_sequence: Option<u64>,
     /// Why it cannot be changed; otherwise empty.
     pub refusal: String,
+    /// True if it has undelivered messages, and is therefore changed before the quiet ones.
+    #[serde(skip)]
+    pub has_messages: bool,
 }
 
 /// A destination whose operator hold begins or ends.
@@ -277,6 +282,7 @@ impl ControlPlan {
                     instance: instance::of(interface),
                     destinations,
                     first_sequence: None,
+                    has_messages: changes::undelivered(interface) > 0,
                     refusal: refusal.unwrap_or_default(),
                 });
             } else {
@@ -353,9 +359,16 @@ impl ControlPlan {
             done,
             ..ControlOutcome::default()
         };
-        let change = |place: usize| self.change(admin, &self.interfaces[place]);
-        let record = |place: usize, result| outcome.record(&self.interfaces[place], result);
-        outcome.unfinished = calls::run(self.interfaces.len(), CALLS_MAX, change, record).await;
+        let mut ordered: Vec<_> = self.interfaces.iter().collect();
+        ordered.sort_by_key(|planned| !planned.has_messages);
+        if self.goes_in_batches(admin).await {
+            self.run_batches(admin, &ordered, &mut outcome).await;
+        } else {
+            let change = |place: usize| self.change(admin, ordered[place]);
+            let record = |place: usize, result| outcome.record(ordered[place], result);
+            calls::run(ordered.len(), CALLS_MAX, change, record).await;
+        }
+        outcome.unfinished = outcome.selected - outcome.changed - outcome.failed;
         outcome
     }
 

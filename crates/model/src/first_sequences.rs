@@ -93,6 +93,7 @@ impl FirstSequences {
                 destinations: Vec::new(),
                 first_sequence: Some(first),
                 refusal: why_not(interface, first).unwrap_or_default(),
+                has_messages: false,
             })
         };
         let planned: Vec<_> = interfaces.iter().filter_map(plan).collect();

@@ -86,6 +86,14 @@ pub(super) fn order_of(id: &[u8]) -> Result<MessageId, Failure> {
     uuid_of("order_id", id).map(MessageId)
 }
 
+pub(super) fn unknown_destination(interface: &str, destination: &str) -> Failure {
+    let text = format!(
+        "interface {interface:?} has no destination {}",
+        quoted(destination)
+    );
+    Failure::new(Reason::UnknownDestination, text)
+}
+
 pub(super) fn unknown_interface(name: &str) -> Failure {
     Failure::new(
         Reason::UnknownInterface,

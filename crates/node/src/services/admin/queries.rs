@@ -33,9 +33,8 @@ use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};
 use ordo_core::{DestinationNumber, Interface, InterfaceId};
 use ordo_storage::{StateStore, StoreError};
-use ordo_wire::request::{destination_or_default, quoted};
+use ordo_wire::request::destination_or_default;
 use ordo_wire::status::Failure;
-use ordo_wire::v1;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -145,11 +144,10 @@ impl Reader {
         };
         let (id, number) = self.read_interface(interface, false, find).await?;
         if !destination.is_empty() && number.is_none() {
-            let text = format!(
-                "interface {interface:?} has no destination {}",
-                quoted(destination)
-            );
-            return Err(Failure::new(v1::Reason::UnknownDestination, text));
+            return Err(super::arguments::unknown_destination(
+                interface,
+                destination,
+            ));
         }
         Ok((id, number))
     }

@@ -1,21 +1,23 @@
-//! Creates, updates and deletes many interfaces in one call.
+//! Creates, updates, deletes and holds many interfaces in one call.
 
 use super::Operator;
 use super::update::{Current, Update};
 use crate::leader::LeaderView;
-use crate::services::admin::arguments::unknown_interface;
+use crate::services::admin::arguments::{check_level, unknown_destination, unknown_interface};
 use futures_util::future::join_all;
 use ordo_core::access::Role;
 use ordo_core::{
-    Command, CreateInterface, DeleteInterface, FeatureLevel, InterfaceId, Refusal, Reply,
+    Command, CreateInterface, DeleteInterface, DestinationNumber, EndDeliveryHold, FeatureLevel,
+    HoldDelivery, InterfaceId, Refusal, Reply,
 };
 use ordo_wire::instance::Instance;
 use ordo_wire::limits::INTERFACE_CHANGES_MAX;
+use ordo_wire::migration::{hold_reason_of, hold_turn_of};
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use ordo_wire::v1::interface_change::Change;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// Interfaces that one question to the machine thread looks at. It takes less than a millisecond.
 const EXAMINED_AT_ONCE: usize = 250;
@@ -25,6 +27,8 @@ enum Prepared {
     Create(CreateInterface),
     Update(Update),
     Delete(DeleteInterface),
+    Hold(HoldDelivery),
+    EndHold(EndDeliveryHold),
 }
 
 impl Operator {
@@ -79,10 +83,12 @@ impl Operator {
             );
             return Err(Failure::field("changes", text));
         }
-        let mut names = BTreeSet::new();
+        let mut names = BTreeMap::new();
         for (number, item) in given.iter().enumerate() {
             let Some(change) = &item.change else {
-                let text = format!("changes[{number}] is empty; allowed: create, update or delete");
+                let text = format!(
+                    "changes[{number}] is empty; allowed: create, update, delete, hold or end_hold"
+                );
                 return Err(Failure::field("changes", text));
             };
             let name = name_of(change);
@@ -90,7 +96,11 @@ impl Operator {
             if matches!(change, Change::Delete(_)) {
                 self.caller.require(Role::Admin, name, "")?;
             }
-            if !names.insert(name) {
+            let is_hold = matches!(change, Change::Hold(_) | Change::EndHold(_));
+            if names
+                .insert(name, is_hold)
+                .is_some_and(|was_hold| !(was_hold && is_hold))
+            {
                 let text = format!(
                     "changes[{number}] names interface {} again; allowed: one change for each interface",
                     quoted(name)
@@ -116,6 +126,27 @@ impl Operator {
                 interface: current.id,
                 discard: request.discard,
             })),
+            (Change::Hold(request), Some(current)) => Ok(Prepared::Hold(HoldDelivery {
+                interface: current.id,
+                destination: held_destination(
+                    &request.interface,
+                    &request.destination,
+                    &current,
+                    level,
+                )?,
+                reason: hold_reason_of(request.reason)?,
+            })),
+            (Change::EndHold(request), Some(current)) => Ok(Prepared::EndHold(EndDeliveryHold {
+                interface: current.id,
+                destination: held_destination(
+                    &request.interface,
+                    &request.destination,
+                    &current,
+                    level,
+                )?,
+                turn: hold_turn_of(&request)?,
+                reason: request.reason.map(hold_reason_of).transpose()?,
+            })),
             (change, None) => Err(unknown_interface(name_of(&change))),
         }
     }
@@ -128,6 +159,8 @@ impl Operator {
                     .await?
             }
             Prepared::Update(update) => self.propose_update(update).await?,
+            Prepared::Hold(hold) => self.change(Command::HoldDelivery(hold)).await?,
+            Prepared::EndHold(end) => self.change(Command::EndDeliveryHold(end)).await?,
             Prepared::Delete(delete) => self.change(Command::DeleteInterface(delete)).await?,
         };
         Ok(match reply {
@@ -170,6 +203,12 @@ impl Prepared {
             Self::Update(Update { command, .. }) => find(command.interface).and_then(|interface| {
                 interface.check_update(command, state.level(), view.cluster_time())
             }),
+            Self::Hold(_) | Self::EndHold(_) => {
+                return Err(Failure::field(
+                    "dry_run",
+                    "dry_run is true; allowed for a hold: false",
+                ));
+            }
             Self::Delete(delete) => {
                 find(delete.interface).and_then(|interface| interface.check_delete(delete))
             }
@@ -178,6 +217,20 @@ impl Prepared {
             Self::Update(update) => update.with_hint(Failure::from(&refusal)),
             _ => Failure::from(&refusal),
         })
+    }
+}
+
+/// The destination whose hold begins or ends; `None` for all.
+fn held_destination(
+    interface: &str,
+    name: &str,
+    current: &Current,
+    level: FeatureLevel,
+) -> Result<Option<DestinationNumber>, Failure> {
+    check_level(level, FeatureLevel::V8, "a batch of holds")?;
+    match current.config.destination_number(name) {
+        None if !name.is_empty() => Err(unknown_destination(interface, name)),
+        number => Ok(number),
     }
 }
 
@@ -202,6 +255,8 @@ fn name_of(change: &Change) -> &str {
         Change::Create(request) => &request.name,
         Change::Update(request) => &request.name,
         Change::Delete(request) => &request.name,
+        Change::Hold(request) => &request.interface,
+        Change::EndHold(request) => &request.interface,
     }
 }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// The interface that an update is based on.
 pub(super) struct Current {
     pub(super) id: InterfaceId,
-    config: Arc<InterfaceConfig>,
+    pub(super) config: Arc<InterfaceConfig>,
     config_version: u64,
 }
 
