@@ -43,7 +43,7 @@ table! {
     Operate | RecordAction | RaiseLevel | ChangeAccess => Actor(Faults),
     ReleaseInterfaces | MarkReceived => Actor(Disaster),
     // The gateway.
-    TrackReplies | CountUnmatched => Actor(Gateway),
+    GrantPrefix | TrackReplies | CountUnmatched => Actor(Gateway),
     // Repairs, and the leader when an hour of retention lasts a second.
     RepairMessages | ManageRepair | ForgetFinished => Actor(Repairs),
 

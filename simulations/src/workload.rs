@@ -703,6 +703,16 @@ async fn consume_for(mut life: Life, restless: bool) {
     if restless {
         plan.lives = Some(actors::Lives::restless(&mut life.random));
         plan.leaves_when_idle = true;
+    } else if life.common.shape.level_raised_after.is_none()
+        && sub_seed(life.common.seed, "prefixes").is_multiple_of(3)
+        && !plan.seed.is_multiple_of(4)
+    {
+        // In these runs, consumers with prefixes of different lengths meet those that subscribe by name.
+        let length = (plan.seed % 3) as usize;
+        plan.prefixes = subscriptions
+            .into_iter()
+            .map(|(interface, destination)| (interface.chars().take(length).collect(), destination))
+            .collect();
     }
     let never = CancellationToken::new();
     let event_log = life.event_log();

@@ -3,6 +3,7 @@
 mod delivery;
 mod lease;
 mod outbox;
+mod prefix;
 mod run;
 mod subscription;
 mod subscription_state;
@@ -11,26 +12,29 @@ use crate::admin::Admin;
 use crate::budget::within_budget;
 use crate::bytes_of;
 use crate::cluster::Cluster;
-use crate::error::{CallError, ConfigError, ConsumeError};
+use crate::error::{CallError, ConfigError, ConsumeError, Refusal};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use lease::Lease;
 use ordo_wire::v1;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use subscription_state::{Stands, SubscriptionState};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
+use tonic::Code;
 use uuid::Uuid;
 
 pub use delivery::{Answer, Content, Delivery, Held};
+pub use prefix::{Offer, PrefixEvent, PrefixSubscription};
 pub use subscription::{RelayEvent, Subscription};
 pub use subscription_state::Standing;
 
 /// The pause before it is looked again whether a held message may be resumed.
 const RESUME_PAUSE: Duration = Duration::from_millis(100);
+const IDLE_AFTER_DEFAULT: Duration = Duration::from_secs(60);
 
 /// Permanent identity of a delivery, valid across restores. A receiver stores it with its own data to discard repeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +72,9 @@ pub struct SubscribeTo {
     credit_bytes: u32,
     position: Option<Position>,
     is_relay: bool,
+    /// True if `interface` is a prefix.
+    is_prefix: bool,
+    idle_after: Option<Duration>,
 }
 
 impl SubscribeTo {
@@ -82,7 +89,30 @@ impl SubscribeTo {
             credit_bytes: 0,
             position: None,
             is_relay: false,
+            is_prefix: false,
+            idle_after: None,
         }
+    }
+
+    /// Subscribes to all interfaces whose names begin with `prefix`, including later ones, as far as the consumer's roles
+    /// allow. One consumer owns the prefix, and others stand by. For [`Consumer::run`] and [`Consumer::subscribe_prefix`].
+    #[must_use]
+    pub fn prefix(prefix: impl Into<String>) -> Self {
+        Self::interface(prefix).into_prefix()
+    }
+
+    fn into_prefix(mut self) -> Self {
+        self.is_prefix = true;
+        self.idle_after.get_or_insert(IDLE_AFTER_DEFAULT);
+        self
+    }
+
+    /// Lets the leader end the subscription to a destination under an owned prefix after this time without a delivery;
+    /// at least a second. Default: a minute for the destinations of a prefix, and never for a subscription by name.
+    #[must_use]
+    pub fn idle_after(mut self, time: Duration) -> Self {
+        self.idle_after = Some(time);
+        self
     }
 
     /// Chooses another destination.
@@ -277,6 +307,8 @@ impl ConsumerBuilder {
         let (finished, watching) = watch::channel(());
         let shared = Arc::new(ConsumerShared {
             wanted: Mutex::new(TaskRequests::default()),
+            numbers: Mutex::default(),
+            idle: Mutex::default(),
             arrived: Notify::new(),
             lease: Lease::new(self.cluster.clock()),
             closing: watch::Sender::new(false),
@@ -286,7 +318,6 @@ impl ConsumerBuilder {
         Ok(Consumer {
             admin,
             shared,
-            next_number: AtomicU32::new(1),
             finished: watching,
         })
     }
@@ -299,13 +330,14 @@ impl ConsumerBuilder {
 pub struct Consumer {
     admin: Admin,
     shared: Arc<ConsumerShared>,
-    next_number: AtomicU32,
     finished: watch::Receiver<()>,
 }
 
 /// State shared between the consumer, its subscriptions, their deliveries and its task.
 struct ConsumerShared {
     wanted: Mutex<TaskRequests>,
+    numbers: Mutex<Numbers>,
+    idle: Mutex<IdlePositions>,
     /// Notifies the task of a change in `wanted`, or of the consumer's closing.
     arrived: Notify,
     /// Limits the time in which deliveries may be started, and be in hand.
@@ -315,11 +347,34 @@ struct ConsumerShared {
     closing: watch::Sender<bool>,
 }
 
+/// The last positions of the subscriptions that have ended as idle, by destination and interface. Presenting them again
+/// shows a restored cluster what it has lost, and keeps it from sending that twice.
+type IdlePositions = BTreeMap<String, BTreeMap<Uuid, (u32, u64)>>;
+
+/// The numbers of the subscriptions. Offers use them up, so they wrap around in a process that runs for years.
+#[derive(Default)]
+struct Numbers {
+    last: u32,
+    used: BTreeSet<u32>,
+}
+
+impl Numbers {
+    fn take(&mut self) -> u32 {
+        loop {
+            self.last = self.last.wrapping_add(1);
+            if self.used.insert(self.last) {
+                return self.last;
+            }
+        }
+    }
+}
+
 /// Requests to the consumer's task.
 #[derive(Default)]
 struct TaskRequests {
     subscribe: Vec<Arc<SubscriptionState>>,
     unsubscribe: Vec<u32>,
+    yields: Vec<v1::Offer>,
     /// Subscriptions that were dropped while a delivery was in hand.
     lingering: Vec<Arc<SubscriptionState>>,
     /// Subscriptions with answers to send.
@@ -331,6 +386,27 @@ struct TaskRequests {
 impl ConsumerShared {
     fn wanted(&self) -> MutexGuard<'_, TaskRequests> {
         self.wanted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn numbers(&self) -> MutexGuard<'_, Numbers> {
+        self.numbers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn subscribe(self: &Arc<Self>, to: SubscribeTo) -> Subscription {
+        self.subscribe_after(to.position, to)
+    }
+
+    /// Subscribes for a receiver that has everything through `handled`.
+    fn subscribe_after(
+        self: &Arc<Self>,
+        handled: Option<Position>,
+        to: SubscribeTo,
+    ) -> Subscription {
+        let subscription = Arc::new(SubscriptionState::new(self.numbers().take(), to));
+        subscription.state().handled = handled;
+        self.wanted().subscribe.push(Arc::clone(&subscription));
+        self.arrived.notify_one();
+        Subscription::new(subscription, Arc::clone(self))
     }
 
     fn is_closing(&self) -> bool {
@@ -357,14 +433,22 @@ impl Consumer {
     /// line.
     #[must_use = "dropping it gives the grant back"]
     pub fn subscribe(&self, to: impl Into<SubscribeTo>) -> Subscription {
-        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        let subscription = Arc::new(SubscriptionState::new(number, to.into()));
-        self.shared
-            .wanted()
-            .subscribe
-            .push(Arc::clone(&subscription));
-        self.shared.arrived.notify_one();
-        Subscription::new(subscription, Arc::clone(&self.shared))
+        let to = to.into();
+        if !to.is_prefix {
+            return self.shared.subscribe(to);
+        }
+        let refused = Arc::new(SubscriptionState::new(self.shared.numbers().take(), to));
+        refused.failed(&Refusal::local(
+            Code::InvalidArgument,
+            "a prefix needs Consumer::subscribe_prefix or Consumer::run",
+        ));
+        Subscription::new(refused, Arc::clone(&self.shared))
+    }
+
+    /// Subscribes to a [prefix](SubscribeTo::prefix). Offers arrive once this consumer owns it. Needs feature level 8.
+    #[must_use = "dropping it gives the prefix back"]
+    pub fn subscribe_prefix(&self, to: impl Into<SubscribeTo>) -> PrefixSubscription {
+        PrefixSubscription(self.shared.subscribe(to.into().into_prefix()))
     }
 
     /// Handles several subscriptions with one handler: each one in order, different ones concurrently. Returns when the
@@ -381,10 +465,14 @@ impl Consumer {
         let handler = &handler;
         let mut running = FuturesUnordered::new();
         for to in subscriptions {
-            let mut subscription = self.subscribe(to);
-            running.push(within_budget(
-                async move { subscription.run(handler).await },
-            ));
+            let mut subscription = self.shared.subscribe(to.into());
+            running.push(within_budget(async move {
+                if subscription.inner.to.is_prefix {
+                    PrefixSubscription(subscription).run(handler).await
+                } else {
+                    subscription.run(handler).await
+                }
+            }));
         }
         while let Some(result) = running.next().await {
             result?;

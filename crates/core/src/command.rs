@@ -23,7 +23,7 @@ pub use decision::{
 };
 pub use delivery::{
     Answer, AnswerKind, CountUnmatched, DismissOverdue, DismissRejections, DismissUnmatched, Grant,
-    GrantEnd, NoteDelivery, ReceiverReply, ReplyChanges, ResumeDelivery, SkipDelivery,
+    GrantEnd, GrantPrefix, NoteDelivery, ReceiverReply, ReplyChanges, ResumeDelivery, SkipDelivery,
     TrackReplies,
 };
 pub use interface::{
@@ -104,6 +104,7 @@ pub enum Command {
     Loss(Loss),
     Grant(Grant),
     GrantEnd(GrantEnd),
+    GrantPrefix(GrantPrefix),
     Answer(Answer),
     CreateInterface(Box<CreateInterface>),
     UpdateInterface(Box<UpdateInterface>),
@@ -213,7 +214,7 @@ impl Command {
             Self::DiscardDeadLetters(command) => command.interface,
             Self::Continue(command) => command.interface,
             Self::Operate(command) => command.command.interface(),
-            Self::HashState(_) => InterfaceId(Uuid::nil()),
+            Self::HashState(_) | Self::GrantPrefix(_) => InterfaceId(Uuid::nil()),
             Self::RecordAction(_) | Self::RaiseLevel(_) | Self::ChangeAccess(_) => {
                 InterfaceId(Uuid::nil())
             }

@@ -28,6 +28,7 @@ mod level;
 pub mod limits;
 mod load;
 mod mutation;
+mod prefix;
 mod remembered;
 mod reply;
 mod rules;
@@ -52,14 +53,14 @@ pub use command::{
     ChangeAccess, Command, Continue, CountUnmatched, CreateInterface, Decision, DeleteInterface,
     DiscardDeadLetter, DiscardDeadLetters, DismissOverdue, DismissRejections, DismissUnmatched,
     Edit, EndDeliveryHold, Entry, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished,
-    ForgetIds, Grant, GrantEnd, HashState, Header, HoldDelivery, Ingest, InterfaceStart,
-    LiftQuarantine, Loss, ManageRepair, MarkReceived, NewItem, NoteDelivery, Operate, Outcome,
-    ProbeStage, QuarantineInterface, RaiseLevel, ReceiverReply, RecordAction, RedriveDeadLetter,
-    RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairBasis, RepairChange, RepairCopy,
-    RepairMessages, RepairPart, RepairRedrive, RepairStep, ReplyChanges, Report, ReportSource,
-    Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, RunPosition,
-    SetFirstSequence, SetForwarding, SetProducerSequence, SkipDelivery, TrackReplies,
-    UpdateInterface,
+    ForgetIds, Grant, GrantEnd, GrantPrefix, HashState, Header, HoldDelivery, Ingest,
+    InterfaceStart, LiftQuarantine, Loss, ManageRepair, MarkReceived, NewItem, NoteDelivery,
+    Operate, Outcome, ProbeStage, QuarantineInterface, RaiseLevel, ReceiverReply, RecordAction,
+    RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairBasis,
+    RepairChange, RepairCopy, RepairMessages, RepairPart, RepairRedrive, RepairStep, ReplyChanges,
+    Report, ReportSource, Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Restore,
+    ResumeDelivery, RunPosition, SetFirstSequence, SetForwarding, SetProducerSequence,
+    SkipDelivery, TrackReplies, UpdateInterface,
 };
 pub use config::{
     ConfigError, DestinationConfig, InterfaceConfig, OnFailure, StageConfig,
@@ -96,6 +97,7 @@ pub use mutation::{
     ClockRow, ConfigRow, CountersRow, EventKind, EventRow, KeptHeadersRow, Key, Mutation,
     PayloadRow, Record, ReplyRow, Row, SessionRow, merge_headers, related_sequence,
 };
+pub use prefix::PrefixKey;
 pub use reply::{Refusal, Reply};
 pub use rules::{Production, Rules};
 pub use session::UnreceivedAnswer;

@@ -91,6 +91,9 @@ impl Loader {
             (Key::Clock, Row::Clock(clock)) => self.state.clock = clock,
             (Key::Level, Row::Level(level)) => self.state.level = supported(level)?,
             (Key::Config(id), Row::Config(row)) => self.interface(id, *row)?,
+            (Key::PrefixOwner(key), Row::PrefixOwner(owner)) => {
+                self.state.prefix_owners.insert(key, owner);
+            }
             (Key::Breaker(id), Row::Breaker(row)) => {
                 self.state.breakers.all.insert(id, *row);
             }

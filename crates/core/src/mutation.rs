@@ -15,12 +15,13 @@ use crate::ids::{
 };
 use crate::incarnation::RestorePoint;
 use crate::interface::{
-    Activity, ConfigHistory, DeadLetter, Decider, Destination, Details, HeldKey, KeptBody,
+    Activity, ConfigHistory, DeadLetter, Decider, Destination, Details, HeldKey, Holder, KeptBody,
     OrderItem, OrderRow, Producer, Quarantine, Repairs, ReplyKind, Restored, Settlement, Slot,
     StageLists, StageState, Status, Stopwatch, TimeOrder, Undelivered, Unlisted,
 };
 use crate::level::FeatureLevel;
 use crate::limits::DESTINATIONS_MAX;
+use crate::prefix::PrefixKey;
 use crate::session::UnreceivedAnswer;
 use crate::stored_ids::StoredId;
 use crate::terms::{BlockAbsence, IndexKey};
@@ -47,6 +48,7 @@ pub enum Key {
     Grants(String),
     DeniedSerial(String),
     Breaker(DependencyId),
+    PrefixOwner(PrefixKey),
     Config(InterfaceId),
     Restored(InterfaceId),
     Repairs(InterfaceId),
@@ -113,6 +115,7 @@ impl Key {
             | Self::Grants(_)
             | Self::DeniedSerial(_)
             | Self::Breaker(_)
+            | Self::PrefixOwner(_)
             | Self::Watch(..)
             | Self::Audit(_) => None,
             Self::Config(id)
@@ -189,6 +192,8 @@ pub enum Row {
     DeniedSerial,
     /// The recent outcomes at a dependency. Since feature level 8.
     Breaker(Box<Breaker>),
+    /// The consumer that owns a prefix. Since feature level 8.
+    PrefixOwner(Holder),
     /// What outages left behind in a stage.
     Stage(Box<StageState>),
     /// A destination's grant and checkpoint.

@@ -13,11 +13,12 @@ use crate::effect::Effect;
 use crate::hours::Hours;
 use crate::ids::{ClusterTime, DeadLetterKey, Incarnation, InterfaceId, Sequence, WallTime};
 use crate::incarnation::RestorePoint;
-use crate::interface::{DeadLetter, Interface};
+use crate::interface::{DeadLetter, Holder, Interface};
 use crate::interfaces::Interfaces;
 use crate::level::FeatureLevel;
 use crate::limits::DEDUP_MESSAGES_TOTAL_MAX;
 use crate::mutation::{ClockRow, Mutation};
+use crate::prefix::PrefixKey;
 use crate::timings::Timings;
 use crate::watch::WatchGroup;
 use std::collections::{BTreeMap, VecDeque};
@@ -41,6 +42,7 @@ pub struct State {
     pub(crate) audit: AuditChain,
     pub(crate) access: Arc<Access>,
     pub(crate) breakers: Breakers,
+    pub(crate) prefix_owners: BTreeMap<PrefixKey, Holder>,
     pub(crate) mutations: Vec<Mutation>,
     /// Interfaces whose counters, slots or destinations changed since their mutations were taken.
     pub(crate) dirty: VecDeque<InterfaceId>,
@@ -231,6 +233,12 @@ impl State {
     #[must_use]
     pub const fn breakers(&self) -> &Breakers {
         &self.breakers
+    }
+
+    /// The consumers that own prefixes.
+    #[must_use]
+    pub const fn prefix_owners(&self) -> &BTreeMap<PrefixKey, Holder> {
+        &self.prefix_owners
     }
 
     /// An interface.

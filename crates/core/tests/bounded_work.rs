@@ -486,7 +486,11 @@ fn access(measured: &mut Measured) {
         large.time += DAY_MS;
         large.complete(vec![record_action()]);
     }
-    for command in [create(TOKENS_MAX), retention(1), record_action()] {
+    let prefix = Command::GrantPrefix(ordo_core::GrantPrefix {
+        key: ordo_core::PrefixKey::new("default", ""),
+        owner: None,
+    });
+    for command in [create(TOKENS_MAX), retention(1), record_action(), prefix] {
         measured.command(large.copy(), command);
     }
 }
@@ -512,7 +516,7 @@ kinds!(
     ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder
     AbandonOrder ExpireOrder DiscardDeadLetters Operate RecordAction RaiseLevel Continue ChangeAccess
     Restore ReleaseInterfaces MarkReceived HoldDelivery EndDeliveryHold SetFirstSequence SetForwarding Reprocess
-    DismissRejections RepairMessages
+    DismissRejections RepairMessages GrantPrefix
 );
 
 #[test]

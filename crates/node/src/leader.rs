@@ -14,6 +14,7 @@ mod destination_waiters;
 mod dispatcher;
 mod events;
 mod frames;
+mod grants;
 mod holds;
 mod isolated;
 mod leader_view;
@@ -22,7 +23,9 @@ mod loops;
 mod losses;
 mod memory;
 mod now;
+mod offers;
 mod outages;
+mod prefixes;
 mod probes;
 mod quarantine_log;
 mod ready_queues;
@@ -37,6 +40,7 @@ mod service_order;
 mod stage_timers;
 mod stage_waiters;
 mod subscriptions;
+mod succession;
 #[cfg(test)]
 mod tests;
 mod worker_pools;
@@ -47,8 +51,8 @@ pub use crate::ids::{DestinationKey, MessageRef, SessionId, SubscriptionKey};
 pub(crate) use client_view::WorkerState;
 pub use events::{Event, Question};
 pub use frames::{
-    Assignment, ChainedStage, Content, DeliverPush, Delivery, Freed, HeldAssignment, LastSeen,
-    RunningStage, SubscribeEvent, WorkPush, WorkerHello, WorkerId,
+    Assignment, ChainedStage, ClaimEvent, Content, DeliverPush, Delivery, Freed, HeldAssignment,
+    LastSeen, RunningStage, SubscribeEvent, WorkPush, WorkerHello, WorkerId,
 };
 pub use leader_view::{Assignee, LeaderView};
 pub use loops::{Loops, Timers};

@@ -39,6 +39,15 @@ pub fn habits_to_proto(awaited: &AwaitedReplies) -> v1::ReceiverHabits {
     }
 }
 
+/// The habits that either of two observers has seen.
+#[must_use]
+pub fn merged_habits(one: v1::ReceiverHabits, other: v1::ReceiverHabits) -> v1::ReceiverHabits {
+    v1::ReceiverHabits {
+        answers_unasked: one.answers_unasked.max(other.answers_unasked),
+        replies_later: one.replies_later.max(other.replies_later),
+    }
+}
+
 /// Converts changes from the protocol.
 #[must_use]
 pub fn changes_from_proto(changes: v1::ReplyChanges) -> ReplyChanges {

@@ -80,11 +80,12 @@ const COMPLETE: Shape = Shape::of(&[
     (tags::work_complete::DESTINATIONS, Part::Header, &FLAT),
 ]);
 
-/// `DeliverRequest`: subscriptions, answers and reports.
+/// `DeliverRequest`: subscriptions, answers, reports and yields.
 pub const DELIVER: Shape = Shape::of(&[
     (tags::deliver_request::SUBSCRIBE, Part::Item, &FLAT),
     (tags::deliver_request::ANSWERS, Part::Item, &FLAT),
     (tags::deliver_request::REPORTS, Part::Item, &FLAT),
+    (tags::deliver_request::YIELDS, Part::Item, &FLAT),
 ]);
 
 /// `ResolveMessageRequest`: the headers of an edit.

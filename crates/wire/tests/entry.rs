@@ -334,7 +334,16 @@ fn deliveries() -> impl Strategy<Value = Command> {
             })
         },
     );
-    prop_oneof![grant, end, answer]
+    let owner = (uuid(), ".{0,8}").prop_map(|(id, name)| ordo_core::Holder {
+        consumer: ConsumerId(id),
+        name,
+    });
+    let prefix = (
+        ".{0,8}".prop_map(ordo_core::PrefixKey),
+        prop::option::of(owner),
+    )
+        .prop_map(|(key, owner)| Command::GrantPrefix(ordo_core::GrantPrefix { key, owner }));
+    prop_oneof![grant, end, answer, prefix]
 }
 
 fn changes() -> impl Strategy<Value = Command> {

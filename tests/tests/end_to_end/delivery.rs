@@ -4,3 +4,4 @@ mod bad_input;
 mod decisions;
 mod key_order;
 mod ordering;
+mod prefixes;

@@ -4,7 +4,7 @@ use super::subscription_state::SubscriptionState;
 use bytes::Bytes;
 use ordo_wire::lease::{BootClock, BootInstant};
 use ordo_wire::limits::FRAME_SUBSCRIPTIONS_MAX;
-use ordo_wire::v1::DeliverRequest;
+use ordo_wire::v1::{DeliverRequest, Offer};
 use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
@@ -35,6 +35,7 @@ pub(super) struct Outbox {
     name: String,
     subscribe: VecDeque<Arc<SubscriptionState>>,
     unsubscribe: Vec<u32>,
+    pub(super) yields: Vec<Offer>,
     /// Subscriptions with answers to send.
     answering: VecDeque<Arc<SubscriptionState>>,
     /// Time at which they stop waiting for more.
@@ -57,6 +58,7 @@ impl Outbox {
             name,
             subscribe: VecDeque::new(),
             unsubscribe: Vec::new(),
+            yields: Vec::new(),
             answering: VecDeque::new(),
             answer_at: None,
             answered: VecDeque::new(),
@@ -74,6 +76,7 @@ impl Outbox {
     ) {
         self.subscribe = subscriptions.cloned().collect();
         self.unsubscribe.clear();
+        self.yields.clear();
         for subscription in self.answering.drain(..) {
             // Takes it off the list; without a grant it has no answers.
             subscription.answers(&mut Vec::new());
@@ -183,6 +186,7 @@ impl Outbox {
         self.heartbeat_due
             || !self.subscribe.is_empty()
             || !self.unsubscribe.is_empty()
+            || !self.yields.is_empty()
             || (!self.answering.is_empty() && self.answer_at.is_none_or(|at| at <= now))
     }
 
@@ -206,6 +210,9 @@ impl Outbox {
                 .subscribe
                 .push(subscription.subscribe(&self.consumer_id, &self.name));
         }
+        frame.yields = self
+            .yields
+            .split_off(self.yields.len().saturating_sub(FRAME_SUBSCRIPTIONS_MAX));
         let mut reply_bytes = 0;
         while frame.answers.len() + frame.reports.len() < FRAME_SUBSCRIPTIONS_MAX
             && reply_bytes < FRAME_REPLY_BYTES

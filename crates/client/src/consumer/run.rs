@@ -2,6 +2,7 @@
 //! subscriptions.
 
 use super::outbox::Outbox;
+use super::subscription_state::prefix::Notice;
 use super::subscription_state::{Ended, FlushHint, SubscriptionState};
 use super::{CheckpointObserver, ConsumerBuilder, ConsumerShared};
 use crate::bytes_of;
@@ -39,6 +40,7 @@ const ACK_PAUSE: Duration = Duration::from_millis(2);
 const ASK_PAUSE: Duration = Duration::from_secs(2);
 /// Pause before a message is delivered again whose refusal found the interface's dead letters at their cap.
 const CAP_PAUSE: Duration = Duration::from_secs(60);
+const LIMIT_LOGGED_EVERY: Duration = Duration::from_secs(60);
 
 const _: () = assert!(BEGIN_WITHIN.as_millis() < GIVE_UP_AFTER.as_millis());
 const _: () = assert!(GIVE_UP_AFTER.as_millis() < ABORT_WITHIN.as_millis());
@@ -62,6 +64,8 @@ pub(super) struct ConsumerTask {
     interrupted: BTreeSet<u32>,
     /// While closing: the time at which those grants are left to end by themselves.
     return_by: Option<Instant>,
+    /// When a refusal for a limit was last logged. There can be thousands at once.
+    limit_logged_at: Option<Instant>,
     outbox: Outbox,
     checkpoints: CheckpointObserver,
 }
@@ -101,6 +105,7 @@ impl ConsumerTask {
             postponed: VecDeque::new(),
             interrupted: BTreeSet::new(),
             return_by: None,
+            limit_logged_at: None,
             outbox: Outbox::new(clock, consumer_id, settings.name),
             checkpoints: settings.checkpoints,
         }
@@ -286,6 +291,7 @@ impl ConsumerTask {
                 continue;
             }
             self.interrupted.remove(&number);
+            self.shared.numbers().used.remove(&number);
             // The cluster may have ended it already.
             if self.subscriptions.remove(&number).is_some() {
                 self.outbox.unsubscribe(number);
@@ -293,6 +299,7 @@ impl ConsumerTask {
             self.behind
                 .retain(|subscription| subscription.number != number);
         }
+        self.outbox.yields.extend(wanted.yields);
         self.lingering.extend(wanted.lingering);
         self.lingering
             .retain(|other| other.lingers() && self.subscriptions.contains_key(&other.number));
@@ -344,6 +351,11 @@ impl ConsumerTask {
         for state in response.states {
             self.on_state(state);
         }
+        for offer in response.offers {
+            if let Some(subscription) = self.subscriptions.get(&offer.subscription) {
+                subscription.notice(Notice::Offer(offer));
+            }
+        }
         for update in response.updates {
             if let Some(subscription) = self.subscriptions.get(&update.subscription) {
                 self.shared
@@ -378,8 +390,24 @@ impl ConsumerTask {
         let Some(subscription) = self.subscriptions.get(&state.subscription) else {
             return;
         };
+        if let Some(State::Ended(ended)) = &state.state
+            && ended.reason() == Reason::NodeFull
+            && self
+                .limit_logged_at
+                .is_none_or(|at| at.elapsed() >= LIMIT_LOGGED_EVERY)
+        {
+            self.limit_logged_at = Some(Instant::now());
+            tracing::warn!(
+                interface = subscription.to.interface,
+                text = ended.text,
+                "a subscription was refused for a limit; retrying"
+            );
+        }
         match state.state {
             Some(State::Waiting(waiting)) => subscription.wait_for_grant(waiting.holder),
+            Some(State::Owned(owned)) => {
+                subscription.notice(Notice::Owned(owned.habits.unwrap_or_default()))
+            }
             Some(State::Granted(granted)) => {
                 subscription.granted(&granted);
                 self.checkpoints.tell(&subscription.to, granted.checkpoint);
@@ -397,6 +425,10 @@ impl ConsumerTask {
                     let at = Instant::now() + ASK_PAUSE;
                     self.postponed.push_back((at, Arc::clone(subscription)));
                 }
+                Ended::Idle => {
+                    self.shared.remember(subscription);
+                    self.subscriptions.remove(&state.subscription);
+                }
                 Ended::ForGood => {
                     self.subscriptions.remove(&state.subscription);
                 }
@@ -408,7 +440,9 @@ impl ConsumerTask {
     /// Returns true if this consumer has subscribed to the same destination again since.
     fn has_later(&self, earlier: &SubscriptionState) -> bool {
         let mut all = self.subscriptions.values();
-        all.any(|other| other.number > earlier.number && other.is_to(earlier))
+        all.any(|other| {
+            other.number.wrapping_sub(earlier.number).cast_signed() > 0 && other.is_to(earlier)
+        })
     }
 
     /// Handles the result of an answer. If it was not recorded, the subscription's state is in doubt: a new stream

@@ -2,7 +2,8 @@
 
 use super::lease::Watch;
 use super::subscription_state::SubscriptionState;
-use super::{Answer, ConsumerShared, Delivery, GrantState, Standing};
+use super::subscription_state::prefix::Notice;
+use super::{Answer, ConsumerShared, Delivery, GrantState, Offer, Standing};
 use crate::budget::within_budget;
 use crate::error::ConsumeError;
 use futures_util::future::BoxFuture;
@@ -17,8 +18,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 
 /// A subscription. Dropping it returns its grant, once no delivery of it is in hand.
 pub struct Subscription {
-    inner: Arc<SubscriptionState>,
-    shared: Arc<ConsumerShared>,
+    pub(super) inner: Arc<SubscriptionState>,
+    pub(super) shared: Arc<ConsumerShared>,
+    /// The offer from which it was made, which keeps the next one back until it has ended.
+    pub(super) offer: Option<Box<Offer>>,
     lease: Watch,
     closing: watch::Receiver<bool>,
     /// The reason of its end was returned.
@@ -51,11 +54,13 @@ impl Subscription {
             lease,
             closing,
             end_reported: false,
+            offer: None,
         }
     }
 
     /// Returns the next delivery, in sequence order, without waiting for the answers to earlier ones; an
-    /// acknowledgement covers all deliveries before it. `None` once the consumer is closed, or after an error.
+    /// acknowledgement covers all deliveries before it. `None` once the consumer is closed, after an error, or when a
+    /// subscription that was made from an [`Offer`] is no longer needed.
     ///
     /// Cancel-safe: no delivery is lost if the future is dropped. Like tokio's own, it may be pending although there is
     /// something, where its task has worked for long without letting others run.
@@ -82,9 +87,10 @@ impl Subscription {
             self.lease.seen();
             let wait = {
                 let mut state = self.inner.state();
-                if let Some(error) = state.take_end() {
+                if state.grant_state == GrantState::Ended {
                     self.end_reported = true;
-                    return Some(Err(error));
+                    self.offer = None;
+                    return state.take_end().map(Err);
                 }
                 if let Some(event) = state.take_standing().and_then(changed) {
                     return Some(Ok(event));
@@ -105,6 +111,23 @@ impl Subscription {
             };
             self.wait(wait).await;
         }
+    }
+
+    /// Like [`Subscription::next`], for a prefix.
+    pub(super) async fn next_notice(&mut self) -> Option<Result<Notice, ConsumeError>> {
+        while !self.shared.is_closing() {
+            {
+                let mut state = self.inner.state();
+                if state.grant_state == GrantState::Ended {
+                    return state.take_end().map(Err);
+                }
+                if let Some(notice) = state.prefix.as_mut()?.take_notice() {
+                    return Some(Ok(notice));
+                }
+            }
+            self.wait(Wait::Delivery).await;
+        }
+        None
     }
 
     /// Passes each delivery to `handler`, in order, and sends its answers. If a delivery is revoked (see
@@ -251,6 +274,8 @@ mod tests {
                 BootClock::new(move || Duration::from_secs(suspended.load(Ordering::Relaxed)));
             let shared = Arc::new(ConsumerShared {
                 wanted: Mutex::new(TaskRequests::default()),
+                numbers: Mutex::default(),
+                idle: Mutex::default(),
                 arrived: Notify::new(),
                 lease: Lease::new(clock),
                 closing: watch::Sender::new(false),

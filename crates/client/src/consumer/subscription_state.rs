@@ -1,6 +1,7 @@
 //! State of one subscription, shared between its handler and the consumer's task. No input or output: only the effects
 //! of a grant, a delivery, an answer or the end of a stream.
 
+pub(super) mod prefix;
 mod relay;
 
 pub use relay::Standing;
@@ -13,6 +14,7 @@ use ordo_wire::v1::answer::Answer as Kind;
 use ordo_wire::v1::{
     self, AnswerAck, AnswerUnavailable, Reason, ReceiverReply, Subscribe, SubscriptionGranted,
 };
+use prefix::{Notice, Prefix};
 use relay::Relay;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -62,7 +64,7 @@ pub(super) struct SubscriptionInner {
     void: bool,
     queue: VecDeque<Received>,
     /// The last delivery that the receiver has handled, in this process or (as given on subscribe) before.
-    handled: Option<Position>,
+    pub(super) handled: Option<Position>,
     /// Under this grant: the last sequence received, and the last one acknowledged. Both begin at the checkpoint.
     received: u64,
     acked: u64,
@@ -79,6 +81,7 @@ pub(super) struct SubscriptionInner {
     /// Error that is still to be returned, once.
     ended: Option<ConsumeError>,
     relay: Option<Box<Relay>>,
+    pub(super) prefix: Option<Box<Prefix>>,
 }
 
 /// Urgency of a subscription's answers.
@@ -96,6 +99,8 @@ pub(super) enum Ended {
     AskAgain,
     /// Subscribe again after a pause.
     AskLater,
+    /// Remember the position for the next offer.
+    Idle,
     /// Return the error to the handler.
     ForGood,
 }
@@ -129,6 +134,7 @@ impl SubscriptionState {
             listed: false,
             ended: None,
             relay: to.is_relay.then(Box::default),
+            prefix: to.is_prefix.then(Box::default),
         };
         Self {
             number,
@@ -143,18 +149,21 @@ impl SubscriptionState {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Builds the request for the grant, which names the last delivery already handled. It stops before one with a reply,
-    /// which a position cannot carry: that one comes again, and is acknowledged without being handled.
+    /// Builds the request for the grant, with the position.
     pub(super) fn subscribe(&self, consumer_id: &Bytes, name: &str) -> Subscribe {
         let state = self.state();
-        let before_reply = state.replies.front().map_or(u64::MAX, |reply| reply.0 - 1);
-        let position = state.handled.map(|handled| Position {
-            sequence: handled.sequence.min(before_reply),
-            ..handled
-        });
         Subscribe {
             subscription: self.number,
-            interface: self.to.interface.clone(),
+            interface: if self.to.is_prefix {
+                String::new()
+            } else {
+                self.to.interface.clone()
+            },
+            prefix: self.to.is_prefix.then(|| self.to.interface.clone()),
+            idle_ms: self.to.idle_after.map_or(0, |time| {
+                u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
+            }),
+            knows_habits: state.owns_prefix(),
             destination: self.to.destination.clone(),
             consumer_id: consumer_id.clone(),
             name: name.to_owned(),
@@ -162,7 +171,7 @@ impl SubscriptionState {
             credit_bytes: self.to.credit_bytes,
             is_relay: self.to.is_relay,
             receiver: self.to.receiver.clone(),
-            position: position.map(Position::to_wire),
+            position: state.position().map(Position::to_wire),
         }
     }
 
@@ -177,6 +186,9 @@ impl SubscriptionState {
 
     /// Records that another consumer holds the grant.
     pub(super) fn wait_for_grant(&self, holder: String) {
+        if self.to.is_prefix {
+            return self.notice(Notice::StandingBy(holder));
+        }
         let mut state = self.state();
         self.revoke(&mut state);
         state.grant_state = GrantState::Waiting { holder };
@@ -368,6 +380,7 @@ impl SubscriptionState {
     /// Returns true if both are for the same destination.
     pub(super) fn is_to(&self, other: &Self) -> bool {
         (&self.to.interface, &self.to.destination) == (&other.to.interface, &other.to.destination)
+            && self.to.is_prefix == other.to.is_prefix
     }
 
     /// Puts back a delivery that was begun and aborted under a grant this consumer still holds: it is the next one
@@ -476,7 +489,7 @@ impl SubscriptionState {
     /// Clears everything that belonged to the stream that ended; returns true if that included a grant.
     pub(super) fn stream_ended(&self) -> bool {
         let mut state = self.state();
-        let had_grant = state.grant.is_some();
+        let had_grant = state.grant.is_some() || state.owns_prefix();
         self.drop_grant(&mut state);
         if state.grant_state != GrantState::Ended {
             state.grant_state = GrantState::Connecting;
@@ -486,10 +499,20 @@ impl SubscriptionState {
 
     /// Handles the end of the subscription by the node.
     pub(super) fn ended(&self, reason: Reason, text: String) -> Ended {
-        let refusal = Refusal::of_item(reason as i32, text, 0);
+        let refusal = if self.to.is_prefix && reason == Reason::UnknownInterface {
+            let text = "subscribing to a prefix needs feature level 8, and the leader is older than version 0.7";
+            Refusal::of_item(Reason::FeatureLevel.into(), text.to_owned(), 0)
+        } else {
+            Refusal::of_item(reason as i32, text, 0)
+        };
         let mut state = self.state();
         self.revoke(&mut state);
         state.grant_state = GrantState::Connecting;
+        if reason == Reason::Unspecified && self.to.idle_after.is_some() {
+            state.grant_state = GrantState::Ended;
+            self.changed.notify_one();
+            return Ended::Idle;
+        }
         // The position that this process remembers is void if the interface was created again. A position that the
         // receiver keeps with its own data is the receiver's business, so the error is returned.
         if reason == Reason::Position
@@ -521,6 +544,20 @@ impl SubscriptionState {
 }
 
 impl SubscriptionInner {
+    /// The last delivery already handled. It stops before one with a reply, which a position cannot carry: that one comes
+    /// again, and is acknowledged without being handled.
+    pub(super) fn position(&self) -> Option<Position> {
+        let before_reply = self.replies.front().map_or(u64::MAX, |reply| reply.0 - 1);
+        self.handled.map(|handled| Position {
+            sequence: handled.sequence.min(before_reply),
+            ..handled
+        })
+    }
+
+    fn owns_prefix(&self) -> bool {
+        self.prefix.as_ref().is_some_and(|prefix| prefix.is_owned)
+    }
+
     pub(super) fn has_next(&self) -> bool {
         !self.queue.is_empty()
     }
@@ -585,177 +622,4 @@ impl Grant {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const FIRST: Grant = Grant {
-        epoch: 1,
-        interface_id: Uuid::from_bytes([5; 16]),
-        incarnation: 1,
-        has_breaker: false,
-    };
-
-    fn reply(sequence: u64) -> AnswerAck {
-        AnswerAck {
-            code: "AA".to_owned(),
-            text: format!("about {sequence}"),
-        }
-    }
-
-    fn grant(subscription: &SubscriptionState, epoch: u64, checkpoint: u64) {
-        subscription.granted(&SubscriptionGranted {
-            epoch,
-            checkpoint,
-            interface_id: vec![5; 16].into(),
-            incarnation: 1,
-            has_breaker: false,
-        });
-    }
-
-    #[test]
-    fn what_is_acknowledged_after_it_came_again_under_the_next_grant_is_not_handled_again() {
-        let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
-        let deliver = |epoch| {
-            grant(&subscription, epoch, 4);
-            let deliveries = (5..=6).map(|sequence| v1::Delivery {
-                sequence,
-                ..v1::Delivery::default()
-            });
-            subscription.received(epoch, deliveries.collect());
-        };
-        let next = || SubscriptionState::take_next(&mut subscription.state()).unwrap();
-        deliver(1);
-        let in_hand = next();
-        subscription.stream_ended();
-        deliver(2);
-        subscription.ack(in_hand.grant, 5, Some(reply(5)), None);
-        assert_eq!(next().wire.sequence, 6);
-        let mut answers = Vec::new();
-        subscription.answers(&mut answers);
-        assert_eq!((answers[0].epoch, answers[0].sequence), (2, 5));
-        assert_eq!(answers[0].answer, Some(Kind::Ack(reply(5))));
-    }
-
-    #[test]
-    fn a_reply_that_was_sent_and_not_confirmed_is_sent_again_under_the_next_grant() {
-        let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
-        let position = || {
-            subscription
-                .subscribe(&Bytes::new(), "")
-                .position
-                .map(|it| it.sequence)
-        };
-        let replies = |epoch| {
-            let deliveries = (2..=3).map(|sequence| v1::Delivery {
-                sequence,
-                ..v1::Delivery::default()
-            });
-            grant(&subscription, epoch, 1);
-            subscription.received(epoch, deliveries.collect());
-            subscription.ack(FIRST, 3, None, Some(ReceiverReply::default()));
-            let mut answers = Vec::new();
-            subscription.answers(&mut answers);
-            subscription.stream_ended();
-            answers
-                .iter()
-                .map(|it| (it.sequence, it.reply.is_some()))
-                .collect::<Vec<_>>()
-        };
-        for epoch in [1, 2] {
-            assert_eq!((replies(epoch), position()), (vec![(3, true)], Some(2)));
-        }
-        subscription.confirmed(3);
-        assert_eq!(position(), Some(3));
-    }
-
-    #[test]
-    fn replies_stay_with_their_sequences_and_come_before_any_other_answer() {
-        let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
-        grant(&subscription, 1, 0);
-        let deliveries = (1..=602).map(|sequence| v1::Delivery {
-            sequence,
-            ..v1::Delivery::default()
-        });
-        subscription.received(1, deliveries.collect());
-        for sequence in 1..=601 {
-            subscription.ack(
-                FIRST,
-                sequence,
-                (sequence % 2 == 0).then(|| reply(sequence)),
-                None,
-            );
-        }
-        let reject = Kind::Reject(v1::AnswerReject::default());
-        subscription
-            .answer(FIRST, 601, 602, reject.clone(), None)
-            .unwrap();
-
-        let mut answers = Vec::new();
-        assert!(subscription.answers(&mut answers));
-        assert_eq!(answers.len(), FRAME_REPLIES_MAX);
-        assert!(!subscription.answers(&mut answers));
-        let replies = (2..=600).step_by(2).map(|at| (at, Kind::Ack(reply(at))));
-        let expected = replies.chain([(601, Kind::Ack(AnswerAck::default())), (602, reject)]);
-        let sent = answers
-            .into_iter()
-            .map(|it| (it.sequence, it.answer.unwrap()));
-        assert_eq!(sent.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
-    }
-
-    #[test]
-    fn a_consumer_that_was_late_asks_for_its_grant_again() {
-        for reason in [Reason::Epoch, Reason::Replaced, Reason::NodeFull] {
-            let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
-            let ended = subscription.ended(reason, "no heartbeat for 6 s".to_owned());
-            assert!(matches!(ended, Ended::AskLater), "{reason:?}");
-        }
-    }
-
-    #[test]
-    fn a_held_message_is_the_next_only_under_a_later_grant_of_this_consumer() {
-        let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
-        let granted = |epoch, checkpoint| {
-            grant(&subscription, epoch, checkpoint);
-            subscription.stands(FIRST, 5)
-        };
-        assert_eq!(subscription.stands(FIRST, 5), Stands::Unknown);
-        assert_eq!(granted(1, 4), Stands::Unknown, "it was answered under this");
-        assert_eq!(granted(2, 4), Stands::Next);
-        subscription.stream_ended();
-        assert_eq!(subscription.stands(FIRST, 5), Stands::Unknown);
-        subscription.wait_for_grant("another".to_owned());
-        assert_eq!(subscription.stands(FIRST, 5), Stands::Gone);
-        assert_eq!(granted(5, 5), Stands::Gone, "an operator has skipped it");
-    }
-
-    #[test]
-    fn nothing_from_before_a_restore_counts_for_the_same_sequence_after_it() {
-        let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
-        let presented = || subscription.subscribe(&Bytes::new(), "").position.unwrap();
-        grant(&subscription, 1, 5);
-        subscription.ack(FIRST, 6, Some(reply(6)), None);
-        subscription.stream_ended();
-        // The position stops before 6, whose reply the node has not confirmed.
-        assert_eq!((presented().incarnation, presented().sequence), (1, 5));
-        assert_eq!(subscription.state().handled.unwrap().sequence, 6);
-        let epoch = 77 << 24;
-        subscription.granted(&SubscriptionGranted {
-            epoch,
-            checkpoint: 4,
-            interface_id: vec![5; 16].into(),
-            incarnation: 77,
-            has_breaker: false,
-        });
-        assert!(subscription.is_revoked(1) && !subscription.is_revoked(epoch));
-        assert_eq!(subscription.stands(FIRST, 7), Stands::Gone);
-        subscription.ack(FIRST, 7, Some(reply(7)), None);
-        assert!(subscription.state().replies.is_empty());
-        assert_eq!((presented().incarnation, presented().sequence), (77, 4));
-        let new = v1::Delivery {
-            sequence: 5,
-            ..v1::Delivery::default()
-        };
-        subscription.received(epoch, vec![new]);
-        assert!(subscription.state().has_next());
-    }
-}
+mod tests;

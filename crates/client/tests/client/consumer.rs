@@ -828,3 +828,41 @@ async fn a_denied_subscription_or_answer_ends_only_its_own_subscription() {
     side.send(deliver(c, 1, [message(1)]));
     assert_eq!(within(allowed.next()).await.unwrap().unwrap().sequence(), 1);
 }
+
+#[tokio::test]
+async fn an_idle_destination_presents_its_position_when_it_is_offered_again() {
+    let (mut node, consumer) = start().await;
+    let handled = consumer.run([SubscribeTo::prefix("in/")], async |_: &Delivery| {
+        Answer::Ack
+    });
+    let offers = vec![v1::Offer {
+        subscription: 1,
+        interface: "in/a".to_owned(),
+        interface_id: ID.to_vec().into(),
+    }];
+    let play = async {
+        let (mut side, first) = Side::open(&mut node).await;
+        assert_eq!(first.subscribe[0].prefix.as_deref(), Some("in/"));
+        side.send(DeliverResponse {
+            offers: offers.clone(),
+            ..state(1, State::Owned(Default::default()))
+        });
+        assert_eq!(side.until_subscribed(2).await.idle_ms, 60_000);
+        side.grant(2, [message(1)]);
+        side.until_answered(1).await;
+        side.send(DeliverResponse {
+            offers,
+            ..ended(2, Reason::Unspecified, "")
+        });
+        let again = side.until_subscribed(3).await;
+        assert_eq!(
+            (&*again.interface, again.position.unwrap().sequence),
+            ("in/a", 1)
+        );
+        tokio::join!(consumer.close(), side.until_end());
+    };
+    within(async { tokio::join!(handled, play) })
+        .await
+        .0
+        .unwrap();
+}

@@ -202,7 +202,7 @@ impl CommandContext<'_> {
         self.write_row(Key::Grants(identity.to_owned()), row);
     }
 
-    fn write_row(&mut self, key: Key, row: Option<Row>) {
+    pub(super) fn write_row(&mut self, key: Key, row: Option<Row>) {
         self.state.mutations.push(match row {
             Some(row) => Mutation::Put(key, row),
             None => Mutation::Delete(key),

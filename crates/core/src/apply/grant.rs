@@ -3,12 +3,15 @@
 //! Each grant raises the epoch that answers must name, which fences the previous holder (guarantee 6). The position
 //! that a receiver has stored counts as an acknowledgment, since the acknowledgment itself may have been lost
 //! (guarantee 7).
+//!
+//! `GrantPrefix` only records to whom the leader gives the next grants under a prefix. It fences nothing itself.
 
 use super::{CommandContext, InterfaceContext};
-use crate::command::{Grant, GrantEnd};
+use crate::command::{Grant, GrantEnd, GrantPrefix};
 use crate::ids::{DestinationNumber, Incarnation, Sequence, WallTime};
 use crate::interface::{Decider, Destination, FailCause, Holder, ReplyKind, TryKind};
 use crate::level::FeatureLevel;
+use crate::mutation::{Key, Row};
 use crate::reply::{Refusal, Reply};
 
 impl CommandContext<'_> {
@@ -45,6 +48,19 @@ impl CommandContext<'_> {
         };
         context.destination_changed(number);
         Ok(reply)
+    }
+
+    pub(super) fn grant_prefix(
+        &mut self,
+        GrantPrefix { key, owner }: GrantPrefix,
+    ) -> Result<Reply, Refusal> {
+        self.check_level(FeatureLevel::V8, "subscribing to a prefix")?;
+        match &owner {
+            Some(owner) => self.state.prefix_owners.insert(key.clone(), owner.clone()),
+            None => self.state.prefix_owners.remove(&key),
+        };
+        self.write_row(Key::PrefixOwner(key), owner.map(Row::PrefixOwner));
+        Ok(Reply::Done)
     }
 
     pub(super) fn grant_end(&mut self, command: &GrantEnd) -> Result<Reply, Refusal> {

@@ -3,7 +3,8 @@
 //! They can arrive late, so answers name the epoch of their grant, and decisions the destination's turn.
 
 use crate::ids::{ConsumerId, DestinationNumber, Epoch, Incarnation, InterfaceId, Sequence, Turn};
-use crate::interface::ReplyKey;
+use crate::interface::{Holder, ReplyKey};
+use crate::prefix::PrefixKey;
 use bytes::Bytes;
 use std::fmt;
 
@@ -38,6 +39,15 @@ pub struct GrantEnd {
     /// True if `lost` is marked as a possible repeat, but no loss is counted. From feature level 3 on, the leader sets
     /// this if the consumer lost its access, or if the head was not sent under this epoch.
     pub excused: bool,
+}
+
+/// Gives a prefix to a consumer, or ends its ownership. Since feature level 8.
+#[derive(Clone, Debug)]
+pub struct GrantPrefix {
+    /// The prefix and the destination.
+    pub key: PrefixKey,
+    /// The owner from now on.
+    pub owner: Option<Holder>,
 }
 
 /// A consumer's answer to a delivery.

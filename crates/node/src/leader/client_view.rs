@@ -4,8 +4,11 @@
 //! has neither, and reports no clients.
 
 use super::leader_view::LeaderView;
+use super::offers::has_deliveries;
 use super::workers::Worker;
 use crate::ids::{DestinationKey, MessageRef, SessionId};
+use crate::resources::admission::Admission;
+use ordo_core::{DestinationNumber, Holder, Interface};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -82,22 +85,83 @@ impl LeaderView<'_> {
             .is_some_and(|(dispatcher, _)| dispatcher.held.contains_key(&message))
     }
 
-    /// The subscriptions to a destination.
+    /// The subscriptions to a destination. One to a prefix counts as one to each of its destinations.
     pub(crate) fn subscriptions(
         &self,
-        key: DestinationKey,
-    ) -> impl Iterator<Item = SubscriptionState<'_>> {
-        let queue = self.loops.and_then(|(_, releaser)| releaser.queue_of(key));
-        queue.into_iter().flat_map(|queue| {
+        interface: &Interface,
+        number: DestinationNumber,
+    ) -> Vec<SubscriptionState<'_>> {
+        let Some((_, releaser)) = self.loops else {
+            return Vec::new();
+        };
+        let mut all = Vec::new();
+        if let Some(queue) = releaser.queue_of(DestinationKey {
+            interface: interface.id,
+            destination: number,
+        }) {
             let granted = queue.active.as_ref().map(|active| active.subscription);
-            queue
-                .subscribers
-                .iter()
-                .map(move |subscriber| SubscriptionState {
-                    session: subscriber.key.session,
-                    name: &subscriber.name,
-                    in_flight: (granted == Some(subscriber.key)).then(|| queue.in_flight()),
-                })
-        })
+            all.extend(
+                queue
+                    .subscribers
+                    .iter()
+                    .map(|subscriber| SubscriptionState {
+                        session: subscriber.key.session,
+                        name: &subscriber.name,
+                        in_flight: (granted == Some(subscriber.key)).then(|| queue.in_flight()),
+                    }),
+            );
+        }
+        let Some(line) = releaser.prefixes.line_for(interface, number) else {
+            return all;
+        };
+        let is_vacant = interface
+            .destination(number)
+            .is_some_and(|destination| destination.holder.is_none());
+        for claim in &line.claims {
+            if all.iter().all(|named| named.session != claim.session) {
+                all.push(SubscriptionState {
+                    session: claim.session,
+                    name: &releaser.prefixes.claims[claim].subscriber.name,
+                    in_flight: (is_vacant && line.serving == Some(*claim)).then_some(0),
+                });
+            }
+        }
+        all
+    }
+
+    /// The holder of a destination's grant or, while it has nothing to deliver, the owner of its prefix.
+    pub(crate) fn consumer_of<'a>(
+        &'a self,
+        interface: &'a Interface,
+        number: DestinationNumber,
+    ) -> Option<&'a Holder> {
+        let destination = interface.destination(number)?;
+        if destination.holder.is_some() || has_deliveries(interface, destination) {
+            return destination.holder.as_ref();
+        }
+        self.loops?.1.prefixes.owner_of(interface, number)
+    }
+
+    /// What may keep a connected consumer from a destination that has no holder.
+    pub(crate) fn why_unserved(
+        &self,
+        interface: &Interface,
+        number: DestinationNumber,
+    ) -> Option<&'static str> {
+        if self.admission.is_some_and(Admission::refuses_subscriptions) {
+            return Some(
+                "the leader refuses subscriptions at its limit; subscribe to a prefix instead of each interface",
+            );
+        }
+        let line = self.loops?.1.prefixes.line_for(interface, number)?;
+        if line.blocker.is_some() {
+            Some(
+                "its gateway stands by until the gateways from before version 0.7 under its prefix are stopped",
+            )
+        } else {
+            line.serving.and(Some(
+                "the owner of its prefix has not subscribed to it; see that consumer's log",
+            ))
+        }
     }
 }

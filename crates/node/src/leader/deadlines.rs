@@ -24,11 +24,11 @@ impl<T, K> Default for Deadlines<T, K> {
     }
 }
 
-impl<T: Ord + Copy, K: Ord + Copy + Hash> Deadlines<T, K> {
+impl<T: Ord + Copy, K: Ord + Clone + Hash> Deadlines<T, K> {
     /// Sets a key's deadline, in place of an earlier setting.
     pub(crate) fn set(&mut self, key: K, at: T) {
-        if let Some(before) = self.of.insert(key, at) {
-            self.due.remove(&(before, key));
+        if let Some(before) = self.of.insert(key.clone(), at) {
+            self.due.remove(&(before, key.clone()));
         }
         self.due.insert((at, key));
     }
@@ -54,8 +54,8 @@ impl<T: Ord + Copy, K: Ord + Copy + Hash> Deadlines<T, K> {
 
     /// Removes and returns one key whose deadline has passed.
     pub(crate) fn pop_due(&mut self, now: T) -> Option<K> {
-        let (at, key) = self.due.first().copied().filter(|(at, _)| *at <= now)?;
-        self.due.remove(&(at, key));
+        self.next().filter(|at| *at <= now)?;
+        let (_, key) = self.due.pop_first()?;
         self.of.remove(&key);
         Some(key)
     }

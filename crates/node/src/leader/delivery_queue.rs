@@ -13,9 +13,11 @@ use ordo_core::{
     Interface, Sequence, Slot, Turn,
 };
 use ordo_wire::convert::skip_reason;
+use ordo_wire::lease::SILENCE_MAX;
 use ordo_wire::v1::Reason;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 
@@ -60,6 +62,8 @@ pub(crate) struct DeliveryQueue {
     pub(super) counted: (u64, u64),
     /// The destination's turn in which its receiver's line woke it last.
     pub(super) woken_in: Option<Turn>,
+    /// The time from which the destination counts as idle; `None` if it has had nothing to deliver.
+    pub(super) used_at: Option<Instant>,
 }
 
 /// A consumer's subscription.
@@ -71,7 +75,8 @@ pub(crate) struct Subscriber {
     pub(super) receiver: String,
     pub(super) credits: u32,
     credit_bytes: u32,
-    is_relay: bool,
+    pub(super) is_relay: bool,
+    pub(super) idle_after: Option<Duration>,
     pub(super) position: Option<(Incarnation, Sequence)>,
     pub(super) last_seen: Arc<LastSeen>,
     pub(super) push: UnboundedSender<DeliverPush>,
@@ -131,6 +136,7 @@ impl DeliveryQueue {
             is_changed: false,
             counted,
             woken_in: None,
+            used_at: None,
         }
     }
 
@@ -189,9 +195,17 @@ impl DeliveryQueue {
     }
 
     /// Adds to `acknowledged` the numbers of messages delivered and skipped since the previous call.
-    pub(super) fn count(&mut self, destination: &Destination, acknowledged: &mut (u64, u64)) {
+    pub(super) fn count(
+        &mut self,
+        destination: &Destination,
+        acknowledged: &mut (u64, u64),
+        now: Instant,
+    ) {
         let counted = (destination.delivered, destination.skipped);
         let before = std::mem::replace(&mut self.counted, counted);
+        if counted != before {
+            self.used_at = Some(now);
+        }
         acknowledged.0 += counted.0.saturating_sub(before.0);
         acknowledged.1 += counted.1.saturating_sub(before.1);
     }
@@ -279,15 +293,7 @@ impl DeliveryQueue {
         self.stop();
         for subscriber in &mut self.subscribers {
             subscriber.phase = GrantPhase::Waiting;
-            if subscriber.announced_holder.as_deref() == Some(QUARANTINED) {
-                continue;
-            }
-            subscriber.announced_holder = Some(QUARANTINED.to_owned());
-            // A send error can be ignored: a stream that has ended notifies the releaser itself.
-            let _ = subscriber.push.send(DeliverPush::Waiting {
-                number: subscriber.key.number,
-                holder: QUARANTINED.to_owned(),
-            });
+            subscriber.tell_waiting(QUARANTINED);
         }
     }
 
@@ -431,6 +437,7 @@ impl Subscriber {
             credits: event.credits,
             credit_bytes: event.credit_bytes,
             is_relay: event.is_relay,
+            idle_after: event.idle_after,
             position: event
                 .position
                 .map(|(_, incarnation, sequence)| (incarnation, sequence)),
@@ -439,6 +446,37 @@ impl Subscriber {
             phase: GrantPhase::Waiting,
             announced_holder: None,
         }
+    }
+
+    /// The time at which it loses what it holds, unless it is seen again.
+    pub(super) fn silent_at(&self) -> Instant {
+        self.last_seen.at() + SILENCE_MAX
+    }
+
+    /// Tells the consumer for whom it waits, unless it knows.
+    pub(super) fn tell_waiting(&mut self, holder: &str) {
+        if self.announced_holder.as_deref() != Some(holder) {
+            self.announced_holder = Some(holder.to_owned());
+            // A send error can be ignored: a stream that has ended notifies the releaser itself.
+            let _ = self.push.send(DeliverPush::Waiting {
+                number: self.key.number,
+                holder: holder.to_owned(),
+            });
+        }
+    }
+
+    pub(super) fn end_silent(self) {
+        self.end(
+            Reason::Epoch,
+            format!("no heartbeat for {} s", SILENCE_MAX.as_secs()),
+        );
+    }
+
+    pub(super) fn end_replaced(self) {
+        self.end(
+            Reason::Replaced,
+            "this subscription was replaced by a newer one of the same consumer",
+        );
     }
 
     /// Tells the consumer that its subscription is over.
@@ -545,6 +583,7 @@ mod tests {
             last_seen: LastSeen::now(),
             push,
             receiver: String::new(),
+            idle_after: None,
         };
         let mut queue = DeliveryQueue::new(key, "", (0, 0), Sequence::ZERO, Instant::now());
         queue.line_up(Subscriber::new(event));

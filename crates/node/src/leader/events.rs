@@ -3,7 +3,7 @@
 //! The machine thread runs events and apply batches in order of arrival. An event therefore sees the state at one
 //! applied index, and needs no lock.
 
-use super::frames::{Freed, HeldAssignment, SubscribeEvent, WorkerHello};
+use super::frames::{ClaimEvent, Freed, HeldAssignment, SubscribeEvent, WorkerHello};
 use super::leader_view::LeaderView;
 use crate::ids::{SessionId, SubscriptionKey};
 use crate::proposer::{Proposed, Tag};
@@ -69,6 +69,12 @@ pub enum Event {
     },
     /// A consumer subscribes.
     Subscribe(SubscribeEvent),
+    /// A consumer subscribes to a prefix.
+    Claim(Box<ClaimEvent>),
+    /// A consumer's roles now allow these parts of the prefix to which it has subscribed.
+    ExtendClaim(SubscriptionKey, Vec<ordo_core::PrefixKey>),
+    /// The owner of a prefix leaves the interface of this name to others.
+    Yield(SubscriptionKey, String),
     /// A consumer gives up a grant, or its place in the queue for one.
     Unsubscribe(SubscriptionKey),
     /// A relay says what it is doing under its grant.
@@ -102,6 +108,9 @@ impl fmt::Debug for Event {
             Self::WorkerFreed { .. } => "WorkerFreed",
             Self::WorkerLeft { .. } => "WorkerLeft",
             Self::Subscribe(_) => "Subscribe",
+            Self::Claim(_) => "Claim",
+            Self::ExtendClaim(..) => "ExtendClaim",
+            Self::Yield(..) => "Yield",
             Self::Unsubscribe(_) => "Unsubscribe",
             Self::RelayReport(..) => "RelayReport",
             Self::ConsumerLeft { .. } => "ConsumerLeft",

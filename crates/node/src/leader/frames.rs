@@ -7,9 +7,9 @@
 use crate::ids::{MessageRef, SessionId, SubscriptionKey};
 use ordo_core::{
     BodyId, ConsumerId, DestinationNumber, Details, Epoch, Incarnation, InterfaceId, MessageId,
-    MessageKey, Sequence, Turn, WallTime,
+    MessageKey, PrefixKey, Sequence, Turn, WallTime,
 };
-use ordo_wire::v1::{Reason, SkipReason};
+use ordo_wire::v1::{Reason, ReceiverHabits, SkipReason};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -214,6 +214,19 @@ pub struct SubscribeEvent {
     pub push: UnboundedSender<DeliverPush>,
     /// The consumer's name for its receiver; may be empty.
     pub receiver: String,
+    /// For a subscription that follows an offer: the time without a delivery after which it ends.
+    pub idle_after: Option<Duration>,
+}
+
+/// A consumer's request for a prefix and a destination.
+#[derive(Debug)]
+pub struct ClaimEvent {
+    /// Who asks, with the prefix in place of an interface's name.
+    pub subscribe: SubscribeEvent,
+    /// The parts of the prefix that its roles allow.
+    pub keys: Vec<PrefixKey>,
+    /// True if it is to be told what the destinations know about their receiver.
+    pub wants_habits: bool,
 }
 
 /// A frame for a consumer's stream.
@@ -242,6 +255,22 @@ pub enum DeliverPush {
         incarnation: Incarnation,
         /// True if the interface has the circuit breaker on.
         has_breaker: bool,
+    },
+    /// The consumer owns the prefix.
+    Owned {
+        /// The subscription's number.
+        number: u32,
+        /// What its destinations know about their receiver, if the consumer has asked.
+        habits: Option<ReceiverHabits>,
+    },
+    /// A destination under an owned prefix needs a consumer.
+    Offer {
+        /// The number of the subscription to the prefix.
+        number: u32,
+        /// The interface.
+        interface: InterfaceId,
+        /// Its name.
+        name: Arc<str>,
     },
     /// Something has changed that a relay has to know.
     Update(ordo_wire::v1::RelayUpdate),

@@ -170,12 +170,20 @@ impl LeaderView<'_> {
         })
     }
 
-    /// Whether a destination's holder has confirmed its operator hold.
+    /// Whether a destination's holder has confirmed its operator hold. An idle one under a prefix needs no word.
     pub(crate) fn hold_confirmation(
         &self,
         key: DestinationKey,
         destination: &Destination,
     ) -> HoldConfirmation {
+        if destination.holder.is_none() && destination.operator_hold().is_some() {
+            let interface = self.state.interface(key.interface);
+            if interface
+                .is_some_and(|interface| self.consumer_of(interface, key.destination).is_some())
+            {
+                return HoldConfirmation::Stopped;
+            }
+        }
         let queue = self.loops.and_then(|(_, releaser)| releaser.queue_of(key));
         queue
             .map(|queue| queue.hold_confirmation(destination))

@@ -266,7 +266,7 @@ pub(super) fn follow_effect(
         Effect::Stage { interface, stage } => {
             dispatcher.stage_changed(state, interface, stage, now)
         }
-        Effect::Released { interface } => releaser.released(state, interface),
+        Effect::Released { interface } => releaser.released(state, interface, now),
         Effect::Destination {
             interface,
             destination,
@@ -422,6 +422,20 @@ impl Observer for Loops {
             }
             (Event::Subscribe(subscribe), Some(leading)) => {
                 leading.releaser.subscribe(state, subscribe, now);
+            }
+            (Event::Claim(claim), Some(leading)) => {
+                leading.releaser.prefixes.claim(state, *claim, now.instant);
+            }
+            (Event::ExtendClaim(claim, keys), Some(leading)) => {
+                leading
+                    .releaser
+                    .prefixes
+                    .extend(state, claim, keys, now.instant);
+            }
+            (Event::Yield(claim, interface), Some(leading)) => {
+                leading
+                    .releaser
+                    .yield_interface(state, claim, &interface, now);
             }
             (Event::RelayReport(key, report), Some(leading)) => {
                 leading.releaser.take_report(key, report);

@@ -7,10 +7,12 @@
 use super::continuations::Continuations;
 use super::deadlines::Deadlines;
 use super::delivery_queue::{DeliveryQueue, GrantPhase, Subscriber, head_of};
-use super::frames::{DeliverPush, SubscribeEvent};
+use super::frames::SubscribeEvent;
 use super::holds::Holds;
 use super::memory::READ_AHEAD;
 use super::now::Now;
+use super::offers::Offers;
+use super::prefixes::Prefixes;
 use super::probes::Probes;
 use super::reply_index::ReplyIndex;
 use super::subscriptions::Subscriptions;
@@ -20,10 +22,9 @@ use crate::limits::QUORUM_RECHECK;
 use crate::proposer::{Period, ProposeError, Proposed, Tag};
 use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
-    ClusterTime, Command, Destination, DestinationNumber, Epoch, FeatureLevel, Grant, GrantEnd,
-    Interface, InterfaceId, MessageId, Refusal, Reply, Sequence, State,
+    ClusterTime, Command, Destination, DestinationNumber, Epoch, Interface, InterfaceId, MessageId,
+    Refusal, Reply, Sequence, State,
 };
-use ordo_wire::lease::SILENCE_MAX;
 use ordo_wire::status::reason_of;
 use ordo_wire::v1::{Reason, RelayReport};
 use std::hint::black_box;
@@ -31,12 +32,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Most consumers that may wait for one grant: each look at a queue goes through all of them.
-const CONSUMERS_MAX: usize = 256;
+pub(super) const CONSUMERS_MAX: usize = 256;
 /// Pause before a grant that could not be proposed is tried again.
-const RETRY: Duration = Duration::from_millis(200);
+pub(super) const RETRY: Duration = Duration::from_millis(200);
 /// The most grant holders that one tick checks. All grants of a stream share one heartbeat, so thousands of deadlines
 /// can expire together.
-const DUE_AT_ONCE: usize = 500;
+pub(super) const DUE_AT_ONCE: usize = 500;
 /// Pause before the next tick where more are due.
 const NEXT_TICK: Duration = Duration::from_millis(1);
 
@@ -44,23 +45,25 @@ const NEXT_TICK: Duration = Duration::from_millis(1);
 #[derive(Debug, Default)]
 pub(crate) struct Releaser {
     pub(super) probes: Probes<DestinationKey>,
+    pub(super) prefixes: Prefixes,
+    pub(super) offers: Offers,
     pub(super) queues: FixedMap<DestinationKey, DeliveryQueue>,
-    subscriptions: Subscriptions,
+    pub(super) subscriptions: Subscriptions,
     /// The last sequence that may have been sent to a destination that has no queue now, if not everything up to there
     /// was acknowledged.
-    sent: FixedMap<DestinationKey, Sequence>,
+    pub(super) sent: FixedMap<DestinationKey, Sequence>,
     suspended: Deadlines<ClusterTime, DestinationKey>,
     holds: Holds,
     pub(super) continuations: Continuations,
     pub(super) replies: ReplyIndex,
     /// When to check each grant's holder for silence, or to retry a proposal. Once a check finds the holder connected
     /// and granted, the entry is dropped, and `subscriptions` keeps one deadline for the holder's whole stream.
-    deadlines: Deadlines<Instant, DestinationKey>,
+    pub(super) deadlines: Deadlines<Instant, DestinationKey>,
     /// Queues that may have something to send.
-    changed: Vec<DestinationKey>,
-    proposals: Vec<(Vec<Command>, Tag)>,
+    pub(super) changed: Vec<DestinationKey>,
+    pub(super) proposals: Vec<(Vec<Command>, Tag)>,
     /// Messages and skip markers acknowledged since they were last taken.
-    acknowledged: (u64, u64),
+    pub(super) acknowledged: (u64, u64),
 }
 
 impl Releaser {
@@ -70,7 +73,10 @@ impl Releaser {
     /// been sent. For example, with checkpoint 4 and watermark 9, it treats 5 to 9 as possibly sent if the destination
     /// has ever been granted.
     pub(crate) fn new(state: &State, now: Now) -> Self {
-        let mut releaser = Self::default();
+        let mut releaser = Self {
+            prefixes: Prefixes::new(state, now.instant),
+            ..Self::default()
+        };
         for interface in state.interfaces() {
             releaser.continuations.follow(interface);
             releaser
@@ -94,7 +100,9 @@ impl Releaser {
                 if was_granted && destination.checkpoint < interface.watermark {
                     releaser.sent.insert(key, interface.watermark);
                 }
-                releaser.follow_suspension(state, key, now);
+                if destination.suspended_until > now.cluster {
+                    releaser.follow_suspension(state, key, now);
+                }
                 releaser.replies.follow(key, destination.awaited());
                 if destination.holder.is_some() {
                     let queue = releaser.queue(interface, key, now);
@@ -114,6 +122,8 @@ impl Releaser {
                         queue.unanswered = Some(head_of(destination));
                     }
                     releaser.settle(state, key, now);
+                } else if releaser.offers.is_needed(key, interface, destination) {
+                    releaser.offers.vacant.insert(key, None);
                 }
             }
         }
@@ -142,19 +152,22 @@ impl Releaser {
     // ----- what the state did -----
 
     /// Notes that the watermark moved, or that what it waits for changed.
-    pub(crate) fn released(&mut self, state: &State, id: InterfaceId) {
+    pub(crate) fn released(&mut self, state: &State, id: InterfaceId, now: Now) {
         self.holds.follow(state, (id, Period::Message));
         let Some(interface) = state.interface(id) else {
             return;
         };
         self.continuations.follow(interface);
-        for number in 0..interface.destinations.len() {
-            let destination = DestinationNumber(u8::try_from(number).unwrap_or(u8::MAX));
+        for (number, destination) in (0u8..).zip(&interface.destinations) {
             let key = DestinationKey {
                 interface: id,
-                destination,
+                destination: DestinationNumber(number),
             };
-            self.note_change(key);
+            if destination.holder.is_some() {
+                self.note_change(key);
+            } else {
+                self.follow_vacancy(key, Some((interface, destination)), now);
+            }
         }
     }
 
@@ -195,13 +208,13 @@ impl Releaser {
             found.and_then(|(_, destination)| destination.awaited()),
         );
         let Some(queue) = self.queues.get_mut(&key) else {
-            return;
+            return self.follow_vacancy(key, found, now);
         };
         match found {
             // This is the fast path for an acknowledgment. The grant is unchanged and its holder is already being
             // watched for silence, so `settle` is not needed.
             Some((interface, destination)) if queue.goes_on(interface, destination) => {
-                queue.count(destination, &mut self.acknowledged);
+                queue.count(destination, &mut self.acknowledged, now.instant);
                 queue.update_relay(state.level(), interface, destination);
                 if queue.acknowledge(interface, destination) {
                     queue.list(&mut self.changed);
@@ -244,6 +257,7 @@ impl Releaser {
         }
         self.subscriptions
             .insert(subscription, key, &subscriber.last_seen);
+        let may_idle = subscriber.idle_after.is_some();
         let queue = self.queue(interface, key, now);
         if queue.given_back == Some(subscriber.consumer) {
             // The consumer wants the grant again: should its stream break, it is waited for like any other.
@@ -257,8 +271,7 @@ impl Releaser {
                         .subscribers
                         .insert(at.min(queue.subscribers.len()), subscriber);
                     self.subscriptions.remove(old.key);
-                    let text = "this subscription was replaced by a newer one of the same consumer";
-                    old.end(Reason::Replaced, text);
+                    old.end_replaced();
                 }
             }
             None if queue.subscribers.len() >= CONSUMERS_MAX => {
@@ -270,11 +283,17 @@ impl Releaser {
             }
             None => queue.line_up(subscriber),
         }
+        if may_idle {
+            self.watch_idleness(state, key, now);
+        }
         self.settle(state, key, now);
     }
 
     /// Ends a subscription, and gives its grant back or its place in the queue up.
     pub(crate) fn unsubscribe(&mut self, state: &State, subscription: SubscriptionKey, now: Now) {
+        if let Some(gone) = self.prefixes.give_back(subscription, now.instant) {
+            return gone.end(Reason::Unspecified, "given back");
+        }
         let Some(key) = self.subscriptions.remove(subscription) else {
             return;
         };
@@ -299,6 +318,7 @@ impl Releaser {
     pub(crate) fn leave(&mut self, state: &State, session: SessionId, numbers: &[u32], now: Now) {
         for number in numbers.iter().copied() {
             let subscription = SubscriptionKey { session, number };
+            self.prefixes.remove(subscription, now.instant);
             let Some(key) = self.subscriptions.remove(subscription) else {
                 continue;
             };
@@ -319,185 +339,14 @@ impl Releaser {
         }
     }
 
-    // ----- grants -----
-
-    /// Reconciles a delivery queue with the replicated state. As needed, it starts or stops sending, proposes a grant
-    /// or the end of one, and closes the queue.
-    fn settle(&mut self, state: &State, key: DestinationKey, now: Now) {
-        let Some((interface, destination)) = find(state, key) else {
-            self.close(state, key);
-            return;
-        };
-        let Some(queue) = self.queues.get_mut(&key) else {
-            return;
-        };
-        if queue.name != interface.destination_name(key.destination) {
-            self.close(state, key);
-            return;
-        }
-        if interface.quarantined().is_some() {
-            queue.quarantined();
-            self.deadlines.clear(key);
-            return;
-        }
-        queue.count(destination, &mut self.acknowledged);
-        queue.follow(interface, destination);
-        queue.update_relay(state.level(), interface, destination);
-        queue.list(&mut self.changed);
-        self.watch_holder(state, destination, key, now);
-        self.grant_next(state.level(), destination, key);
-        self.tell_waiting(destination, key);
-        let idle = |queue: &&DeliveryQueue| queue.subscribers.is_empty() && !queue.proposing;
-        if destination.holder.is_none()
-            && let Some(queue) = self.queues.get(&key).filter(idle)
-        {
-            if queue.sent_before > destination.checkpoint {
-                self.sent.insert(key, queue.sent_before);
-            }
-            self.close(state, key);
-        }
-    }
-
-    /// Closes a queue whose interface or destination is gone, or that nobody is interested in.
-    fn close(&mut self, state: &State, key: DestinationKey) {
-        let Some(queue) = self.queues.remove(&key) else {
-            return;
-        };
-        let (reason, text) = match state.interface(key.interface) {
-            Some(_) => (Reason::UnknownDestination, "the destination was removed"),
-            None => (Reason::UnknownInterface, "the interface was deleted"),
-        };
-        for subscriber in queue.subscribers {
-            self.subscriptions.remove(subscriber.key);
-            subscriber.end(reason, text);
-        }
-        self.deadlines.clear(key);
-    }
-
-    /// Proposes to end the grant if its holder has given it back or has been silent for `SILENCE_MAX`. Otherwise it
-    /// schedules the next check.
-    ///
-    /// For example, the checkpoint is 4, and 5 to 7 are in flight when the holder falls silent. After `SILENCE_MAX`,
-    /// the `GrantEnd` names the head, 5, as lost. If the holder unsubscribes instead, the grant ends at once without a
-    /// loss.
-    fn watch_holder(
-        &mut self,
-        state: &State,
-        destination: &Destination,
-        key: DestinationKey,
-        now: Now,
-    ) {
-        let Some(queue) = self.queues.get_mut(&key) else {
-            return;
-        };
-        let Some(holder) = &destination.holder else {
-            if !queue.proposing {
-                queue.given_back = None;
-            }
-            queue.unanswered = None;
-            self.deadlines.clear(key);
-            return;
-        };
-        let here = queue.of_consumer(holder.consumer);
-        let last = here
-            .and_then(|at| queue.subscribers.get(at))
-            .map_or(queue.absent_since, |subscriber| subscriber.last_seen.at());
-        let left = queue.given_back == Some(holder.consumer) && here.is_none();
-        let silent_at = last + SILENCE_MAX;
-        if !left && silent_at > now.instant {
-            self.deadlines.set_earlier(key, silent_at);
-            return;
-        }
-        self.deadlines.set(key, now.instant + RETRY);
-        if queue.proposing {
-            return;
-        }
-        if let Some(gone) = here.and_then(|at| queue.remove(at)) {
-            self.subscriptions.remove(gone.key);
-            let text = format!("no heartbeat for {} s", SILENCE_MAX.as_secs());
-            gone.end(Reason::Epoch, text);
-        }
-        queue.proposing = true;
-        let head = destination.checkpoint.next();
-        let (sent_under, sent_through) = queue.last_sent;
-        let was_sent = sent_under == destination.epoch && head <= sent_through;
-        let is_lost = !left && (was_sent || queue.unanswered == Some(head_of(destination)));
-        // An excused loss marks the head as a possible repeat, but is not counted. The message is not to blame if it
-        // was not sent under this epoch, or if the consumer's access has ended.
-        let is_excused = !was_sent
-            || queue
-                .granted_to
-                .as_ref()
-                .is_some_and(|stream| stream.is_excused());
-        let end = GrantEnd {
-            lost: is_lost.then_some(head),
-            excused: is_lost && is_excused && state.level() >= FeatureLevel::V3,
-            interface: key.interface,
-            destination: key.destination,
-            epoch: destination.epoch,
-        };
-        self.proposals
-            .push((vec![Command::GrantEnd(end)], Tag::GrantEnd(key)));
-    }
-
-    /// Grants to a holder that has come back or, when nobody holds the grant, to the first consumer that waits.
-    fn grant_next(&mut self, level: FeatureLevel, destination: &Destination, key: DestinationKey) {
-        let Some(queue) = self.queues.get_mut(&key).filter(|queue| !queue.proposing) else {
-            return;
-        };
-        let next = match &destination.holder {
-            Some(holder) => queue.of_consumer(holder.consumer),
-            None => (!queue.subscribers.is_empty()).then_some(0),
-        };
-        let Some(subscriber) = next.and_then(|at| queue.subscribers.get_mut(at)) else {
-            return;
-        };
-        if subscriber.phase != GrantPhase::Waiting && destination.holder.is_some() {
-            return;
-        }
-        subscriber.phase = GrantPhase::Granted {
-            above: destination.epoch,
-        };
-        queue.proposing = true;
-        let grant = Grant {
-            interface: key.interface,
-            destination: key.destination,
-            consumer: subscriber.consumer,
-            name: subscriber.name.clone(),
-            position: subscriber.position,
-            receiver: if level >= FeatureLevel::V8 {
-                subscriber.receiver.clone()
-            } else {
-                String::new()
-            },
-        };
-        let tag = Tag::Grant(key, subscriber.key);
-        self.proposals.push((vec![Command::Grant(grant)], tag));
-    }
-
-    fn tell_waiting(&mut self, destination: &Destination, key: DestinationKey) {
-        let (Some(queue), Some(holder)) = (self.queues.get_mut(&key), &destination.holder) else {
-            return;
-        };
-        for subscriber in &mut queue.subscribers {
-            let waits =
-                subscriber.phase == GrantPhase::Waiting && subscriber.consumer != holder.consumer;
-            if waits && subscriber.announced_holder.as_ref() != Some(&holder.name) {
-                subscriber.announced_holder = Some(holder.name.clone());
-                let waiting = DeliverPush::Waiting {
-                    number: subscriber.key.number,
-                    holder: holder.name.clone(),
-                };
-                let _ = subscriber.push.send(waiting);
-            }
-        }
-    }
-
     /// Handles the result of a proposal: a grant, its end, or the end of a hold.
     pub(crate) fn proposed(&mut self, state: &State, tag: &Tag, result: &Proposed, now: Now) {
         let (key, subscription) = match tag {
             Tag::Grant(key, subscription) => (*key, Some(*subscription)),
             Tag::GrantEnd(key) => (*key, None),
+            Tag::GrantPrefix(key) => {
+                return self.prefixes.proposed(key, result.is_ok(), now.instant);
+            }
             Tag::TimeUp(interface, period) => {
                 let place = (*interface, *period);
                 return self.holds.replied(state, place, result, now.cluster);
@@ -585,12 +434,14 @@ impl Releaser {
         let holder = find(state, key)?.1.holder.as_ref()?;
         let queue = self.queues.get(&key)?;
         let subscriber = queue.subscribers.get(queue.of_consumer(holder.consumer)?)?;
-        let is_heard = subscriber.last_seen.at() + SILENCE_MAX > now.instant;
+        let is_heard = subscriber.silent_at() > now.instant;
         (is_heard && subscriber.phase != GrantPhase::Waiting).then_some(subscriber.key.session)
     }
 
     /// Sends what fits, in the queues that changed. Without a valid quorum lease nothing is sent.
     pub(crate) fn pump(&mut self, state: &State, now: Now, has_quorum: bool) {
+        self.settle_prefixes(state, now.instant);
+        self.review_offers(state, now);
         if !has_quorum {
             return;
         }
@@ -620,7 +471,13 @@ impl Releaser {
     pub(crate) fn next(&self, now: Now) -> (Option<Instant>, Option<ClusterTime>) {
         let held_back = (!self.changed.is_empty()).then(|| now.instant + QUORUM_RECHECK);
         let streams = self.subscriptions.next(now.instant);
-        let silent = self.deadlines.next().into_iter().chain(streams).min();
+        let due = [
+            self.deadlines.next(),
+            streams,
+            self.prefixes.due.next(),
+            self.offers.next(now.instant),
+        ];
+        let silent = due.into_iter().flatten().min();
         let silent = silent.map(|at| at.max(now.instant + NEXT_TICK));
         (
             silent.into_iter().chain(held_back).min(),
@@ -661,6 +518,7 @@ impl Releaser {
             }
             // The number may stand for another destination now.
             self.replies.forget(key);
+            self.offers.forget(key);
             self.destination(state, key, now);
         }
     }

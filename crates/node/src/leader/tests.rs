@@ -8,6 +8,7 @@ mod holds;
 mod level_3;
 mod losses;
 mod outages;
+mod prefixes;
 mod problems;
 mod release;
 mod restore;
@@ -487,37 +488,53 @@ impl World {
         credits: u32,
         credit_bytes: u32,
     ) -> TestConsumer {
-        let (push, pushes) = unbounded_channel();
-        let key = SubscriptionKey {
-            session: SessionId::next(),
-            number: 1,
+        let (event, consumer) = subscription(interface, destination, consumer);
+        let event = SubscribeEvent {
+            credits,
+            credit_bytes,
+            ..event
         };
-        let last_seen = LastSeen::now();
-        self.releaser.subscribe(
-            &self.state,
-            SubscribeEvent {
-                is_relay: false,
-                key,
-                interface: interface.to_owned(),
-                destination: destination.to_owned(),
-                consumer: ConsumerId(Uuid::from_u128(consumer)),
-                name: format!("consumer-{consumer}"),
-                credits,
-                credit_bytes,
-                position: None,
-                last_seen: Arc::clone(&last_seen),
-                push,
-                receiver: String::new(),
-            },
-            self.now,
-        );
+        self.releaser.subscribe(&self.state, event, self.now);
         self.round();
+        consumer
+    }
+}
+
+/// A subscription on a new stream, and the consumer's end of that.
+fn subscription(
+    interface: &str,
+    destination: &str,
+    consumer: u128,
+) -> (SubscribeEvent, TestConsumer) {
+    let (push, pushes) = unbounded_channel();
+    let key = SubscriptionKey {
+        session: SessionId::next(),
+        number: 1,
+    };
+    let last_seen = LastSeen::now();
+    let event = SubscribeEvent {
+        is_relay: false,
+        key,
+        interface: interface.to_owned(),
+        destination: destination.to_owned(),
+        consumer: ConsumerId(Uuid::from_u128(consumer)),
+        name: format!("consumer-{consumer}"),
+        credits: 0,
+        credit_bytes: 0,
+        position: None,
+        last_seen: Arc::clone(&last_seen),
+        push,
+        receiver: String::new(),
+        idle_after: None,
+    };
+    (
+        event,
         TestConsumer {
             key,
             last_seen,
             pushes,
-        }
-    }
+        },
+    )
 }
 
 impl TestWorker {

@@ -494,7 +494,11 @@ impl Examination<'_> {
             } else {
                 ProblemKind::NoConsumer
             };
-            return Some(Finding::new(kind, due_ms, waiting));
+            let finding = Finding::new(kind, due_ms, waiting);
+            return Some(match view.why_unserved(interface, number) {
+                Some(why) => finding.because(why),
+                None => finding,
+            });
         }
         if interface.excused_at(number).is_some() {
             return None;

@@ -1,7 +1,7 @@
 //! Tags by which the leader's loops recognize the results of their proposals.
 
 use crate::ids::{DestinationKey, MessageRef, SubscriptionKey};
-use ordo_core::{DestinationNumber, InterfaceId, MessageId, StageNumber, Turn};
+use ordo_core::{DestinationNumber, InterfaceId, MessageId, PrefixKey, StageNumber, Turn};
 
 /// Identifies a proposal made by the loops.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +14,8 @@ pub enum Tag {
     Grant(DestinationKey, SubscriptionKey),
     /// The end of one.
     GrantEnd(DestinationKey),
+    /// A change of the owner of a prefix.
+    GrantPrefix(PrefixKey),
     /// The end of the time for which an interface, or one of its destinations, was held.
     TimeUp(InterfaceId, Period),
     /// Work that earlier entries have left.

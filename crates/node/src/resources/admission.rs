@@ -43,6 +43,8 @@ pub struct Admission {
     pub(crate) dead_letter_cap: DeadLetterCap,
     pub(crate) id_claims: Arc<IdClaims>,
     subscriptions: AtomicUsize,
+    /// When a subscription was last refused at the limit.
+    subscription_refused_at: Mutex<Option<tokio::time::Instant>>,
 }
 
 #[derive(Default)]
@@ -113,7 +115,17 @@ impl Admission {
             dead_letter_cap: DeadLetterCap::default(),
             id_claims: Arc::default(),
             subscriptions: AtomicUsize::new(0),
+            subscription_refused_at: Mutex::new(None),
         })
+    }
+
+    /// Returns true if a subscription was refused at the limit in the last 10 s. Clients ask again every 2 s.
+    pub(crate) fn refuses_subscriptions(&self) -> bool {
+        let refused_at = self
+            .subscription_refused_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        refused_at.is_some_and(|at| at.elapsed().as_secs() < 10)
     }
 
     /// Sets the reason why the node accepts no ingest: it is at its memory or disk limit. `None` lifts it.
@@ -525,6 +537,11 @@ impl SubscriptionPermits {
             "the node has {before} of {SUBSCRIPTIONS_MAX} subscriptions, {} of them on this stream",
             self.taken
         );
+        if !self.admission.refuses_subscriptions() {
+            tracing::warn!("refusing subscriptions: {text}");
+        }
+        let refused_at = self.admission.subscription_refused_at.lock();
+        *refused_at.unwrap_or_else(PoisonError::into_inner) = Some(tokio::time::Instant::now());
         Err(Failure::new(Reason::NodeFull, text))
     }
 

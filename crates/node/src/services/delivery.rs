@@ -3,6 +3,7 @@
 mod answer;
 mod audit;
 mod heartbeats;
+mod subscribe;
 
 use super::bounds::{EVENTS_AHEAD, FRAME_ITEMS, ITEM_BYTES, RESULTS};
 use super::ids::bytes_of;
@@ -16,29 +17,26 @@ use super::stream::{
 };
 use crate::access::Caller;
 use crate::context::Context;
-use crate::leader::{
-    Content, DeliverPush, Delivery, DestinationKey, Event, LastSeen, SubscribeEvent,
-    SubscriptionKey,
-};
+use crate::leader::{Content, DeliverPush, Delivery, DestinationKey, Event, LastSeen};
 use crate::limits::STREAM_QUORUM_RECHECK;
 use crate::proposer::Proposed;
 use crate::resources::admission::SubscriptionPermits;
 use crate::transport::service::service;
 use answer::{Answers, Granted};
 use heartbeats::Heartbeats;
-use ordo_core::access::Role;
-use ordo_core::{ConsumerId, Epoch, Header, InterfaceId, PayloadRow};
+use ordo_core::{Epoch, Header, InterfaceId, PayloadRow};
 use ordo_storage::BodyLocation;
 use ordo_wire::encoded::delivery::write_deliveries;
 use ordo_wire::encoded::{self, Encoded};
 use ordo_wire::limits::REASON_BYTES_MAX;
-use ordo_wire::request::{check_bytes, subscription_of};
+use ordo_wire::request::{check_bytes, name_of};
 use ordo_wire::servers::delivery_service_server::DeliveryService;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, subscription_state};
 use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use subscribe::Claims;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -78,6 +76,7 @@ impl Deliver {
             last_seen: LastSeen::now(),
             heartbeats: Heartbeats::default(),
             subscriptions: BTreeMap::new(),
+            claims: Claims::default(),
             out: VecDeque::new(),
             delivering: BTreeSet::new(),
             pending: Outstanding::new(ANSWER_FRAMES),
@@ -99,6 +98,7 @@ struct Pump {
     heartbeats: Heartbeats,
     /// Grant and progress of each subscription; `None` until it is granted.
     subscriptions: BTreeMap<u32, Option<Granted>>,
+    claims: Claims,
     /// Pushes from the releaser that are not written yet.
     out: VecDeque<DeliverPush>,
     /// Subscriptions with deliveries in `out`, and some that had any there since it was last empty.
@@ -219,7 +219,6 @@ impl Pump {
     /// Handles one frame of the client.
     async fn frame(&mut self, frame: v1::DeliverRequest) -> Result<(), Failure> {
         let bytes = frame.encoded_len();
-        let session = self.stream.session;
         let context = Arc::clone(&self.stream.context);
         // Handled before the rest of the frame: a consumer that subscribes is alive.
         if frame.heartbeat != 0 || !frame.subscribe.is_empty() {
@@ -228,6 +227,9 @@ impl Pump {
         // Proposed before the grants, so that deliveries hardly ever wait for it.
         if self.row.is_due(&self.stream.caller) {
             self.row = audit::propose_row(&self.stream, &frame.subscribe);
+        }
+        if frame.heartbeat != 0 {
+            self.follow_roles().await?;
         }
         for subscribe in frame.subscribe {
             self.subscribe(subscribe).await?;
@@ -256,52 +258,20 @@ impl Pump {
                 self.stream.tell(Event::RelayReport(key, report), 1).await?;
             }
         }
+        for offer in frame.yields {
+            let event = Event::Yield(
+                self.key_of(offer.subscription),
+                name_of("interface", offer.interface)?,
+            );
+            self.stream.tell(event, 1).await?;
+        }
         for number in frame.unsubscribe {
-            let event = Event::Unsubscribe(SubscriptionKey { session, number });
+            let event = Event::Unsubscribe(self.key_of(number));
             self.stream.tell(event, 1).await?;
         }
         if frame.heartbeat != 0 {
             self.heartbeats.arrived(frame.heartbeat);
         }
-        Ok(())
-    }
-
-    async fn subscribe(&mut self, subscribe: v1::Subscribe) -> Result<(), Failure> {
-        let number = subscribe.subscription;
-        let key = SubscriptionKey {
-            session: self.stream.session,
-            number,
-        };
-        let event = check_subscribe(
-            &self.stream.caller,
-            subscribe,
-            key,
-            &self.last_seen,
-            &self.push,
-        );
-        let refused = match event {
-            Ok(_) if self.subscriptions.contains_key(&number) => Failure::field(
-                "subscription",
-                format!("subscription {number} is already open on this stream"),
-            ),
-            Ok(event) => match self.permits.take() {
-                Ok(()) => {
-                    self.subscriptions.insert(number, None);
-                    return self.stream.tell(Event::Subscribe(event), 1).await;
-                }
-                Err(failure) => failure,
-            },
-            Err(failure) => failure,
-        };
-        // Not through the queue: a subscription with the same number may be open.
-        let ended = v1::SubscriptionEnded {
-            reason: refused.reason.into(),
-            text: refused.text,
-        };
-        self.next.states.push(v1::SubscriptionState {
-            subscription: number,
-            state: Some(subscription_state::State::Ended(ended)),
-        });
         Ok(())
     }
 
@@ -352,6 +322,7 @@ impl Pump {
             heartbeat: std::mem::take(&mut self.next.heartbeat),
             deliveries: Vec::new(),
             updates: Vec::new(),
+            offers: Vec::new(),
         };
         let mut items = 0;
         while !size.is_full() && items < FRAME_ITEMS {
@@ -399,6 +370,19 @@ impl Pump {
                     }
                     size.add(&update);
                     response.updates.push(update);
+                }
+                DeliverPush::Offer {
+                    number,
+                    interface,
+                    name,
+                } => {
+                    let offer = v1::Offer {
+                        subscription: number,
+                        interface: name.to_string(),
+                        interface_id: bytes_of(interface.0),
+                    };
+                    size.add(&offer);
+                    response.offers.push(offer);
                 }
                 state => {
                     let state = self.state_of(state);
@@ -464,6 +448,9 @@ impl Pump {
             DeliverPush::Waiting { number, holder } => {
                 (number, State::Waiting(v1::SubscriptionWaiting { holder }))
             }
+            DeliverPush::Owned { number, habits } => {
+                (number, State::Owned(v1::SubscriptionOwned { habits }))
+            }
             DeliverPush::Granted {
                 number,
                 epoch,
@@ -499,6 +486,7 @@ impl Pump {
             } => {
                 if self.subscriptions.remove(&number).is_some() {
                     self.permits.give_back();
+                    self.claims.requested.remove(&number);
                 }
                 (
                     number,
@@ -508,7 +496,7 @@ impl Pump {
                     }),
                 )
             }
-            DeliverPush::Deliveries { .. } | DeliverPush::Update(_) => {
+            DeliverPush::Deliveries { .. } | DeliverPush::Update(_) | DeliverPush::Offer { .. } => {
                 unreachable!("these are no states")
             }
         };
@@ -597,34 +585,6 @@ fn encode(to: &mut Encoded, delivery: &Delivery, payload: &[u8], headers: &[Head
         resent_through: delivery.resent.as_ref().map_or(0, |gap| gap.checkpoint.0),
     }
     .write(to);
-}
-
-fn check_subscribe(
-    caller: &Caller,
-    subscribe: v1::Subscribe,
-    key: SubscriptionKey,
-    last_seen: &Arc<LastSeen>,
-    push: &mpsc::UnboundedSender<DeliverPush>,
-) -> Result<SubscribeEvent, Failure> {
-    let credits = subscribe.credits;
-    let credit_bytes = subscribe.credit_bytes;
-    let is_relay = subscribe.is_relay;
-    let wanted = subscription_of(subscribe)?;
-    caller.require(Role::Consumer, &wanted.interface, &wanted.destination)?;
-    Ok(SubscribeEvent {
-        key,
-        interface: wanted.interface,
-        destination: wanted.destination,
-        consumer: ConsumerId(caller.own_id(wanted.consumer.0)),
-        name: wanted.name,
-        receiver: wanted.receiver,
-        credits,
-        credit_bytes,
-        is_relay,
-        position: wanted.position,
-        last_seen: Arc::clone(last_seen),
-        push: push.clone(),
-    })
 }
 
 #[cfg(test)]

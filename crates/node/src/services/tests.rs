@@ -344,6 +344,7 @@ impl DeliverCalls {
             let next = self.next().await;
             all.states.extend(next.states);
             all.deliveries.extend(next.deliveries);
+            all.offers.extend(next.offers);
             all.results.extend(next.results);
             all.heartbeat = all.heartbeat.max(next.heartbeat);
         }

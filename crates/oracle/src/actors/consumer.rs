@@ -1,12 +1,12 @@
 //! A consumer: acknowledges, in batches, unless a message's script says otherwise, and rejects some afterwards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ordo_client::{
     Admin, Answer, Cluster, ConfigError, Content as Delivered, Delivery, GrantState, Position,
-    SubscribeTo, Subscription, proto,
+    PrefixEvent, PrefixSubscription, SubscribeTo, Subscription, proto,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -39,6 +39,8 @@ pub struct ConsumerPlan {
     pub seed: u64,
     /// The interfaces and destinations it serves.
     pub subscriptions: Vec<(Name, Name)>,
+    /// Prefixes and destinations. If there are any, it subscribes to these, and declines what it does not serve.
+    pub prefixes: BTreeSet<(String, Name)>,
     /// Most deliveries per acknowledgement.
     pub batch: u32,
     /// Mean time for handling one delivery.
@@ -67,6 +69,7 @@ impl ConsumerPlan {
         Self {
             seed: random.random(),
             subscriptions: subscriptions.to_vec(),
+            prefixes: BTreeSet::new(),
             batch: 1 << random.random_range(0..6),
             pace: Duration::from_millis(random.random_range(0..10)),
             unavailable: random.random_range(0..10),
@@ -106,30 +109,38 @@ pub async fn consume(
         let consumer = cluster.consumer().name(&**event_log.actor()).start()?;
         let leave = stop.child_token();
         let mut serving = JoinSet::new();
-        for (interface, destination) in &plan.subscriptions {
-            let key = (interface.clone(), destination.clone());
-            let mut to = SubscribeTo::interface(&**interface)
-                .destination(&**destination)
-                .credits(plan.credits);
-            if plan.keeps_position
-                && let Some(position) = lock(&positions).get(&key).copied()
-            {
-                to = to.position(position);
+        let servers = Servers {
+            admin: cluster.admin(),
+            plan: plan.clone(),
+            event_log: event_log.clone(),
+            positions: Arc::clone(&positions),
+            life_number,
+        };
+        if plan.prefixes.is_empty() {
+            for key @ (interface, destination) in &plan.subscriptions {
+                let mut to = SubscribeTo::interface(&**interface)
+                    .destination(&**destination)
+                    .credits(plan.credits);
+                if let Some(position) = lock(&positions).get(key).copied() {
+                    to = to.position(position);
+                }
+                serving.spawn(
+                    servers
+                        .server(key)
+                        .run(consumer.subscribe(to), leave.clone()),
+                );
             }
-            let part = format!("{interface} {destination} {life_number}");
-            let server = Server {
-                admin: cluster.admin(),
-                plan: plan.clone(),
-                event_log: event_log.clone(),
-                random: StdRng::seed_from_u64(sub_seed(plan.seed, &part)),
-                interface: interface.clone(),
-                destination: destination.clone(),
-                epoch: 0,
-                unacknowledged: None,
-                count: 0,
-                positions: Arc::clone(&positions),
-            };
-            serving.spawn(server.run(consumer.subscribe(to), leave.clone()));
+        }
+        for (prefix, destination) in &plan.prefixes {
+            let to = SubscribeTo::prefix(prefix)
+                .destination(&**destination)
+                .credits(plan.credits)
+                .idle_after(Duration::from_secs(1));
+            serving.spawn(servers.clone().take_offers(
+                consumer.subscribe_prefix(to),
+                destination.clone(),
+                leave.clone(),
+            ));
         }
         let life = Lives::length(plan.lives.as_ref(), &mut random);
         let idle = async {
@@ -161,6 +172,60 @@ pub async fn consume(
 fn lock(positions: &Positions) -> std::sync::MutexGuard<'_, BTreeMap<(Name, Name), Position>> {
     // A panic can't leave it half changed: every change is one insert.
     positions.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// What the subscriptions of one life of a consumer share.
+#[derive(Clone)]
+struct Servers {
+    admin: Admin,
+    plan: ConsumerPlan,
+    event_log: EventLog,
+    positions: Positions,
+    life_number: u64,
+}
+
+impl Servers {
+    fn server(&self, (interface, destination): &(Name, Name)) -> Server {
+        let part = format!("{interface} {destination} {}", self.life_number);
+        Server {
+            admin: self.admin.clone(),
+            plan: self.plan.clone(),
+            event_log: self.event_log.clone(),
+            random: StdRng::seed_from_u64(sub_seed(self.plan.seed, &part)),
+            interface: interface.clone(),
+            destination: destination.clone(),
+            epoch: 0,
+            unacknowledged: None,
+            count: 0,
+            positions: Arc::clone(&self.positions),
+        }
+    }
+
+    async fn take_offers(
+        mut self,
+        mut prefix: PrefixSubscription,
+        destination: Name,
+        leave: CancellationToken,
+    ) {
+        let mut serving = JoinSet::new();
+        while let Some(Some(Ok(event))) = leave.run_until_cancelled(prefix.next()).await {
+            let PrefixEvent::Offer(offer) = event else {
+                continue;
+            };
+            // A destination must not repeat its random choices each time that it is offered.
+            self.plan.seed = sub_seed(self.plan.seed, "offer");
+            let is_offered =
+                |key: &&(Name, Name)| *key.0 == *offer.interface() && key.1 == destination;
+            match self.plan.subscriptions.iter().find(is_offered) {
+                Some(key) => {
+                    let position = lock(&self.positions).get(key).copied();
+                    serving.spawn(self.server(key).run(offer.accept(position), leave.clone()));
+                }
+                None => offer.decline(),
+            }
+        }
+        while serving.join_next().await.is_some() {}
+    }
 }
 
 /// Serves one subscription.

@@ -113,6 +113,9 @@ pub async fn rogue_consume(
             is_relay: false,
             position: None,
             receiver: String::new(),
+            idle_ms: 0,
+            knows_habits: false,
+            prefix: None,
         };
         let first = DeliverRequest {
             subscribe: vec![subscribe],

@@ -55,7 +55,7 @@
 
 use ordo_core::{
     BodyId, DeadLetterKey, DependencyId, DestinationNumber, IndexKey, InterfaceId, Key, MessageId,
-    MessageKey, Sequence, StageNumber, StoredId,
+    MessageKey, PrefixKey, Sequence, StageNumber, StoredId,
 };
 use uuid::Uuid;
 
@@ -82,6 +82,7 @@ pub(crate) const TOKEN: u8 = 0x18;
 pub(crate) const GRANTS: u8 = 0x19;
 pub(crate) const DENIED_SERIAL: u8 = 0x1a;
 pub(crate) const BREAKER: u8 = 0x1c;
+pub(crate) const PREFIX_OWNER: u8 = 0x1d;
 pub(crate) const CONFIG: u8 = 0x20;
 pub(crate) const RESTORED: u8 = 0x22;
 pub(crate) const REPAIRS: u8 = 0x23;
@@ -208,6 +209,7 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
         Key::Token(identity) => named(out, TOKEN, identity),
         Key::Grants(identity) => named(out, GRANTS, identity),
         Key::DeniedSerial(serial) => named(out, DENIED_SERIAL, serial),
+        Key::PrefixOwner(key) => named(out, PREFIX_OWNER, &key.0),
         Key::Breaker(id) => {
             out.push(BREAKER);
             out.extend_from_slice(&id.0.to_be_bytes());
@@ -366,6 +368,7 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
         TOKEN => return rest.text().map(Key::Token),
         GRANTS => return rest.text().map(Key::Grants),
         DENIED_SERIAL => return rest.text().map(Key::DeniedSerial),
+        PREFIX_OWNER => return rest.text().map(PrefixKey).map(Key::PrefixOwner),
         BREAKER => return Some(Key::Breaker(DependencyId(rest.long()?))),
         WATCH => return Some(Key::Watch(rest.long()?, rest.number()?)),
         AUDIT => return Some(Key::Audit(rest.long()?)),
@@ -585,6 +588,7 @@ pub(crate) mod tests {
             "token:[a-c]{1,4}".prop_map(Key::Token),
             "cert:[a-c\u{e9}]{1,4}".prop_map(Key::Grants),
             "[0-9a-f]{1,4}".prop_map(Key::DeniedSerial),
+            "[a-c] [a-c]{0,3}".prop_map(|key| Key::PrefixOwner(PrefixKey(key))),
             any::<u64>().prop_map(|id| Key::Breaker(DependencyId(id))),
             (numbers(), any::<u32>()).prop_map(|(index, event)| Key::Watch(index, event)),
             numbers().prop_map(Key::Audit),
@@ -649,7 +653,7 @@ pub(crate) mod tests {
             let bytes = bytes_of(&key);
             let ends_in_a_name = matches!(
                 key,
-                Key::Producer(..) | Key::HeldKey(..) | Key::Token(_) | Key::Grants(_) | Key::DeniedSerial(_)
+                Key::Producer(..) | Key::HeldKey(..) | Key::Token(_) | Key::Grants(_) | Key::DeniedSerial(_) | Key::PrefixOwner(_)
             );
             if !ends_in_a_name {
                 prop_assert!(decode(&bytes[..bytes.len() - 1]).is_err());
@@ -792,6 +796,7 @@ pub(crate) mod tests {
         assert_eq!(hex(&Key::Token("pA".to_owned())), "187041");
         assert_eq!(hex(&Key::Grants("pA".to_owned())), "197041");
         assert_eq!(hex(&Key::DeniedSerial("1f".to_owned())), "1a3166");
+        assert_eq!(hex(&Key::PrefixOwner(PrefixKey::new("a", "b"))), "1d612062");
         assert_eq!(hex(&Key::Breaker(DependencyId(2))), "1c0000000000000002");
         assert_eq!(hex(&Key::Audit(9)), "880000000000000009");
     }

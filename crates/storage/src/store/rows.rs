@@ -99,6 +99,7 @@ pub enum RowError {
 pub fn encode(row: &Row, out: &mut Vec<u8>) {
     match row {
         Row::Clock(row) => encode_fields(row, out),
+        Row::PrefixOwner(row) => encode_fields(row, out),
         Row::Breaker(row) => encode_fields(row, out),
         Row::Level(row) => encode_fields(row, out),
         Row::OutcomesIndexedAfter(row) => encode_fields(row, out),
@@ -224,6 +225,7 @@ fn decode_below_level_7(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
 fn decode_plain(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
     Ok(match key {
         Key::Clock => Row::Clock(decode_fields(bytes)?),
+        Key::PrefixOwner(_) => Row::PrefixOwner(decode_fields(bytes)?),
         Key::Breaker(_) => Row::Breaker(decode_fields(bytes)?),
         Key::Level => Row::Level(decode_fields(bytes)?),
         Key::OutcomesIndexedAfter => Row::OutcomesIndexedAfter(decode_fields(bytes)?),

@@ -152,7 +152,8 @@ impl Model {
             | Command::Operate(_)
             | Command::RaiseLevel(_)
             | Command::RecordAction(_) => unreachable!("answered above"),
-            Command::ChangeAccess(_)
+            Command::GrantPrefix(_)
+            | Command::ChangeAccess(_)
             | Command::SetFirstSequence(_)
             | Command::SetForwarding(_)
             | Command::Restore(_)

@@ -12,13 +12,14 @@ use ordo_core::{
     DeleteInterface, DestinationNumber, Digest, DiscardDeadLetter, DiscardDeadLetters,
     DismissOverdue, DismissRejections, DismissUnmatched, Edit, EndDeliveryHold, Epoch,
     ExpireDeadline, ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished, ForgetIds, Grant,
-    GrantEnd, HashState, Header, HoldDelivery, Incarnation, Ingest, InterfaceId, InterfaceStart,
-    LiftQuarantine, Lookup, Loss, MarkReceived, MessageId, MessageKey, NewItem, NoteDelivery,
-    Operate, Outcome, ProbeStage, ProducerSession, QuarantineInterface, RaiseLevel, RecordAction,
-    RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, Report, ReportSource,
-    Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, Sequence,
-    SetFirstSequence, SetForwarding, SetProducerSequence, SharedHistory, SharedInterface,
-    SkipDelivery, StageNumber, StoredId, TrackReplies, Turn, UpdateInterface, WallTime,
+    GrantEnd, GrantPrefix, HashState, Header, HoldDelivery, Holder, Incarnation, Ingest,
+    InterfaceId, InterfaceStart, LiftQuarantine, Lookup, Loss, MarkReceived, MessageId, MessageKey,
+    NewItem, NoteDelivery, Operate, Outcome, PrefixKey, ProbeStage, ProducerSession,
+    QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter, RedriveDeadLetters,
+    RefuseIngest, ReleaseInterfaces, Report, ReportSource, Reprocess, Resend, ResendMessage,
+    Resolve, ResolveKey, Restore, ResumeDelivery, Sequence, SetFirstSequence, SetForwarding,
+    SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageNumber, StoredId,
+    TrackReplies, Turn, UpdateInterface, WallTime,
 };
 use std::num::NonZeroU64;
 use uuid::Uuid;
@@ -65,6 +66,17 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 epoch: Epoch(c.epoch),
                 lost: (c.lost != 0).then_some(Sequence(c.lost)),
                 excused: c.excused,
+            }),
+            From::GrantPrefix(c) => Command::GrantPrefix(GrantPrefix {
+                key: PrefixKey(c.key),
+                owner: if c.consumer_id.is_empty() {
+                    None
+                } else {
+                    Some(Holder {
+                        consumer: ConsumerId(uuid(&c.consumer_id, "consumer_id")?),
+                        name: c.name,
+                    })
+                },
             }),
             From::Answer(c) => Command::Answer(answer_from_proto(c)?),
             From::CreateInterface(c) => Command::CreateInterface(Box::new(CreateInterface {

@@ -51,6 +51,18 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             lost: c.lost.map_or(0, |sequence| sequence.0),
             excused: c.excused,
         }),
+        Command::GrantPrefix(c) => {
+            let owner = c
+                .owner
+                .clone()
+                .map(|owner| (id(owner.consumer.0), owner.name));
+            let (consumer_id, name) = owner.unwrap_or_default();
+            To::GrantPrefix(proto::GrantPrefix {
+                key: c.key.0.clone(),
+                consumer_id,
+                name,
+            })
+        }
         Command::Answer(c) => To::Answer(answer_to_proto(c)),
         Command::CreateInterface(c) => To::CreateInterface(proto::CreateInterface {
             interface_id: id(c.interface.0),

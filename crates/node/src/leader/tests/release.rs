@@ -242,6 +242,7 @@ async fn the_grants_of_a_stream_are_visited_again_only_when_it_falls_silent() {
             last_seen: Arc::clone(&last_seen),
             push: push.clone(),
             receiver: String::new(),
+            idle_after: None,
         };
         world.releaser.subscribe(&world.state, event, world.now);
     }

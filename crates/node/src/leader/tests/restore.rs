@@ -10,8 +10,8 @@ use ordo_wire::v1::ProblemKind;
 const DEFAULT: DestinationNumber = DestinationNumber(0);
 
 /// Restores the state, and gives it a new leader whose grace is over.
-fn restore(world: &mut World) {
-    let level = FeatureLevel::V3;
+pub(super) fn restore(world: &mut World) {
+    let level = world.state.level().max(FeatureLevel::V3);
     let restore = Restore {
         incarnation: Incarnation(2),
         previous_cluster: Uuid::nil(),

@@ -2,6 +2,8 @@
 
 use super::super::stream::Stream;
 use super::super::stream::session_row::{SessionRow, grants_for, listed};
+use super::subscribe::narrowed;
+use ordo_core::PrefixKey;
 use ordo_core::access::Role;
 use ordo_wire::request::{destination_or_default, quoted};
 use ordo_wire::v1;
@@ -12,7 +14,11 @@ pub(super) fn propose_row(stream: &Stream, subscriptions: &[v1::Subscribe]) -> S
     let caller = &stream.caller;
     let is_permitted = |subscribe: &&v1::Subscribe| {
         let destination = destination_or_default(&subscribe.destination);
-        !caller.is_enforced() || caller.has(Role::Consumer, &subscribe.interface, destination)
+        !caller.is_enforced()
+            || match &subscribe.prefix {
+                Some(prefix) => !narrowed(caller, &PrefixKey::new(destination, prefix)).is_empty(),
+                None => caller.has(Role::Consumer, &subscribe.interface, destination),
+            }
     };
     let permitted: Vec<_> = subscriptions.iter().filter(is_permitted).collect();
     let Some(first) = permitted.first() else {
@@ -20,9 +26,10 @@ pub(super) fn propose_row(stream: &Stream, subscriptions: &[v1::Subscribe]) -> S
     };
     let names = permitted.iter().map(|subscribe| {
         let destination = destination_or_default(&subscribe.destination);
+        let prefix = subscribe.prefix.as_ref().map(|prefix| format!("{prefix}*"));
         format!(
             "{} to {}",
-            quoted(&subscribe.interface),
+            quoted(prefix.as_ref().unwrap_or(&subscribe.interface)),
             quoted(destination)
         )
     });

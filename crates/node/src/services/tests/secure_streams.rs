@@ -372,6 +372,66 @@ async fn another_identity_with_the_same_consumer_id_waits_and_cannot_acknowledge
 }
 
 #[tokio::test]
+async fn the_owner_of_a_prefix_is_offered_only_what_its_roles_allow() {
+    let node = start(
+        &["in/north", "in/south", "in/west"],
+        v1::InterfaceConfig::default(),
+    )
+    .await;
+    let mut claim = subscribe(0, &[("", "")]);
+    claim.subscribe[0].prefix = Some("in/".to_owned());
+    let offered = async |consumer: &mut DeliverCalls, name: &str| {
+        consumer
+            .send(v1::DeliverRequest {
+                heartbeat: 1,
+                ..Default::default()
+            })
+            .await;
+        let offers = consumer.until(|all| all.heartbeat == 1).await.offers;
+        offers
+            .iter()
+            .any(|offer| offer.interface == name)
+            .then_some(())
+    };
+    let mut consumers = Vec::new();
+    for (name, scope) in [("north", "in/n"), ("south", "in/s"), ("out", "out/")] {
+        let user = node.user(name, &[grant(Role::Consumer, scope)]).await;
+        let consumer = consume(&user, &[]).await;
+        consumer.send(claim.clone()).await;
+        consumers.push(consumer);
+    }
+    let refused = consumers[2]
+        .until(|all| !all.states.is_empty())
+        .await
+        .states
+        .remove(0)
+        .state;
+    assert!(
+        matches!(refused, Some(subscription_state::State::Ended(ended)) if ended.reason() == Reason::PermissionDenied)
+    );
+    for (consumer, name) in consumers.iter_mut().zip(["in/north", "in/south"]) {
+        let offers = consumer.until(|all| !all.offers.is_empty()).await.offers;
+        assert!(
+            offers.iter().all(|offer| offer.interface == name),
+            "{offers:?}"
+        );
+    }
+    let request = v1::GrantRoleRequest {
+        grant: Some(v1::RoleGrant {
+            identity: "token:south".to_owned(),
+            ..grant(Role::Consumer, "in/w")
+        }),
+        allow_unmatched: true,
+    };
+    node.root.access().grant_role(request).await.unwrap();
+    eventually("an offer under the new role", async || {
+        offered(&mut consumers[1], "in/west").await
+    })
+    .await;
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_watch_is_filtered_by_scope_and_a_prefix_outside_it_is_refused() {
     let node = start(&["lab", "ward"], v1::InterfaceConfig::default()).await;
     for name in ["ward", "lab"] {

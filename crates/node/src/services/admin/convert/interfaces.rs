@@ -121,9 +121,8 @@ pub(crate) fn destination_to_proto(
         name: interface.destination_name(number).to_owned(),
         checkpoint: destination.checkpoint.0,
         epoch: destination.epoch.0,
-        holder: destination
-            .holder
-            .as_ref()
+        holder: view
+            .consumer_of(interface, number)
             .map(|holder| holder.name.clone())
             .unwrap_or_default(),
         suspended_ms: if destination.is_held() {

@@ -1,7 +1,7 @@
 //! The workers and consumers that are connected to the leader.
 
 use super::Reader;
-use crate::leader::{DestinationKey, SessionId, WorkerState};
+use crate::leader::{SessionId, WorkerState};
 use crate::services::admin::arguments::page_of;
 use crate::services::admin::scope::Scope;
 use crate::services::leadership::stopped;
@@ -94,12 +94,11 @@ impl Reader {
                 if !scope.contains(&interface.name) {
                     return;
                 }
-                let keys = (0..=u8::MAX).map(|number| DestinationKey {
-                    interface: interface.id,
-                    destination: DestinationNumber(number),
-                });
-                let keys = keys.take(interface.destinations.len());
-                for subscription in keys.flat_map(|key| view.subscriptions(key)) {
+                let numbers = (0..=u8::MAX)
+                    .map(DestinationNumber)
+                    .take(interface.destinations.len());
+                for subscription in numbers.flat_map(|number| view.subscriptions(interface, number))
+                {
                     let new = || v1::ConnectedClient {
                         kind: ClientKind::Consumer.into(),
                         name: subscription.name.to_owned(),

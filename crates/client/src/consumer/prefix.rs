@@ -1,0 +1,159 @@
+//! A subscription to a prefix, which turns the leader's offers into subscriptions by name.
+
+use super::subscription_state::{SubscriptionState, prefix::Notice};
+use super::{Answer, ConsumerShared, Delivery, Position, SubscribeTo, Subscription};
+use crate::budget::within_budget;
+use crate::error::ConsumeError;
+use crate::uuid_of;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use ordo_wire::v1::{self, Reason, ReceiverHabits};
+use std::fmt;
+use std::sync::{Arc, PoisonError};
+use uuid::Uuid;
+
+/// A subscription to one destination of all interfaces under a prefix. Dropping it passes the prefix to the next
+/// consumer; the subscriptions that were made from its offers go on.
+#[derive(Debug)]
+pub struct PrefixSubscription(pub(super) Subscription);
+
+/// What a [`PrefixSubscription`] yields.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum PrefixEvent {
+    /// This consumer owns the prefix. A relay also learns what the destinations know about their receiver.
+    Owned(ReceiverHabits),
+    /// This consumer stands by for the one with this name.
+    StandingBy(String),
+    /// A destination has something to deliver.
+    Offer(Offer),
+}
+
+/// A destination that waits for the owner of its prefix. If this is dropped, it is offered again within 10 s.
+pub struct Offer {
+    wire: v1::Offer,
+    prefix: Arc<SubscriptionState>,
+    shared: Arc<ConsumerShared>,
+}
+
+impl PrefixSubscription {
+    /// Returns the next event; `None` once the consumer is closed, or after an error. No interface is offered while an
+    /// earlier offer of it, or the subscription made from that, lasts. Cancel-safe.
+    pub async fn next(&mut self) -> Option<Result<PrefixEvent, ConsumeError>> {
+        let notice = within_budget(self.0.next_notice()).await?;
+        Some(notice.map(|notice| match notice {
+            Notice::Owned(habits) => PrefixEvent::Owned(habits),
+            Notice::StandingBy(owner) => PrefixEvent::StandingBy(owner),
+            Notice::Offer(wire) => PrefixEvent::Offer(Offer {
+                wire,
+                prefix: Arc::clone(&self.0.inner),
+                shared: Arc::clone(&self.0.shared),
+            }),
+        }))
+    }
+
+    /// Accepts every offer, and handles each interface in order, different ones concurrently.
+    pub(super) async fn run(
+        mut self,
+        handler: &impl AsyncFn(&Delivery) -> Answer,
+    ) -> Result<(), ConsumeError> {
+        let mut running = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(event) = self.next() => if let PrefixEvent::Offer(offer) = event? {
+                    running.push(within_budget(async move { offer.accept(None).run(handler).await }));
+                },
+                Some(ended) = running.next() => match ended {
+                    Err(ConsumeError::Ended(refusal))
+                        if matches!(refusal.reason, Reason::UnknownInterface | Reason::UnknownDestination) => {}
+                    ended => ended?,
+                },
+                else => return Ok(()),
+            }
+        }
+    }
+}
+
+impl Offer {
+    /// Name of the interface.
+    #[must_use]
+    pub fn interface(&self) -> &str {
+        &self.wire.interface
+    }
+
+    /// UUID of the interface.
+    #[must_use]
+    pub fn interface_id(&self) -> Uuid {
+        uuid_of(&self.wire.interface_id)
+    }
+
+    /// Subscribes with the options of the prefix, and the [position](SubscribeTo::position) that the receiver has stored.
+    /// The subscription ends without an error once it is [idle](SubscribeTo::idle_after).
+    #[must_use = "dropping it gives the grant back"]
+    pub fn accept(self, position: Option<Position>) -> Subscription {
+        let remembered = self
+            .shared
+            .recall(self.prefix.to.destination_name(), self.interface_id());
+        let mut subscription = self.shared.subscribe_after(
+            position.or(remembered),
+            SubscribeTo {
+                interface: self.wire.interface.clone(),
+                is_prefix: false,
+                position,
+                ..self.prefix.to.clone()
+            },
+        );
+        subscription.offer = Some(Box::new(self));
+        subscription
+    }
+
+    /// Leaves the destination to the owner of a shorter prefix, or to a subscription by name. It is offered again after the
+    /// next reconnect, if nobody holds it then.
+    pub fn decline(self) {
+        self.shared.wanted().yields.push(self.wire.clone());
+        self.shared.arrived.notify_one();
+    }
+}
+
+impl ConsumerShared {
+    pub(super) fn remember(&self, subscription: &SubscriptionState) {
+        let Some(position) = subscription
+            .state()
+            .position()
+            .filter(|position| position.sequence > 0)
+        else {
+            return;
+        };
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let positions = idle
+            .entry(subscription.to.destination_name().to_owned())
+            .or_default();
+        positions.insert(
+            position.interface_id,
+            (position.incarnation, position.sequence),
+        );
+    }
+
+    fn recall(&self, destination: &str, interface_id: Uuid) -> Option<Position> {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let (incarnation, sequence) = idle.get_mut(destination)?.remove(&interface_id)?;
+        Some(Position {
+            interface_id,
+            incarnation,
+            sequence,
+        })
+    }
+}
+
+impl Drop for Offer {
+    fn drop(&mut self) {
+        self.prefix.offer_ended(&self.wire.interface);
+    }
+}
+
+impl fmt::Debug for Offer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Offer").field(&self.wire.interface).finish()
+    }
+}

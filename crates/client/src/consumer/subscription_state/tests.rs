@@ -1,0 +1,172 @@
+use super::*;
+
+const FIRST: Grant = Grant {
+    epoch: 1,
+    interface_id: Uuid::from_bytes([5; 16]),
+    incarnation: 1,
+    has_breaker: false,
+};
+
+fn reply(sequence: u64) -> AnswerAck {
+    AnswerAck {
+        code: "AA".to_owned(),
+        text: format!("about {sequence}"),
+    }
+}
+
+fn grant(subscription: &SubscriptionState, epoch: u64, checkpoint: u64) {
+    subscription.granted(&SubscriptionGranted {
+        epoch,
+        checkpoint,
+        interface_id: vec![5; 16].into(),
+        incarnation: 1,
+        has_breaker: false,
+    });
+}
+
+#[test]
+fn what_is_acknowledged_after_it_came_again_under_the_next_grant_is_not_handled_again() {
+    let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
+    let deliver = |epoch| {
+        grant(&subscription, epoch, 4);
+        let deliveries = (5..=6).map(|sequence| v1::Delivery {
+            sequence,
+            ..v1::Delivery::default()
+        });
+        subscription.received(epoch, deliveries.collect());
+    };
+    let next = || SubscriptionState::take_next(&mut subscription.state()).unwrap();
+    deliver(1);
+    let in_hand = next();
+    subscription.stream_ended();
+    deliver(2);
+    subscription.ack(in_hand.grant, 5, Some(reply(5)), None);
+    assert_eq!(next().wire.sequence, 6);
+    let mut answers = Vec::new();
+    subscription.answers(&mut answers);
+    assert_eq!((answers[0].epoch, answers[0].sequence), (2, 5));
+    assert_eq!(answers[0].answer, Some(Kind::Ack(reply(5))));
+}
+
+#[test]
+fn a_reply_that_was_sent_and_not_confirmed_is_sent_again_under_the_next_grant() {
+    let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
+    let position = || {
+        subscription
+            .subscribe(&Bytes::new(), "")
+            .position
+            .map(|it| it.sequence)
+    };
+    let replies = |epoch| {
+        let deliveries = (2..=3).map(|sequence| v1::Delivery {
+            sequence,
+            ..v1::Delivery::default()
+        });
+        grant(&subscription, epoch, 1);
+        subscription.received(epoch, deliveries.collect());
+        subscription.ack(FIRST, 3, None, Some(ReceiverReply::default()));
+        let mut answers = Vec::new();
+        subscription.answers(&mut answers);
+        subscription.stream_ended();
+        answers
+            .iter()
+            .map(|it| (it.sequence, it.reply.is_some()))
+            .collect::<Vec<_>>()
+    };
+    for epoch in [1, 2] {
+        assert_eq!((replies(epoch), position()), (vec![(3, true)], Some(2)));
+    }
+    subscription.confirmed(3);
+    assert_eq!(position(), Some(3));
+}
+
+#[test]
+fn replies_stay_with_their_sequences_and_come_before_any_other_answer() {
+    let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
+    grant(&subscription, 1, 0);
+    let deliveries = (1..=602).map(|sequence| v1::Delivery {
+        sequence,
+        ..v1::Delivery::default()
+    });
+    subscription.received(1, deliveries.collect());
+    for sequence in 1..=601 {
+        subscription.ack(
+            FIRST,
+            sequence,
+            (sequence % 2 == 0).then(|| reply(sequence)),
+            None,
+        );
+    }
+    let reject = Kind::Reject(v1::AnswerReject::default());
+    subscription
+        .answer(FIRST, 601, 602, reject.clone(), None)
+        .unwrap();
+
+    let mut answers = Vec::new();
+    assert!(subscription.answers(&mut answers));
+    assert_eq!(answers.len(), FRAME_REPLIES_MAX);
+    assert!(!subscription.answers(&mut answers));
+    let replies = (2..=600).step_by(2).map(|at| (at, Kind::Ack(reply(at))));
+    let expected = replies.chain([(601, Kind::Ack(AnswerAck::default())), (602, reject)]);
+    let sent = answers
+        .into_iter()
+        .map(|it| (it.sequence, it.answer.unwrap()));
+    assert_eq!(sent.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
+}
+
+#[test]
+fn a_consumer_that_was_late_asks_for_its_grant_again() {
+    for reason in [Reason::Epoch, Reason::Replaced, Reason::NodeFull] {
+        let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
+        let ended = subscription.ended(reason, "no heartbeat for 6 s".to_owned());
+        assert!(matches!(ended, Ended::AskLater), "{reason:?}");
+    }
+}
+
+#[test]
+fn a_held_message_is_the_next_only_under_a_later_grant_of_this_consumer() {
+    let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
+    let granted = |epoch, checkpoint| {
+        grant(&subscription, epoch, checkpoint);
+        subscription.stands(FIRST, 5)
+    };
+    assert_eq!(subscription.stands(FIRST, 5), Stands::Unknown);
+    assert_eq!(granted(1, 4), Stands::Unknown, "it was answered under this");
+    assert_eq!(granted(2, 4), Stands::Next);
+    subscription.stream_ended();
+    assert_eq!(subscription.stands(FIRST, 5), Stands::Unknown);
+    subscription.wait_for_grant("another".to_owned());
+    assert_eq!(subscription.stands(FIRST, 5), Stands::Gone);
+    assert_eq!(granted(5, 5), Stands::Gone, "an operator has skipped it");
+}
+
+#[test]
+fn nothing_from_before_a_restore_counts_for_the_same_sequence_after_it() {
+    let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
+    let presented = || subscription.subscribe(&Bytes::new(), "").position.unwrap();
+    grant(&subscription, 1, 5);
+    subscription.ack(FIRST, 6, Some(reply(6)), None);
+    subscription.stream_ended();
+    // The position stops before 6, whose reply the node has not confirmed.
+    assert_eq!((presented().incarnation, presented().sequence), (1, 5));
+    assert_eq!(subscription.state().handled.unwrap().sequence, 6);
+    let epoch = 77 << 24;
+    subscription.granted(&SubscriptionGranted {
+        epoch,
+        checkpoint: 4,
+        interface_id: vec![5; 16].into(),
+        incarnation: 77,
+        has_breaker: false,
+    });
+    assert!(subscription.is_revoked(1) && !subscription.is_revoked(epoch));
+    assert_eq!(subscription.stands(FIRST, 7), Stands::Gone);
+    subscription.ack(FIRST, 7, Some(reply(7)), None);
+    assert!(subscription.state().replies.is_empty());
+    assert_eq!((presented().incarnation, presented().sequence), (77, 4));
+    let new = v1::Delivery {
+        sequence: 5,
+        ..v1::Delivery::default()
+    };
+    subscription.received(epoch, vec![new]);
+    assert!(subscription.state().has_next());
+}

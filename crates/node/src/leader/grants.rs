@@ -1,0 +1,202 @@
+//! Reconciles each delivery queue with the replicated grant, and proposes grants and their ends (guarantee 6).
+
+use super::delivery_queue::{DeliveryQueue, GrantPhase, head_of};
+use super::now::Now;
+use super::releaser::{RETRY, Releaser, find};
+use crate::ids::DestinationKey;
+use crate::proposer::Tag;
+use ordo_core::{Command, Destination, FeatureLevel, Grant, GrantEnd, Interface, State};
+use ordo_wire::lease::SILENCE_MAX;
+use ordo_wire::v1::Reason;
+
+impl Releaser {
+    /// Reconciles a delivery queue with the replicated state. As needed, it starts or stops sending, proposes a grant
+    /// or the end of one, closes the queue, and offers the destination.
+    pub(super) fn settle(&mut self, state: &State, key: DestinationKey, now: Now) {
+        self.settle_queue(state, key, now);
+        self.follow_vacancy(key, find(state, key), now);
+    }
+
+    fn settle_queue(&mut self, state: &State, key: DestinationKey, now: Now) {
+        let Some((interface, destination)) = find(state, key) else {
+            self.close(state, key);
+            return;
+        };
+        let Some(queue) = self.queues.get_mut(&key) else {
+            return;
+        };
+        if queue.name != interface.destination_name(key.destination) {
+            self.close(state, key);
+            return;
+        }
+        if interface.quarantined().is_some() {
+            queue.quarantined();
+            self.deadlines.clear(key);
+            return;
+        }
+        queue.count(destination, &mut self.acknowledged, now.instant);
+        queue.follow(interface, destination);
+        queue.update_relay(state.level(), interface, destination);
+        queue.list(&mut self.changed);
+        self.watch_holder(state, destination, key, now);
+        self.dismiss_standbys(state, key);
+        self.grant_next(state.level(), interface, destination, key);
+        self.tell_waiting(interface, destination, key);
+        let idle = |queue: &&DeliveryQueue| queue.subscribers.is_empty() && !queue.proposing;
+        if destination.holder.is_none()
+            && let Some(queue) = self.queues.get(&key).filter(idle)
+        {
+            if queue.sent_before > destination.checkpoint {
+                self.sent.insert(key, queue.sent_before);
+            }
+            self.close(state, key);
+        }
+    }
+
+    /// Closes a queue whose interface or destination is gone, or that nobody is interested in.
+    fn close(&mut self, state: &State, key: DestinationKey) {
+        let Some(queue) = self.queues.remove(&key) else {
+            return;
+        };
+        let (reason, text) = match state.interface(key.interface) {
+            Some(_) => (Reason::UnknownDestination, "the destination was removed"),
+            None => (Reason::UnknownInterface, "the interface was deleted"),
+        };
+        for subscriber in queue.subscribers {
+            self.subscriptions.remove(subscriber.key);
+            subscriber.end(reason, text);
+        }
+        self.deadlines.clear(key);
+    }
+
+    /// Proposes to end the grant if its holder has given it back or has been silent for `SILENCE_MAX`. Otherwise it
+    /// schedules the next check.
+    ///
+    /// For example, the checkpoint is 4, and 5 to 7 are in flight when the holder falls silent. After `SILENCE_MAX`,
+    /// the `GrantEnd` names the head, 5, as lost. If the holder unsubscribes instead, the grant ends at once without a
+    /// loss.
+    fn watch_holder(
+        &mut self,
+        state: &State,
+        destination: &Destination,
+        key: DestinationKey,
+        now: Now,
+    ) {
+        let Some(queue) = self.queues.get_mut(&key) else {
+            return;
+        };
+        let Some(holder) = &destination.holder else {
+            if !queue.proposing {
+                queue.given_back = None;
+            }
+            queue.unanswered = None;
+            self.deadlines.clear(key);
+            return;
+        };
+        let here = queue.of_consumer(holder.consumer);
+        let last = here
+            .and_then(|at| queue.subscribers.get(at))
+            .map_or(queue.absent_since, |subscriber| subscriber.last_seen.at());
+        let left = queue.given_back == Some(holder.consumer) && here.is_none();
+        let silent_at = last + SILENCE_MAX;
+        if !left && silent_at > now.instant {
+            self.deadlines.set_earlier(key, silent_at);
+            return;
+        }
+        self.deadlines.set(key, now.instant + RETRY);
+        if queue.proposing {
+            return;
+        }
+        if let Some(gone) = here.and_then(|at| queue.remove(at)) {
+            self.subscriptions.remove(gone.key);
+            gone.end_silent();
+        }
+        queue.proposing = true;
+        let head = destination.checkpoint.next();
+        let (sent_under, sent_through) = queue.last_sent;
+        let was_sent = sent_under == destination.epoch && head <= sent_through;
+        let is_lost = !left && (was_sent || queue.unanswered == Some(head_of(destination)));
+        // An excused loss marks the head as a possible repeat, but is not counted. The message is not to blame if it
+        // was not sent under this epoch, or if the consumer's access has ended.
+        let is_excused = !was_sent
+            || queue
+                .granted_to
+                .as_ref()
+                .is_some_and(|stream| stream.is_excused());
+        let end = GrantEnd {
+            lost: is_lost.then_some(head),
+            excused: is_lost && is_excused && state.level() >= FeatureLevel::V3,
+            interface: key.interface,
+            destination: key.destination,
+            epoch: destination.epoch,
+        };
+        self.proposals
+            .push((vec![Command::GrantEnd(end)], Tag::GrantEnd(key)));
+    }
+
+    /// Grants to a holder that has come back or, when nobody holds the grant, to the owner of the prefix. Without
+    /// either, it grants to the first consumer that waits.
+    fn grant_next(
+        &mut self,
+        level: FeatureLevel,
+        interface: &Interface,
+        destination: &Destination,
+        key: DestinationKey,
+    ) {
+        let Some(queue) = self.queues.get_mut(&key).filter(|queue| !queue.proposing) else {
+            return;
+        };
+        let next = match destination
+            .holder
+            .as_ref()
+            .or_else(|| self.prefixes.owner_of(interface, key.destination))
+        {
+            Some(holder) => queue.of_consumer(holder.consumer),
+            None => (!queue.subscribers.is_empty()).then_some(0),
+        };
+        let Some(subscriber) = next.and_then(|at| queue.subscribers.get_mut(at)) else {
+            return;
+        };
+        if subscriber.phase != GrantPhase::Waiting && destination.holder.is_some() {
+            return;
+        }
+        subscriber.phase = GrantPhase::Granted {
+            above: destination.epoch,
+        };
+        queue.proposing = true;
+        let grant = Grant {
+            interface: key.interface,
+            destination: key.destination,
+            consumer: subscriber.consumer,
+            name: subscriber.name.clone(),
+            position: subscriber.position,
+            receiver: if level >= FeatureLevel::V8 {
+                subscriber.receiver.clone()
+            } else {
+                String::new()
+            },
+        };
+        let tag = Tag::Grant(key, subscriber.key);
+        self.proposals.push((vec![Command::Grant(grant)], tag));
+    }
+
+    fn tell_waiting(
+        &mut self,
+        interface: &Interface,
+        destination: &Destination,
+        key: DestinationKey,
+    ) {
+        let holder = destination
+            .holder
+            .as_ref()
+            .or_else(|| self.prefixes.owner_of(interface, key.destination));
+        let Some((queue, holder)) = self.queues.get_mut(&key).zip(holder) else {
+            return;
+        };
+        for subscriber in &mut queue.subscribers {
+            if subscriber.phase == GrantPhase::Waiting && subscriber.consumer != holder.consumer {
+                subscriber.tell_waiting(&holder.name);
+            }
+        }
+    }
+}

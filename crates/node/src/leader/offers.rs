@@ -1,0 +1,249 @@
+//! Offers a destination to the owner of its prefix when it has something to deliver, and takes it back when it is idle.
+//!
+//! The owner answers an offer with an ordinary subscription by name, so grants, epochs and positions work as they do
+//! without a prefix. An offer is only a hint: it is repeated until the destination has a holder.
+//!
+//! A destination with nothing to deliver is offered for a short *visit* in two cases. After a restore, the consumer has to
+//! present its position. After a switch back, it has to free the receiver for the other system.
+
+use super::deadlines::Deadlines;
+use super::delivery_queue::{GrantPhase, Subscriber};
+use super::frames::DeliverPush;
+use super::now::Now;
+use super::releaser::{DUE_AT_ONCE, Releaser, find};
+use crate::ids::{DestinationKey, SubscriptionKey};
+use ordo_core::{Destination, Interface, State};
+use ordo_wire::v1::Reason;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{self, Excluded, Unbounded};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Least time after which an offer is repeated.
+const OFFER_AGAIN: Duration = Duration::from_secs(5);
+/// Time after which a subscription without any delivery is idle.
+const VISIT: Duration = Duration::from_secs(1);
+/// Most visits that are offered from the start of one pass to the next, so that they leave subscriptions for messages.
+const VISITS_MAX: usize = 20_000;
+
+/// The destinations that wait for a consumer, and those that may become idle.
+#[derive(Debug, Default)]
+pub(super) struct Offers {
+    /// The destinations without a holder that need one or have subscribers, each with its last offer.
+    pub(super) vacant: BTreeMap<DestinationKey, Option<(SubscriptionKey, Instant)>>,
+    /// Where the current pass over `vacant` goes on.
+    cursor: Option<Bound<DestinationKey>>,
+    /// When the next pass begins.
+    review_at: Option<Instant>,
+    /// The visits that were offered since the last pass began.
+    visits: usize,
+    /// The destinations whose consumer knows that they are switched back.
+    switched_back: BTreeSet<DestinationKey>,
+    /// When to check whether a destination has become idle.
+    pub(super) idle: Deadlines<Instant, DestinationKey>,
+}
+
+impl Offers {
+    /// Returns true if a destination has something to deliver, or needs a visit.
+    pub(super) fn is_needed(
+        &self,
+        key: DestinationKey,
+        interface: &Interface,
+        destination: &Destination,
+    ) -> bool {
+        has_deliveries(interface, destination)
+            || (destination.epoch == interface.incarnation.first_epoch()
+                && !interface.branches().is_empty())
+            || (interface.forwarding && !self.switched_back.contains(&key))
+    }
+
+    /// Forgets a destination whose interface has changed.
+    pub(super) fn forget(&mut self, key: DestinationKey) {
+        self.vacant.remove(&key);
+        self.switched_back.remove(&key);
+    }
+
+    /// Has all vacant destinations examined again, at this time at the latest.
+    pub(super) fn review_from(&mut self, at: Instant) {
+        self.review_at = Some(self.review_at.map_or(at, |earlier| earlier.min(at)));
+    }
+
+    /// The time from which [`Releaser::review_offers`] has something to do.
+    pub(super) fn next(&self, now: Instant) -> Option<Instant> {
+        let review_at = if self.cursor.is_some() {
+            Some(now)
+        } else {
+            self.review_at
+        };
+        review_at.into_iter().chain(self.idle.next()).min()
+    }
+
+    fn next_to_review(&mut self, now: Instant) -> Option<DestinationKey> {
+        if self.cursor.is_none() {
+            self.review_at.take_if(|at| *at <= now)?;
+            self.visits = 0;
+        }
+        let from = self.cursor.take().unwrap_or(Unbounded);
+        let (key, _) = self.vacant.range((from, Unbounded)).next()?;
+        self.cursor = Some(Excluded(*key));
+        Some(*key)
+    }
+}
+
+pub(super) fn has_deliveries(interface: &Interface, destination: &Destination) -> bool {
+    destination.checkpoint < interface.watermark
+}
+
+impl Releaser {
+    /// Notes whether a destination is vacant, and offers it if it needs a consumer.
+    pub(super) fn follow_vacancy(
+        &mut self,
+        key: DestinationKey,
+        found: Option<(&Interface, &Destination)>,
+        now: Now,
+    ) {
+        let unheld = found.filter(|(interface, destination)| {
+            destination.holder.is_none() && interface.quarantined().is_none()
+        });
+        let is_needed = unheld.is_some_and(|(interface, destination)| {
+            self.offers.is_needed(key, interface, destination)
+        });
+        let queue = self.queues.get(&key);
+        let (interface, destination) = match unheld {
+            Some(found) if is_needed || queue.is_some() => found,
+            _ => {
+                self.offers.vacant.remove(&key);
+                return;
+            }
+        };
+        let offered = self.offers.vacant.entry(key).or_default();
+        let Some(owner) = self.prefixes.server_of(interface, key.destination) else {
+            return;
+        };
+        if !is_needed || queue.is_some_and(|queue| queue.of_consumer(owner.consumer).is_some()) {
+            return;
+        }
+        let is_visit = !has_deliveries(interface, destination);
+        let is_due =
+            offered.is_none_or(|(to, at)| to != owner.key || at + OFFER_AGAIN <= now.instant);
+        if is_due && (!is_visit || self.offers.visits < VISITS_MAX) {
+            if is_visit {
+                self.offers.visits += 1;
+            }
+            *offered = Some((owner.key, now.instant));
+            // A stream that has ended reports that itself.
+            let _ = owner.push.send(DeliverPush::Offer {
+                number: owner.key.number,
+                interface: interface.id,
+                name: Arc::clone(&interface.name),
+            });
+        }
+        self.offers.review_from(now.instant + OFFER_AGAIN);
+    }
+
+    /// Lets others have one interface's destination for as long as a claim lasts.
+    pub(crate) fn yield_interface(
+        &mut self,
+        state: &State,
+        subscription: SubscriptionKey,
+        name: &str,
+        now: Now,
+    ) {
+        if let Some(claim) = self.prefixes.claims.get_mut(&subscription)
+            && let Some(interface) = state.interface_named(name)
+            && name.starts_with(&claim.requested)
+            && claim.yielded.insert(interface.id)
+        {
+            self.offers.review_from(now.instant);
+        }
+    }
+
+    /// Repeats offers, passes vacant destinations on after a change of owner, and ends idle subscriptions.
+    pub(super) fn review_offers(&mut self, state: &State, now: Now) {
+        for _ in 0..DUE_AT_ONCE {
+            if let Some(key) = self.offers.next_to_review(now.instant) {
+                self.settle(state, key, now);
+            } else if let Some(key) = self.offers.idle.pop_due(now.instant) {
+                self.dismiss_standbys(state, key);
+                self.end_idle(state, key, now);
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Ends the waiting subscriptions that were made for a prefix which another consumer owns now.
+    pub(super) fn dismiss_standbys(&mut self, state: &State, key: DestinationKey) {
+        let Some(((interface, destination), queue)) =
+            find(state, key).zip(self.queues.get_mut(&key))
+        else {
+            return;
+        };
+        let holder = destination.holder.as_ref().map(|holder| holder.consumer);
+        let is_standby = |subscriber: &Subscriber| {
+            subscriber.idle_after.is_some()
+                && subscriber.phase == GrantPhase::Waiting
+                && holder != Some(subscriber.consumer)
+                && self
+                    .prefixes
+                    .owner_of(interface, key.destination)
+                    .is_some_and(|owner| owner.consumer != subscriber.consumer)
+        };
+        while let Some(at) = queue.subscribers.iter().position(is_standby)
+            && let Some(gone) = queue.remove(at)
+        {
+            self.subscriptions.remove(gone.key);
+            gone.end(Reason::Unspecified, "another consumer owns the prefix");
+        }
+    }
+
+    /// Starts to watch a destination for idleness, when a subscription that allows that is added.
+    pub(super) fn watch_idleness(&mut self, state: &State, key: DestinationKey, now: Now) {
+        if let Some(((interface, destination), queue)) =
+            find(state, key).zip(self.queues.get_mut(&key))
+        {
+            if destination.holder.is_some() || has_deliveries(interface, destination) {
+                queue.used_at.get_or_insert(now.instant);
+            }
+            self.offers.idle.set_earlier(key, now.instant + VISIT);
+        }
+    }
+
+    /// Ends the subscriptions to an idle destination that allow it, provided that its prefix has a consumer.
+    fn end_idle(&mut self, state: &State, key: DestinationKey, now: Now) {
+        let Some(((interface, destination), queue)) =
+            find(state, key).zip(self.queues.get_mut(&key))
+        else {
+            return;
+        };
+        if has_deliveries(interface, destination)
+            || destination
+                .awaited()
+                .is_some_and(|awaited| awaited.is_waiting())
+            || self.prefixes.line_for(interface, key.destination).is_none()
+        {
+            queue.used_at = Some(now.instant);
+        }
+        let mut idle = Vec::new();
+        for subscriber in &queue.subscribers {
+            let idle_at = match (subscriber.idle_after, queue.used_at) {
+                (None, _) => continue,
+                _ if queue.proposing => now.instant + VISIT,
+                (Some(after), Some(used_at)) => used_at + after,
+                (Some(_), None) => now.instant,
+            };
+            if idle_at <= now.instant {
+                idle.push(subscriber.key);
+            } else {
+                self.offers.idle.set_earlier(key, idle_at);
+            }
+        }
+        for subscription in idle {
+            if interface.forwarding {
+                self.offers.switched_back.insert(key);
+            }
+            self.unsubscribe(state, subscription, now);
+        }
+    }
+}

@@ -1,0 +1,420 @@
+//! Decides which consumer owns a prefix. `offers.rs` gives the owner its destinations.
+//!
+//! A subscription to a prefix is a *claim*. The claims to one prefix and destination stand in a line, and one
+//! becomes the owner through the log. It stays the owner for as long as it would keep a grant (guarantee 6).
+//!
+//! A claim is narrowed to the consumer's roles, and can then stand in several lines. For example, two consumers claim
+//! `in/`, one with a role on `in/north` and one on `in/south`. Each owns its own part, and neither stands by.
+
+use super::deadlines::Deadlines;
+use super::delivery_queue::Subscriber;
+use super::frames::{ClaimEvent, DeliverPush};
+use super::releaser::{CONSUMERS_MAX, RETRY, Releaser};
+use crate::ids::{DestinationKey, SubscriptionKey};
+use crate::proposer::Tag;
+use ordo_core::{
+    Command, ConsumerId, DestinationNumber, GrantPrefix, Holder, Interface, InterfaceId, PrefixKey,
+    State,
+};
+use ordo_wire::awaited::{habits_to_proto, merged_habits};
+use ordo_wire::lease::{BEGIN_WITHIN, SILENCE_MAX};
+use ordo_wire::v1::{Reason, ReceiverHabits};
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::time::Instant;
+
+/// Most prefixes with an owner or a claim, each counted once for each destination.
+const LINES_MAX: usize = 10_000;
+/// Lines that one round examines. A new owner can cost a pass over its interfaces.
+const LINES_AT_ONCE: usize = 4;
+/// Shown in place of the owner's name while a prefix waits for grants to end.
+const OLDER_RELAY: &str = "an earlier or older gateway, which subscribes to each interface";
+
+/// The claims to all prefixes.
+#[derive(Debug, Default)]
+pub(super) struct Prefixes {
+    lines: BTreeMap<PrefixKey, Line>,
+    pub(super) claims: BTreeMap<SubscriptionKey, Claim>,
+    /// When each line is examined next.
+    pub(super) due: Deadlines<Instant, PrefixKey>,
+}
+
+/// A subscription to a prefix.
+#[derive(Debug)]
+pub(super) struct Claim {
+    pub(super) subscriber: Subscriber,
+    /// The prefix before it was narrowed.
+    pub(super) requested: String,
+    keys: Vec<PrefixKey>,
+    pub(super) yielded: BTreeSet<InterfaceId>,
+    wants_habits: bool,
+    /// True if the consumer was last told that it is an owner.
+    is_announced: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Line {
+    /// In order of arrival.
+    pub(super) claims: Vec<SubscriptionKey>,
+    /// The owner in the state, or the one that is being proposed.
+    pub(super) owner: Option<Holder>,
+    /// The owner's claim, while it is connected and its ownership is committed.
+    pub(super) serving: Option<SubscriptionKey>,
+    /// The time at which an owner without a claim loses the prefix.
+    kept_until: Instant,
+    is_proposing: bool,
+    /// A destination whose grant keeps the first claim from becoming the owner.
+    pub(super) blocker: Option<DestinationKey>,
+}
+
+impl Line {
+    fn new(owner: Option<&Holder>, now: Instant) -> Self {
+        Self {
+            claims: Vec::new(),
+            owner: owner.cloned(),
+            serving: None,
+            kept_until: now + SILENCE_MAX,
+            is_proposing: false,
+            blocker: None,
+        }
+    }
+
+    fn is_owned_by(&self, claim: &Claim) -> bool {
+        self.owner
+            .as_ref()
+            .is_some_and(|owner| owner.consumer == claim.subscriber.consumer)
+    }
+}
+
+impl Prefixes {
+    /// Each owner has `SILENCE_MAX` from now to find the new leader.
+    pub(super) fn new(state: &State, now: Instant) -> Self {
+        let mut prefixes = Self::default();
+        for (key, owner) in state.prefix_owners() {
+            prefixes
+                .lines
+                .insert(key.clone(), Line::new(Some(owner), now));
+            prefixes.due.set(key.clone(), now + SILENCE_MAX);
+        }
+        prefixes
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.lines.is_empty()
+    }
+
+    /// The line of the longest prefix that covers a destination, and whose owner has not yielded it.
+    pub(super) fn line_for(
+        &self,
+        interface: &Interface,
+        number: DestinationNumber,
+    ) -> Option<&Line> {
+        if self.is_empty() {
+            return None;
+        }
+        let whole = PrefixKey::new(interface.destination_name(number), &interface.name);
+        whole
+            .covering()
+            .filter_map(|key| self.lines.get(key))
+            .find(|line| {
+                line.serving
+                    .is_none_or(|serving| !self.claims[&serving].yielded.contains(&interface.id))
+            })
+    }
+
+    /// The only consumer that may get a destination's next grant.
+    pub(super) fn owner_of(
+        &self,
+        interface: &Interface,
+        number: DestinationNumber,
+    ) -> Option<&Holder> {
+        self.line_for(interface, number)?.owner.as_ref()
+    }
+
+    /// The subscription to which a destination is offered.
+    pub(super) fn server_of(
+        &self,
+        interface: &Interface,
+        number: DestinationNumber,
+    ) -> Option<&Subscriber> {
+        let serving = self.line_for(interface, number)?.serving?;
+        Some(&self.claims[&serving].subscriber)
+    }
+
+    pub(super) fn owns_any(&self, claim: &Claim) -> bool {
+        claim
+            .keys
+            .iter()
+            .any(|key| self.lines[key].is_owned_by(claim))
+    }
+
+    /// Returns true if a consumer covers an interface by a longer or shorter prefix than `key`.
+    pub(super) fn has_other_claim(
+        &self,
+        consumer: ConsumerId,
+        interface: &str,
+        key: &PrefixKey,
+    ) -> bool {
+        let whole = PrefixKey::new(key.parts().0, interface);
+        let lines = whole
+            .covering()
+            .filter(|other| *other != key.0)
+            .filter_map(|other| self.lines.get(other));
+        lines
+            .flat_map(|line| &line.claims)
+            .any(|claim| self.claims[claim].subscriber.consumer == consumer)
+    }
+
+    /// Puts a claim in its lines. It replaces the same claim on an earlier stream.
+    pub(super) fn claim(&mut self, state: &State, event: ClaimEvent, now: Instant) {
+        let claim = Claim {
+            requested: event.subscribe.interface.clone(),
+            subscriber: Subscriber::new(event.subscribe),
+            keys: Vec::new(),
+            yielded: BTreeSet::new(),
+            wants_habits: event.wants_habits,
+            is_announced: false,
+        };
+        let lines = event.keys.iter().filter_map(|key| self.lines.get(key));
+        let earlier = lines.flat_map(|line| &line.claims).copied().find(|other| {
+            let other = &self.claims[other];
+            other.subscriber.consumer == claim.subscriber.consumer
+                && other.requested == claim.requested
+        });
+        if let Some(earlier) = earlier.and_then(|earlier| self.remove(earlier, now)) {
+            earlier.end_replaced();
+        }
+        let subscription = claim.subscriber.key;
+        self.claims.insert(subscription, claim);
+        self.extend(state, subscription, event.keys, now);
+    }
+
+    /// Puts a claim in those of these lines in which it does not stand yet, or ends it at a limit.
+    pub(super) fn extend(
+        &mut self,
+        state: &State,
+        subscription: SubscriptionKey,
+        mut keys: Vec<PrefixKey>,
+        now: Instant,
+    ) {
+        let Some(claim) = self.claims.get_mut(&subscription) else {
+            return;
+        };
+        // Consumers that have gained the same role say so with their next heartbeats, and the active one should win.
+        let settled_at = if claim.keys.is_empty() {
+            now
+        } else {
+            now + BEGIN_WITHIN
+        };
+        keys.retain(|key| !claim.keys.contains(key));
+        for key in keys {
+            let is_full = match self.lines.get(&key) {
+                Some(line) => line.claims.len() >= CONSUMERS_MAX,
+                None => self.lines.len() >= LINES_MAX,
+            };
+            if is_full {
+                if let Some(refused) = self.remove(subscription, now) {
+                    let text = format!(
+                        "the limit is {LINES_MAX} subscribed prefixes, with {CONSUMERS_MAX} consumers each"
+                    );
+                    refused.end(Reason::NodeFull, text);
+                }
+                return;
+            }
+            let new = || Line::new(state.prefix_owners().get(&key), now);
+            self.lines
+                .entry(key.clone())
+                .or_insert_with(new)
+                .claims
+                .push(subscription);
+            self.due.set_earlier(key.clone(), settled_at);
+            claim.keys.push(key);
+        }
+    }
+
+    /// Removes a claim. What it owns stays for as long as its consumer may be silent, so that it can come back.
+    pub(super) fn remove(
+        &mut self,
+        subscription: SubscriptionKey,
+        now: Instant,
+    ) -> Option<Subscriber> {
+        let silent_at = self.claims.get(&subscription)?.subscriber.silent_at();
+        self.remove_until(subscription, silent_at, now)
+    }
+
+    /// Removes a claim, and frees what it owns at once.
+    pub(super) fn give_back(
+        &mut self,
+        subscription: SubscriptionKey,
+        now: Instant,
+    ) -> Option<Subscriber> {
+        self.remove_until(subscription, now, now)
+    }
+
+    fn remove_until(
+        &mut self,
+        subscription: SubscriptionKey,
+        kept_until: Instant,
+        now: Instant,
+    ) -> Option<Subscriber> {
+        let claim = self.claims.remove(&subscription)?;
+        for key in &claim.keys {
+            let line = self.line(key);
+            line.claims.retain(|other| *other != subscription);
+            line.serving.take_if(|serving| *serving == subscription);
+            if line.is_owned_by(&claim) {
+                line.kept_until = kept_until;
+            }
+            self.due.set(key.clone(), now);
+        }
+        Some(claim.subscriber)
+    }
+
+    /// Notes that a proposal about a prefix has been applied, or has failed.
+    pub(super) fn proposed(&mut self, key: &PrefixKey, is_applied: bool, now: Instant) {
+        if let Some(line) = self.lines.get_mut(key) {
+            line.is_proposing = false;
+            self.due
+                .set(key.clone(), if is_applied { now } else { now + RETRY });
+        }
+    }
+
+    fn line(&mut self, key: &PrefixKey) -> &mut Line {
+        self.lines
+            .get_mut(key)
+            .expect("a line lasts while it has a claim or a deadline")
+    }
+
+    /// Ends the silent claims of a line, and makes it follow the owner in the state.
+    fn refresh(&mut self, state: &State, key: &PrefixKey, now: Instant) {
+        for subscription in self.lines[key].claims.clone() {
+            let silent_at = self.claims[&subscription].subscriber.silent_at();
+            if silent_at > now {
+                self.due.set_earlier(key.clone(), silent_at);
+            } else if let Some(silent) = self.remove(subscription, now) {
+                silent.end_silent();
+            }
+        }
+        self.line(key).owner = state.prefix_owners().get(key).cloned();
+        let line = &self.lines[key];
+        let serving = line
+            .claims
+            .iter()
+            .copied()
+            .find(|claim| line.is_owned_by(&self.claims[claim]));
+        self.line(key).serving = serving;
+    }
+
+    /// Tells the claims of a line whether they own anything, if that has changed.
+    fn announce(&mut self, state: &State, key: &PrefixKey) {
+        let line = &self.lines[key];
+        for subscription in &line.claims {
+            let Some(claim) = self.claims.get_mut(subscription) else {
+                continue;
+            };
+            let owns = claim
+                .keys
+                .iter()
+                .any(|key| self.lines[key].serving == Some(*subscription));
+            let was_announced = std::mem::replace(&mut claim.is_announced, owns);
+            if !owns {
+                claim.wants_habits = claim.subscriber.is_relay;
+                claim
+                    .subscriber
+                    .tell_waiting(line.owner.as_ref().map_or(OLDER_RELAY, |owner| &owner.name));
+            } else if !was_announced {
+                claim.subscriber.announced_holder = None;
+                // A stream that has ended reports that itself.
+                let _ = claim.subscriber.push.send(DeliverPush::Owned {
+                    number: subscription.number,
+                    habits: claim.wants_habits.then(|| habits_under(state, &claim.keys)),
+                });
+            }
+        }
+    }
+}
+
+impl Releaser {
+    /// Examines the lines that have changed, or in which a consumer may have fallen silent.
+    pub(super) fn settle_prefixes(&mut self, state: &State, now: Instant) {
+        for _ in 0..LINES_AT_ONCE {
+            let Some(key) = self.prefixes.due.pop_due(now) else {
+                return;
+            };
+            if self.prefixes.lines[&key].is_proposing {
+                continue;
+            }
+            let responsible = |line: &Line| (line.owner.is_some(), line.serving);
+            let before = responsible(&self.prefixes.lines[&key]);
+            self.settle_line(state, &key, now);
+            if self.prefixes.lines.get(&key).map(responsible) != Some(before) {
+                self.offers.review_from(now);
+            }
+        }
+    }
+
+    fn settle_line(&mut self, state: &State, key: &PrefixKey, now: Instant) {
+        self.prefixes.refresh(state, key, now);
+        let line = &self.prefixes.lines[key];
+        match (&line.owner, line.claims.first()) {
+            (Some(_), _) if line.serving.is_some() => {}
+            (Some(_), _) if line.kept_until > now => {
+                self.prefixes.due.set_earlier(key.clone(), line.kept_until)
+            }
+            (Some(_), _) => return self.propose_owner(key, None),
+            (None, Some(_)) => match self.next_owner(state, key, line) {
+                Ok(next) => {
+                    let owner = Holder {
+                        consumer: next.consumer,
+                        name: next.name.clone(),
+                    };
+                    let line = self.prefixes.line(key);
+                    line.blocker = None;
+                    line.owner = Some(owner.clone());
+                    return self.propose_owner(key, Some(owner));
+                }
+                Err(blocker) => {
+                    self.prefixes.line(key).blocker = Some(blocker);
+                    self.prefixes.due.set_earlier(key.clone(), now + RETRY);
+                }
+            },
+            (None, None) => {
+                self.prefixes.lines.remove(key);
+                return self.prefixes.due.clear(key.clone());
+            }
+        }
+        self.prefixes.announce(state, key);
+    }
+
+    fn propose_owner(&mut self, key: &PrefixKey, owner: Option<Holder>) {
+        self.prefixes.line(key).is_proposing = true;
+        let grant = GrantPrefix {
+            key: key.clone(),
+            owner,
+        };
+        self.proposals.push((
+            vec![Command::GrantPrefix(grant)],
+            Tag::GrantPrefix(key.clone()),
+        ));
+    }
+}
+
+/// What any destination under these prefixes knows about its receiver.
+fn habits_under(state: &State, keys: &[PrefixKey]) -> ReceiverHabits {
+    let destinations = keys
+        .iter()
+        .map(PrefixKey::parts)
+        .flat_map(|(name, prefix)| {
+            let from_prefix = state
+                .interface_named(prefix)
+                .into_iter()
+                .chain(state.interfaces_by_name(prefix));
+            from_prefix
+                .take_while(move |interface| interface.name.starts_with(prefix))
+                .filter_map(move |interface| {
+                    interface.destination(interface.config.destination_number(name)?)
+                })
+        });
+    destinations
+        .filter_map(|destination| destination.awaited().map(habits_to_proto))
+        .fold(ReceiverHabits::default(), merged_habits)
+}

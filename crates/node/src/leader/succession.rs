@@ -1,0 +1,105 @@
+//! Chooses the next owner of a prefix, so that two gateways do not write to one laboratory at the same time. A laboratory
+//! that reads one connection at a time would misorder their messages.
+
+use super::delivery_queue::Subscriber;
+use super::prefixes::Line;
+use super::releaser::{Releaser, find};
+use crate::ids::DestinationKey;
+use ordo_core::{ConsumerId, PrefixKey, State};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// How the *peers* of a relay, which are the consumers with its name, use a destination under its prefix.
+enum Use {
+    /// The holder is from before version 0.7, or is not connected. Nobody can own the prefix yet.
+    Blocked,
+    /// The holder will claim the prefix, or has done so. That is the case when the feature level has just been raised.
+    HeldBy(ConsumerId),
+    /// One from before version 0.7 is about to get the grant.
+    Awaited,
+}
+
+impl Releaser {
+    /// Returns the first claim of a line that already serves the receiver, or else the first of all.
+    ///
+    /// # Errors
+    /// A destination whose grant keeps all of them from becoming the owner.
+    pub(super) fn next_owner(
+        &self,
+        state: &State,
+        key: &PrefixKey,
+        line: &Line,
+    ) -> Result<&Subscriber, DestinationKey> {
+        let first = &self.prefixes.claims[&line.claims[0]];
+        let mut holders = BTreeMap::new();
+        let mut awaited = None;
+        if first.subscriber.is_relay {
+            for destination in line.blocker.into_iter().chain(self.queues.keys().copied()) {
+                match self.use_of(state, destination, key, &first.subscriber.name) {
+                    Some(Use::Blocked) => return Err(destination),
+                    Some(Use::HeldBy(consumer)) => {
+                        holders.insert(consumer, destination);
+                    }
+                    Some(Use::Awaited) => awaited = Some(destination),
+                    None => {}
+                }
+            }
+        }
+        let claims = line.claims.iter().map(|claim| &self.prefixes.claims[claim]);
+        let chosen = claims
+            .min_by_key(|claim| {
+                Reverse((
+                    holders.contains_key(&claim.subscriber.consumer),
+                    self.prefixes.owns_any(claim),
+                ))
+            })
+            .unwrap_or(first);
+        match holders.values().next().copied().or(awaited) {
+            Some(blocker) if !holders.contains_key(&chosen.subscriber.consumer) => Err(blocker),
+            _ => Ok(&chosen.subscriber),
+        }
+    }
+
+    fn use_of(
+        &self,
+        state: &State,
+        key: DestinationKey,
+        claimed: &PrefixKey,
+        relay: &str,
+    ) -> Option<Use> {
+        let (name, prefix) = claimed.parts();
+        let queue = self.queues.get(&key).filter(|queue| queue.name == name)?;
+        let (interface, destination) = find(state, key)?;
+        if !interface.name.starts_with(prefix) || interface.quarantined().is_some() {
+            return None;
+        }
+        // The senders of those gateways limit their credits, and name no receiver.
+        let is_older = |peer: &Subscriber| {
+            peer.name == relay
+                && peer.credits > 0
+                && peer.receiver.is_empty()
+                && peer.idle_after.is_none()
+        };
+        let Some(holder) = &destination.holder else {
+            return queue
+                .subscribers
+                .iter()
+                .any(is_older)
+                .then_some(Use::Awaited);
+        };
+        if holder.name != relay
+            || self
+                .prefixes
+                .has_other_claim(holder.consumer, &interface.name, claimed)
+        {
+            return None;
+        }
+        match queue
+            .of_consumer(holder.consumer)
+            .map(|at| &queue.subscribers[at])
+        {
+            Some(peer) if !is_older(peer) => peer.idle_after.and(Some(Use::HeldBy(peer.consumer))),
+            _ => Some(Use::Blocked),
+        }
+    }
+}

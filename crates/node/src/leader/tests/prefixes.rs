@@ -1,0 +1,277 @@
+//! Owners of prefixes, their offers, and idle destinations.
+
+use super::*;
+use crate::leader::ClaimEvent;
+use ordo_core::PrefixKey;
+
+/// Interfaces `a` and `b` without stages, and the subscriptions so far, whose consumers send heartbeats.
+struct Site {
+    world: World,
+    subscriptions: Vec<TestConsumer>,
+}
+
+impl Site {
+    fn new() -> Self {
+        let mut world = World::new(&[stages(&[]), stages(&[])]);
+        let level = FeatureLevel::V8;
+        world.apply(vec![Command::RaiseLevel(RaiseLevel { level })]);
+        world.now.instant = Instant::now();
+        Self {
+            world,
+            subscriptions: Vec::new(),
+        }
+    }
+
+    /// Subscribes a gateway: to a prefix with `a*`, after an offer with `+a`, and otherwise as an older one does.
+    fn subscribe(&mut self, consumer: u128, to: &str) {
+        let (event, subscription) = subscription(to.trim_matches(['+', '*']), "default", consumer);
+        let event = SubscribeEvent {
+            name: "gateway".to_owned(),
+            is_relay: true,
+            credits: 1,
+            idle_after: to.starts_with('+').then_some(Duration::from_secs(60)),
+            ..event
+        };
+        let World {
+            state,
+            releaser,
+            now,
+            ..
+        } = &mut self.world;
+        if to.ends_with('*') {
+            let keys = vec![PrefixKey::new("default", &event.interface)];
+            releaser.prefixes.claim(
+                state,
+                ClaimEvent {
+                    subscribe: event,
+                    keys,
+                    wants_habits: true,
+                },
+                now.instant,
+            );
+        } else {
+            releaser.subscribe(state, event, *now);
+        }
+        self.subscriptions.push(subscription);
+        self.world.round();
+    }
+
+    fn give_back(&mut self, place: usize) {
+        let world = &mut self.world;
+        world
+            .releaser
+            .unsubscribe(&world.state, self.subscriptions[place].key, world.now);
+        world.round();
+    }
+
+    fn ack(&mut self, sequence: u64) {
+        self.world.apply(vec![Command::Answer(Answer {
+            interface: interface_id(1),
+            destination: DestinationNumber(0),
+            epoch: self.world.destination().epoch,
+            sequence: Sequence(sequence),
+            kind: AnswerKind::Ack,
+            reply: None,
+            began_index: 0,
+        })]);
+    }
+
+    async fn pass(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            tokio::time::advance(Duration::from_secs(1)).await;
+            self.subscriptions
+                .iter()
+                .for_each(|subscription| subscription.last_seen.touch());
+            self.world.pass(1_000);
+        }
+    }
+
+    /// What each subscription was told since the last call, after its place in the list.
+    fn told(&mut self) -> String {
+        let mut words = Vec::new();
+        for (place, subscription) in self.subscriptions.iter_mut().enumerate() {
+            for push in subscription.pushes() {
+                let word = match &push {
+                    DeliverPush::Waiting { .. } => "waits",
+                    DeliverPush::Owned { .. } => "owns",
+                    DeliverPush::Offer { name, .. } => name,
+                    DeliverPush::Granted { .. } => "granted",
+                    DeliverPush::Deliveries { .. } => "message",
+                    DeliverPush::Ended { .. } => "ended",
+                    DeliverPush::Update(_) => continue,
+                };
+                words.push(format!("{place}:{word}"));
+            }
+        }
+        words.join(" ")
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_destination_is_offered_with_its_first_message_and_taken_back_after_an_idle_minute() {
+    let mut site = Site::new();
+    site.subscribe(1, "*");
+    site.subscribe(2, "*");
+    assert_eq!(site.told(), "0:owns 1:waits");
+    site.world.ingest_many(2);
+    assert_eq!(site.told(), "0:a");
+    site.pass(5).await;
+    site.subscribe(1, "+a");
+    site.pass(90).await;
+    assert_eq!(site.told(), "0:a 2:granted 2:message");
+    site.ack(1);
+    assert_eq!(site.told(), "2:message");
+    site.ack(2);
+    site.pass(59).await;
+    assert_eq!(site.told(), "");
+    site.pass(1).await;
+    assert_eq!(site.told(), "2:ended");
+    assert!(site.world.releaser.queues.is_empty() && site.world.releaser.offers.vacant.is_empty());
+    site.world.ingest_many(1);
+    assert_eq!(site.told(), "0:a");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_waits_six_seconds_for_the_owner() {
+    for returns in [true, false] {
+        let mut site = Site::new();
+        site.subscribe(1, "*");
+        site.world.ingest_many(1);
+        site.world.change_leader();
+        site.subscriptions.clear();
+        site.subscribe(2, "*");
+        site.subscribe(2, "+a");
+        site.pass(5).await;
+        assert_eq!(site.told(), "0:waits 1:ended");
+        if returns {
+            site.subscribe(1, "*");
+        }
+        site.pass(1).await;
+        assert_eq!(
+            site.told(),
+            if returns { "2:owns 2:a" } else { "0:owns 0:a" }
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_follows_a_silent_owner_after_six_seconds_and_one_that_leaves_at_once() {
+    let mut site = Site::new();
+    (1..=3).for_each(|consumer| site.subscribe(consumer, "*"));
+    let _silent = site.subscriptions.remove(0);
+    site.pass(5).await;
+    assert_eq!(site.told(), "0:waits 1:waits");
+    site.pass(1).await;
+    site.give_back(0);
+    assert_eq!(site.told(), "0:owns 0:ended 1:owns");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_longest_prefix_wins_unless_it_yields_and_no_holder_is_preempted() {
+    let mut site = Site::new();
+    site.subscribe(1, "*");
+    site.subscribe(2, "a*");
+    site.subscribe(3, "a");
+    site.world.ingest(1, 10);
+    site.world.ingest(2, 10);
+    assert_eq!(site.told(), "0:owns 0:b 1:owns 1:a 2:waits");
+    for (place, told) in [(1, "0:a"), (0, "2:granted 2:message")] {
+        let world = &mut site.world;
+        world
+            .releaser
+            .yield_interface(&world.state, site.subscriptions[place].key, "a", world.now);
+        world.round();
+        assert_eq!(site.told(), told);
+    }
+    site.subscribe(2, "a*");
+    site.world.ingest(1, 10);
+    assert_eq!(site.told(), "1:ended 3:owns");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_stands_by_until_all_older_ones_have_left() {
+    let mut site = Site::new();
+    site.subscribe(1, "a");
+    site.subscribe(2, "a");
+    site.subscribe(3, "*");
+    site.world.ingest(2, 10);
+    assert_eq!(site.told(), "0:granted 1:waits 2:waits");
+    for (place, told) in [(0, "0:ended 1:granted"), (1, "1:ended 2:owns 2:b")] {
+        site.give_back(place);
+        site.pass(1).await;
+        assert_eq!(site.told(), told);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_gateway_that_holds_the_grants_gets_the_prefix_when_the_level_is_raised() {
+    let mut site = Site::new();
+    site.subscribe(1, "+a");
+    site.subscribe(2, "a");
+    site.subscribe(3, "*");
+    assert_eq!(site.told(), "0:granted 1:waits 2:waits");
+    site.subscribe(1, "*");
+    assert_eq!(site.told(), "2:waits 3:owns");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_part_of_a_new_role_goes_to_the_active_gateway() {
+    let mut site = Site::new();
+    site.subscribe(1, "a*");
+    site.subscribe(2, "a*");
+    site.world.ingest(2, 10);
+    for place in [1, 0] {
+        let World {
+            state,
+            releaser,
+            now,
+            ..
+        } = &mut site.world;
+        releaser.prefixes.extend(
+            state,
+            site.subscriptions[place].key,
+            vec![PrefixKey::new("default", "b")],
+            now.instant,
+        );
+        site.pass(2).await;
+    }
+    assert_eq!(site.told(), "0:owns 0:b 1:waits");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_interface_that_is_switched_back_is_visited_once() {
+    let mut site = Site::new();
+    site.subscribe(1, "*");
+    site.world.update(
+        1,
+        1,
+        &InterfaceConfig {
+            draining: true,
+            ..stages(&[])
+        },
+    );
+    site.world
+        .apply(vec![Command::SetForwarding(ordo_core::SetForwarding {
+            interface: interface_id(1),
+            forwarding: true,
+        })]);
+    site.subscribe(1, "+a");
+    site.pass(20).await;
+    assert_eq!(site.told(), "0:owns 0:a 1:granted 1:ended");
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_restore_the_earlier_owner_visits_every_destination_once() {
+    let mut site = Site::new();
+    site.subscribe(1, "*");
+    site.subscriptions.clear();
+    super::restore::restore(&mut site.world);
+    for (consumer, to) in [(2, "*"), (1, "*"), (1, "+a"), (1, "+b")] {
+        site.subscribe(consumer, to);
+    }
+    site.pass(20).await;
+    assert_eq!(
+        site.told(),
+        "0:waits 1:owns 1:a 1:b 2:granted 2:ended 3:granted 3:ended"
+    );
+}
