@@ -66,7 +66,7 @@
 //! reply names the field. Nothing is rewritten, so two senders never fall together. How many connections such an address
 //! takes is `inbound.connections`.
 //!
-//! An interface that begins to exist is taken up by a `[[send]]` for `"in/*"` within 10 s.
+//! An interface that begins to exist is taken up by a `[[send]]` for `"in/*"` with its first message.
 //!
 //! Beside these: `http = "127.0.0.1:9120"`, where `/healthz`, `/readyz` and `/metrics` are (by default nowhere);
 //! `allow_plaintext = true`, without which every MLLP address must be on loopback or require TLS, and `shutdown_ms`

@@ -1,6 +1,6 @@
 //! Senders. One that asks for replies resends through either gateway until it has one.
 
-use super::plan::UNASKED;
+use super::plan::{AFFINITY_MS, UNASKED};
 use super::{GATEWAYS, Hospital, ORDERS_PORT, Phase, WARDS, until};
 use futures_util::future::join_all;
 use futures_util::{SinkExt, StreamExt};
@@ -23,7 +23,15 @@ pub(super) async fn run(hospital: Rc<Hospital>) -> turmoil::Result {
 async fn send_orders(hospital: &Hospital, ward: usize) {
     let mut number = 0;
     while hospital.phase.get() < Phase::Draining {
-        hospital.pause(100..5_000).await;
+        // The last ward's orders come just before or after its subscription ends as idle.
+        let is_quiet = ward == WARDS - 1 && hospital.phase.get() == Phase::Faults;
+        hospital
+            .pause(if is_quiet {
+                2 * AFFINITY_MS..2 * AFFINITY_MS + 4_000
+            } else {
+                100..5_000
+            })
+            .await;
         for _ in 0..hospital.draw(1..6) {
             number += 1;
             let text = hospital.plan.text((ward, number));

@@ -7,13 +7,17 @@ use std::time::Duration;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::{DeliveryTryKind, DestinationState, ReceiverHabits};
-use ordo_client::{Admin, CallError};
+use ordo_client::{Admin, CallError, PrefixEvent, PrefixSubscription, SubscribeTo};
+use ordo_wire::awaited::merged_habits;
 use tokio::time::sleep;
 
-use crate::config::SendConfig;
-use crate::denials::Denials;
+use super::Shared;
+use crate::config::{OutboundConfig, SendConfig};
 
-/// Pause between looking for new interfaces.
+const PREFIX_LEVEL: u32 = 8;
+/// Least time after which an interface of a prefix is idle. With the default `affinity_ms`, that takes a minute.
+const IDLE_MIN: Duration = Duration::from_secs(15);
+/// Pause before a prefix that was refused is subscribed to again.
 const ASKED_EVERY: Duration = Duration::from_secs(10);
 /// Interfaces that are resumed at once when the receiver is back before the end of a pause.
 const RESUMED_AT_ONCE: usize = 16;
@@ -25,46 +29,93 @@ pub(crate) struct Listing {
     pub(super) habits: ReceiverHabits,
 }
 
-/// Yields the only interface once, or again and again those of the prefix that have the destination. Never ends.
-pub(crate) fn listings<'a>(
-    to: &'a SendConfig,
-    admin: &'a Admin,
-    denials: &'a Denials,
-) -> BoxStream<'a, Listing> {
+/// What a `[[send]]` learns about its interfaces.
+pub(crate) enum Found {
+    /// Interfaces to subscribe to by name.
+    Listed(Listing),
+    Prefix(PrefixEvent),
+}
+
+/// The options of a subscription to one interface of a `[[send]]`, or to its prefix.
+pub(crate) fn options(to: &SendConfig, limits: &OutboundConfig, name: &str) -> SubscribeTo {
+    let receiver = to
+        .webhook
+        .as_ref()
+        .map_or_else(|| to.address.clone(), |webhook| webhook.url.receiver());
+    let options = SubscribeTo::interface(name)
+        .destination(&to.destination)
+        .receiver(receiver)
+        .relay();
+    match to.prefix() {
+        Some(_) => options.idle_after(IDLE_MIN.max(2 * limits.affinity)),
+        None => options,
+    }
+}
+
+/// Yields the only interface once, or else the events of a subscription to the prefix. Each time that the cluster refuses
+/// that, as below feature level 8, it yields the interfaces that the prefix has now. Never ends.
+pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStream<'a, Found> {
     let Some(prefix) = to.prefix() else {
         let only = Listing {
             names: [to.interface.clone()].into(),
             ..Listing::default()
         };
-        return stream::iter([only]).chain(stream::pending()).boxed();
+        return stream::iter([Found::Listed(only)])
+            .chain(stream::pending())
+            .boxed();
     };
-    let next = move |before: Option<usize>| async move {
-        if before.is_some() {
-            sleep(ASKED_EVERY).await;
+    let rounds = stream::iter([Duration::ZERO]).chain(stream::repeat(ASKED_EVERY));
+    let events = rounds.then(move |pause| async move {
+        sleep(pause).await;
+        // An older leader would count the subscription as a denied request.
+        if let Ok(false) = shared.admin.has_level(PREFIX_LEVEL).await {
+            return stream::iter([Err(format!("the feature level is below {PREFIX_LEVEL}"))])
+                .boxed();
         }
-        let listing = loop {
-            match list(admin, prefix, &to.destination).await {
-                Ok(listing) => break listing,
-                Err(error) if denials.record(error.refusal(), ASKED_EVERY) => {}
-                // A missing leader is reported elsewhere.
-                Err(error) => {
-                    tracing::debug!(interfaces = to.interface, %error, "could not list the interfaces")
-                }
-            }
-            sleep(ASKED_EVERY).await;
+        let next = |mut subscription: PrefixSubscription| async move {
+            let event = subscription.next().await?;
+            Some((event.map_err(|error| error.to_string()), subscription))
         };
-        let count = listing.names.len();
-        // The cluster filters the list by the gateway's roles, so a missing role causes no refusal.
-        if count == 0 && before != Some(0) {
+        stream::unfold(
+            shared
+                .consumer
+                .subscribe_prefix(options(to, &shared.limits, prefix)),
+            next,
+        )
+        .boxed()
+    });
+    let mut logged = String::new();
+    let log = move |event: &Result<PrefixEvent, String>| {
+        let news = match event {
+            Ok(PrefixEvent::Owned(_)) => "this gateway owns the prefix".to_owned(),
+            Ok(PrefixEvent::StandingBy(owner)) => format!("standing by for {owner:?}"),
+            Ok(_) => return,
+            Err(why) => format!("subscribing to each interface instead of the prefix: {why}"),
+        };
+        if news != logged {
             tracing::info!(
                 interfaces = to.interface,
                 destination = to.destination,
-                "no interface with this prefix and destination exists, or the gateway has no role for one"
+                "{news}"
             );
+            logged = news;
         }
-        Some((listing, Some(count)))
     };
-    stream::unfold(None, next).boxed()
+    let find = move |event| async move {
+        if let Ok(event) = event {
+            return Found::Prefix(event);
+        }
+        match list(&shared.admin, prefix, &to.destination).await {
+            Ok(listing) => Found::Listed(listing),
+            Err(error) => {
+                // A missing leader is reported elsewhere.
+                shared.denials.record(error.refusal(), ASKED_EVERY);
+                tracing::debug!(interfaces = to.interface, %error, "could not list the interfaces");
+                Found::Prefix(PrefixEvent::StandingBy(String::new()))
+            }
+        }
+    };
+    events.flatten().inspect(log).then(find).boxed()
 }
 
 async fn list(admin: &Admin, prefix: &str, destination: &str) -> Result<Listing, CallError> {
@@ -75,18 +126,11 @@ async fn list(admin: &Admin, prefix: &str, destination: &str) -> Result<Listing,
             .iter()
             .find(|state| state.name == destination)
         {
-            listing.habits = merged(listing.habits, state.habits.unwrap_or_default());
+            listing.habits = merged_habits(listing.habits, state.habits.unwrap_or_default());
             listing.names.insert(interface.name);
         }
     }
     Ok(listing)
-}
-
-pub(super) fn merged(one: ReceiverHabits, other: ReceiverHabits) -> ReceiverHabits {
-    ReceiverHabits {
-        answers_unasked: one.answers_unasked.max(other.answers_unasked),
-        replies_later: one.replies_later.max(other.replies_later),
-    }
 }
 
 /// Resumes those of `interfaces` that are suspended without having been sent anything. Each call names the turn that

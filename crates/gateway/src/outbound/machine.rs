@@ -21,6 +21,7 @@ mod answers;
 mod connections;
 mod interfaces;
 mod replies;
+mod rows;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,7 @@ use ordo_client::proto::{ReceiverHabits, ReplyChanges, ReplyQuery, TrackRepliesR
 use ordo_client::{Answer, Position, ReceiverReply};
 use tokio::time::Instant;
 
+use self::rows::Rows;
 use self::tables::{Connection, Interface, Rank};
 use super::header::Header;
 use super::late_replies::LateReply;
@@ -41,7 +43,7 @@ use crate::metrics::Metrics;
 /// Senders that are remembered for a receiver.
 const SENDERS_MAX: usize = 100_000;
 
-/// An index that the driver chooses.
+/// The index of a row, which can be reused once its subscription has ended.
 pub(super) type InterfaceId = usize;
 /// Never used twice.
 pub(super) type ConnectionId = u64;
@@ -136,6 +138,7 @@ pub(super) struct Machine {
     metrics: Metrics,
     pub(super) now: Instant,
     interfaces: Vec<Interface>,
+    rows: Rows,
     connections: BTreeMap<ConnectionId, Connection>,
     receiver: Receiver,
     /// The interfaces that wait for any connection.
@@ -149,6 +152,7 @@ pub(super) struct Machine {
     grow_at: Instant,
     /// Number of interfaces that are this gateway's to deliver.
     ours: usize,
+    owns_prefix: bool,
     /// The last number of a flight, a connection or a question.
     numbered: u64,
     is_stopping: bool,
@@ -179,6 +183,8 @@ impl Machine {
             now,
             receiver,
             interfaces: Vec::new(),
+            rows: Rows::default(),
+            owns_prefix: false,
             connections: BTreeMap::new(),
             queue: VecDeque::new(),
             free: BTreeSet::new(),

@@ -8,17 +8,18 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered, SelectAll, unfold};
 use futures_util::{FutureExt, StreamExt};
-use ordo_client::proto::{ReceiverHabits, RelayUpdate};
+use ordo_client::proto::ReceiverHabits;
 use ordo_client::{
-    Admin, Answer, ConsumeError, Consumer, Delivery, GrantState, Held, ReceiverReply, RelayEvent,
-    SubscribeTo,
+    Admin, Answer, ConsumeError, Consumer, Delivery, Held, PrefixEvent, ReceiverReply, RelayEvent,
+    Subscription,
 };
+use ordo_wire::awaited::merged_habits;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::dial::Tcp;
-use super::directory::{Listing, listings, merged, resume_suspended};
+use super::directory::{Found, interfaces, options, resume_suspended};
 use super::header::Header;
 use super::late_replies::{LateReplies, persistently};
 use super::machine::{ConnectionId, InterfaceId, Job, Machine, Output};
@@ -61,7 +62,6 @@ struct Driver<'a> {
     sender: &'a Sender,
     machine: Machine,
     sources: Vec<Source>,
-    ids: BTreeMap<Arc<str>, InterfaceId>,
     links: BTreeMap<ConnectionId, Link>,
     events: mpsc::Sender<(ConnectionId, Event)>,
     calls: FuturesUnordered<BoxFuture<'a, ()>>,
@@ -72,7 +72,6 @@ struct Driver<'a> {
 /// The handles that belong to a row of the machine's interfaces.
 struct Source {
     name: Arc<str>,
-    is_subscribed: bool,
     resubscribe: Resubscribe,
     has_delivered: bool,
     delivery: Option<Arc<Delivery>>,
@@ -88,7 +87,7 @@ struct Link {
     gauges: Option<[ConnectionGauge; 2]>,
 }
 
-type Subscribed = (InterfaceId, Result<RelayEvent, ConsumeError>);
+type Subscribed = (InterfaceId, Option<Result<RelayEvent, ConsumeError>>);
 
 impl Sender {
     /// Delivers until it is stopped. The grants last until all connections are closed, so that no other gateway overtakes.
@@ -107,7 +106,6 @@ impl Sender {
             sender: &self,
             machine,
             sources: Vec::new(),
-            ids: BTreeMap::new(),
             links: BTreeMap::new(),
             events,
             calls: FuturesUnordered::new(),
@@ -115,7 +113,7 @@ impl Sender {
             call_permits: &call_permits,
         };
         let mut subscriptions = SelectAll::new();
-        let mut listings = listings(&self.to, &shared.admin, &shared.denials);
+        let mut interfaces = interfaces(&self.to, shared);
         let mut elsewhere = shared.late.at_listeners.subscribe();
         let mut habits = self.habits.subscribe();
         let mut shared_habits = ReceiverHabits::default();
@@ -136,9 +134,7 @@ impl Sender {
                         subscriptions.push(self.subscribe(id, &driver.sources[id].name, pause));
                     }
                 }
-                Some(listing) = listings.next() => for id in driver.on_listing(listing) {
-                    subscriptions.push(self.subscribe(id, &driver.sources[id].name, Duration::ZERO));
-                },
+                Some(found) = interfaces.next() => subscriptions.extend(driver.on_found(found)),
                 reply = elsewhere.recv(), if self.to.awaits == Some(Await::Application) => if let Ok(reply) = reply {
                     driver.machine().received_elsewhere(reply);
                 },
@@ -170,30 +166,33 @@ impl Sender {
             if shared_habits != driver.machine.habits() {
                 shared_habits = driver.machine.habits();
                 self.habits
-                    .send_modify(|habits| *habits = merged(*habits, shared_habits));
+                    .send_modify(|habits| *habits = merged_habits(*habits, shared_habits));
             }
         }
     }
 
-    /// The events of a subscription that begins after a pause. An error is the last.
+    /// The events of a subscription by name that begins after a pause.
     fn subscribe(&self, id: InterfaceId, name: &str, pause: Duration) -> BoxStream<'_, Subscribed> {
-        let to = SubscribeTo::interface(name)
-            .destination(&self.to.destination)
-            .receiver(&self.to.address)
-            .relay();
+        let to = options(&self.to, &self.shared.limits, name);
         let subscribed = async move {
             if !pause.is_zero() {
                 sleep(pause).await;
             }
-            unfold(
-                self.shared.consumer.subscribe(to),
-                move |mut subscription| async move {
-                    Some(((id, subscription.next_event().await?), subscription))
-                },
-            )
+            events_of(id, self.shared.consumer.subscribe(to))
         };
         subscribed.flatten_stream().boxed()
     }
+}
+
+/// The events of a subscription, of which the last is an error or `None`.
+fn events_of(id: InterfaceId, subscription: Subscription) -> BoxStream<'static, Subscribed> {
+    let next = move |subscription: Option<Subscription>| async move {
+        let mut subscription = subscription?;
+        let event = subscription.next_event().await;
+        let rest = matches!(event, Some(Ok(_))).then_some(subscription);
+        Some(((id, event), rest))
+    };
+    unfold(Some(subscription), next).boxed()
 }
 
 impl<'a> Driver<'a> {
@@ -202,52 +201,74 @@ impl<'a> Driver<'a> {
         &mut self.machine
     }
 
-    /// Returns the interfaces to subscribe to.
-    fn on_listing(&mut self, listing: Listing) -> Vec<InterfaceId> {
-        self.machine().learn(listing.habits);
-        let mut unsubscribed = Vec::new();
-        for name in listing.names {
-            let id = *self.ids.entry(name.into()).or_insert_with_key(|name| {
-                self.machine.add(Arc::clone(name));
-                self.sources.push(Source {
-                    name: Arc::clone(name),
-                    is_subscribed: false,
-                    resubscribe: Resubscribe::new(self.sender.shared.denials.clone()),
-                    has_delivered: false,
-                    delivery: None,
-                    held: None,
-                    waiting: None,
-                });
-                self.sources.len() - 1
-            });
-            if !std::mem::replace(&mut self.sources[id].is_subscribed, true) {
-                unsubscribed.push(id);
+    /// Returns the new subscriptions.
+    fn on_found(&mut self, found: Found) -> Vec<BoxStream<'a, Subscribed>> {
+        let mut subscriptions = Vec::new();
+        match found {
+            Found::Listed(listing) => {
+                self.machine().own_prefix(false);
+                self.machine().learn(listing.habits);
+                for name in listing.names {
+                    let id = self.add(&name);
+                    subscriptions
+                        .extend(id.map(|id| self.sender.subscribe(id, &name, Duration::ZERO)));
+                }
             }
+            Found::Prefix(PrefixEvent::Offer(offer)) => {
+                let id = self.add(offer.interface());
+                subscriptions.extend(id.map(|id| events_of(id, offer.accept(None))));
+            }
+            Found::Prefix(PrefixEvent::Owned(habits)) => {
+                self.machine().own_prefix(true);
+                self.machine().learn(habits);
+            }
+            Found::Prefix(_) => self.machine().own_prefix(false),
         }
-        unsubscribed
+        subscriptions
+    }
+
+    /// Returns the row of an interface, unless it has a subscription.
+    fn add(&mut self, name: &str) -> Option<InterfaceId> {
+        let name = name.into();
+        let id = self.machine().add(&name)?;
+        let source = Source {
+            name,
+            resubscribe: Resubscribe::new(self.sender.shared.denials.clone()),
+            has_delivered: false,
+            delivery: None,
+            held: None,
+            waiting: None,
+        };
+        match self.sources.get_mut(id) {
+            None => self.sources.push(source),
+            Some(earlier) if earlier.name != source.name => *earlier = source,
+            Some(_) => {}
+        }
+        Some(id)
     }
 
     /// Returns the pause after which a subscription that has ended is to begin again.
     fn on_subscription(
         &mut self,
         id: InterfaceId,
-        event: Result<RelayEvent, ConsumeError>,
+        event: Option<Result<RelayEvent, ConsumeError>>,
     ) -> Option<Duration> {
         match event {
-            Ok(RelayEvent::Delivery(delivery)) => self.on_delivery(id, delivery.into()),
-            Ok(RelayEvent::Changed(standing)) => self.machine().review(id, &standing),
-            Err(error) => {
-                self.machine()
-                    .follow(id, &GrantState::Ended, RelayUpdate::default());
+            Some(Ok(RelayEvent::Delivery(delivery))) => self.on_delivery(id, delivery.into()),
+            Some(Ok(RelayEvent::Changed(standing))) => self.machine().review(id, &standing),
+            Some(Err(error)) => {
+                self.machine().remove(id);
                 let source = &mut self.sources[id];
                 let to = &self.sender.to;
                 let has_delivered = std::mem::take(&mut source.has_delivered);
                 let resubscribe = &mut source.resubscribe;
                 let pause = resubscribe.pause(&source.name, &to.destination, &error, has_delivered);
-                // One of a prefix is in the next listing if it still exists.
-                source.is_subscribed = to.prefix().is_none();
-                return source.is_subscribed.then_some(pause);
+                // One of a prefix is offered or listed again if it still exists.
+                return to.prefix().is_none().then_some(pause);
             }
+            // A closed consumer ends all subscriptions, whose messages may still be under way.
+            None if self.sender.shared.stop.is_cancelled() => {}
+            None => self.machine().rest(id),
         }
         None
     }

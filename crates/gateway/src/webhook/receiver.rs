@@ -11,11 +11,12 @@ use aws_lc_rs::digest::{SHA256, digest};
 use futures_util::StreamExt;
 use ordo_client::proto::DeliveredMessage;
 use ordo_client::{
-    Answer, CallError, ConsumeError, Delivery, GrantState, Position, ReceiverReply, RelayEvent,
-    SubscribeTo, Subscription, Uuid,
+    Answer, CallError, ConsumeError, Delivery, GrantState, Offer, Position, PrefixEvent,
+    ReceiverReply, RelayEvent, Subscription, Uuid,
 };
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use super::endpoint::{Endpoint, Failure, Post, Response};
@@ -23,7 +24,7 @@ use super::headers::{self, set};
 use crate::backoff::Backoff;
 use crate::config::{OnStatus, SendConfig};
 use crate::metrics::{Direction, Waiting};
-use crate::outbound::directory::listings;
+use crate::outbound::directory::{Found, interfaces, options};
 use crate::outbound::resubscribe::Resubscribe;
 use crate::outbound::{
     self, BEGIN_AGAIN, CUT_OFF, REVOKED, Shared, comes_again_within, is_withdrawn,
@@ -64,22 +65,33 @@ struct Head {
 impl Receiver {
     /// Runs a sender for each of its interfaces, until the gateway stops.
     pub(crate) async fn run(self: Arc<Self>, tasks: TaskTracker) {
-        let Shared {
-            admin,
-            denials,
-            stop,
-            ..
-        } = &self.shared;
-        let mut listings = listings(&self.config, admin, denials);
-        let mut running = BTreeMap::new();
-        while let Some(Some(listing)) = stop.run_until_cancelled(listings.next()).await {
-            running.retain(|name, _| listing.names.contains(name));
-            for name in listing.names {
-                running.entry(name).or_insert_with_key(|name: &String| {
-                    let stop = stop.child_token();
-                    tasks.spawn(self.sender(name, stop.clone()).run());
-                    stop.drop_guard()
-                });
+        let stop = &self.shared.stop;
+        let mut interfaces = interfaces(&self.config, &self.shared);
+        let mut listed: BTreeMap<String, (JoinHandle<()>, DropGuard)> = BTreeMap::new();
+        while let Some(Some(found)) = stop.run_until_cancelled(interfaces.next()).await {
+            match found {
+                Found::Listed(listing) => {
+                    listed.retain(|name, (task, _)| {
+                        listing.names.contains(name) && !task.is_finished()
+                    });
+                    for name in listing.names {
+                        listed.entry(name).or_insert_with_key(|name| {
+                            let stop = stop.child_token();
+                            (
+                                tasks.spawn(self.sender(name, stop.clone()).run()),
+                                stop.drop_guard(),
+                            )
+                        });
+                    }
+                }
+                Found::Prefix(PrefixEvent::Offer(offer))
+                    if listed
+                        .get(offer.interface())
+                        .is_none_or(|(task, _)| task.is_finished()) =>
+                {
+                    tasks.spawn(self.sender(offer.interface(), stop.clone()).serve(offer));
+                }
+                Found::Prefix(_) => {}
             }
         }
     }
@@ -117,15 +129,20 @@ impl Receiver {
 }
 
 impl Sender {
+    /// Delivers until the interface is idle. After an error, it is offered again if it still exists.
+    async fn serve(mut self, offer: Offer) {
+        if let Err(error) = self.deliver_all(offer.accept(None), &mut false).await {
+            tracing::warn!(interface = self.interface, destination = self.to.config.destination, %error, "a subscription has ended");
+        }
+    }
+
     /// Delivers until it is stopped; then finishes the request in flight and returns the grant.
     async fn run(mut self) {
         let mut resubscribe = Resubscribe::new(self.to.shared.denials.clone());
         loop {
-            let to = SubscribeTo::interface(&self.interface)
-                .destination(&self.to.config.destination)
-                .receiver(self.to.endpoint.config.url.receiver());
+            let to = options(&self.to.config, &self.to.shared.limits, &self.interface);
             let mut delivered = false;
-            let subscription = self.to.shared.consumer.subscribe(to.relay());
+            let subscription = self.to.shared.consumer.subscribe(to);
             let Err(error) = self.deliver_all(subscription, &mut delivered).await else {
                 return;
             };

@@ -225,9 +225,10 @@ async fn one_address_takes_messages_for_many_interfaces_and_one_receiver_gets_th
     let mut nodes = Nodes::running(1, "").await.unwrap();
     let admin = nodes.cluster().unwrap().admin();
     let modes = [
-        ("each/", Connections::Each, 3),
-        ("shared/", Connections::Shared, 1),
-        ("pool/", Connections::Pool(2), 2),
+        ("each/", Connections::Each, 3..=3),
+        ("shared/", Connections::Shared, 1..=1),
+        // A pool grows only if orders of two interfaces meet.
+        ("pool/", Connections::Pool(2), 1..=2),
     ];
     let mut gateways = Vec::new();
     for (prefix, connections, expected) in modes {
@@ -258,7 +259,7 @@ async fn one_address_takes_messages_for_many_interfaces_and_one_receiver_gets_th
             assert_eq!(found.last_sequence, 5);
             until(&interface, || filed(&lab, site, site) == [1, 2, 3, 4, 5]).await;
         }
-        assert_eq!(lab.summary().connections, expected, "{prefix}");
+        assert!(expected.contains(&lab.summary().connections), "{prefix}");
         gateways.push((prefix, gateway, lab));
     }
 

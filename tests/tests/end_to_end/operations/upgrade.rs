@@ -1,6 +1,8 @@
 //! Clusters of this version and the released ones together. `tests/run long` builds those, and names their programs in
 //! a variable for each commit, such as ORDO_TEST_29EF98BF.
 
+mod gateways;
+
 use ordo_tests::clients::{consume, send, staged};
 use ordo_tests::file_damage::copy_directory;
 use ordo_tests::traffic::Traffic;

@@ -1,13 +1,12 @@
 //! Follows each interface's grant and delivery, and decides when its message may go out.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use ordo_client::proto::RelayUpdate;
 use ordo_client::{GrantState, Standing};
 
 use super::connections::PARTING_SILENCES;
-use super::tables::{Connection, Interface, Phase};
+use super::tables::{Connection, Phase};
 use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row, SENDERS_MAX};
 use crate::outbound::header::Commit;
 use crate::outbound::{REVOKED, is_withdrawn, with_address};
@@ -20,14 +19,6 @@ const FINAL_SILENCE: Duration = Duration::from_millis(20);
 const ABANDON_AGAIN: Duration = Duration::from_secs(5);
 
 impl Machine {
-    /// Adds an interface at the end of the table.
-    pub fn add(&mut self, name: Arc<str>) {
-        self.interfaces.push(Interface {
-            name,
-            ..Interface::default()
-        });
-    }
-
     /// Takes the state of an interface's grant, and the last update about its destination.
     pub fn follow(&mut self, id: InterfaceId, grant: &GrantState, update: RelayUpdate) {
         let interface = &mut self.interfaces[id];
@@ -50,8 +41,9 @@ impl Machine {
             }
         }
         self.ours = self.ours + usize::from(is_ours) - usize::from(was_ours);
-        if was_ours && !is_ours {
-            self.leave(id, matches!(grant, GrantState::Granted { .. }));
+        let is_granted = matches!(grant, GrantState::Granted { .. });
+        if !is_ours && (was_ours || (is_granted && !before.is_switched_back)) {
+            self.leave(id, is_granted);
         }
         self.learn(update.habits.unwrap_or_default());
         if before.habits != update.habits && update.owes_replies {
@@ -63,14 +55,11 @@ impl Machine {
     /// Frees the receiver's connections for whoever delivers an interface now.
     fn leave(&mut self, id: InterfaceId, may_drain: bool) {
         self.withdraw(id);
-        let own = self.home(id).filter(|(_, connection)| {
-            let mut carried = connection.recent.iter().chain(&connection.writing);
-            connection.queue.is_empty() && carried.all(|sent| sent.interface == id)
-        });
-        let unneeded: Vec<ConnectionId> = if self.ours == 0 {
+        // The owner of a prefix needs its connections for the next interface, unless another system is taking over.
+        let unneeded: Vec<ConnectionId> = if self.ours == 0 && (may_drain || !self.owns_prefix) {
             self.connections.keys().copied().collect()
         } else {
-            own.iter().map(|(home, _)| *home).collect()
+            self.own_connection(id).into_iter().collect()
         };
         for connection in unneeded {
             if may_drain {
@@ -279,8 +268,15 @@ impl Machine {
         Some((home, self.connections.get(&home)?))
     }
 
+    /// The connection that has lately carried this interface alone.
+    pub(super) fn own_connection(&self, id: InterfaceId) -> Option<ConnectionId> {
+        let (home, connection) = self.home(id)?;
+        let mut carried = connection.recent.iter().chain(&connection.writing);
+        (connection.queue.is_empty() && carried.all(|sent| sent.interface == id)).then_some(home)
+    }
+
     /// The connection on which the receiver may still be working on this interface's last message.
-    fn bound_to(&self, id: InterfaceId) -> Option<ConnectionId> {
+    pub(super) fn bound_to(&self, id: InterfaceId) -> Option<ConnectionId> {
         let interface = &self.interfaces[id];
         let (home, connection) = self.home(id)?;
         let affinity = self.limits.affinity;

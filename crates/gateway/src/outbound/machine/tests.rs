@@ -56,7 +56,7 @@ impl Script {
             pauses: Vec::new(),
         };
         for id in 0..3 {
-            script.machine.add(format!("W{id}").into());
+            script.machine.add(&format!("W{id}").into());
             script.update(id, RelayUpdate::default());
         }
         script
@@ -570,4 +570,39 @@ fn silence_is_an_acceptance_for_the_breaker_only_where_errors_get_replies() {
         };
         assert_eq!(reply.is_implied, expected, "{modes}");
     }
+}
+
+#[test]
+fn an_idle_interface_keeps_only_a_connection_that_is_shared_or_may_bring_a_reply() {
+    for (settings, modes, reply, when_idle, as_standby) in [
+        ("", "", "AA|1", "close", ""),
+        ("", "AL|ER", "CA|1", "", "close"),
+        ("connections = 'shared'", "", "AA|1", "", "close"),
+    ] {
+        let mut script = Script::new(settings);
+        script.machine.own_prefix(true);
+        script.deliver(0, 1, modes);
+        script.reply(0, reply);
+        script.wait(60);
+        (0..3).for_each(|id| script.machine.rest(id));
+        assert_eq!(script.outputs(), when_idle, "{settings} {modes}");
+        script.machine.own_prefix(false);
+        assert_eq!(script.outputs(), as_standby, "{settings} {modes}");
+    }
+}
+
+#[test]
+fn idle_rows_are_reused_unless_a_late_reply_may_need_them() {
+    let mut script = Script::new("connections = 'shared'");
+    script.machine.own_prefix(true);
+    script.deliver(0, 1, "");
+    script.reply(0, "AA|1");
+    script.machine.rest(0);
+    for ward in 3..1_000 {
+        let id = script.machine.add(&format!("W{ward}").into()).unwrap();
+        assert!((3..100).contains(&id), "{id}");
+        script.machine.rest(id);
+    }
+    assert_eq!(script.machine.add(&"W0".into()), Some(0));
+    assert_eq!(script.machine.add(&"W0".into()), None);
 }
