@@ -46,6 +46,7 @@ from ._model import (
 )
 from ._orders import Orders
 from ._outages import is_outage
+from ._prefix import Offer
 from ._producer import Producer
 from ._send_queues import Accepted
 from ._subscription import Subscription
@@ -87,6 +88,7 @@ __all__ = [
     "MessageStatus",
     "Node",
     "NodeRole",
+    "Offer",
     "OpenOrder",
     "OperatorHold",
     "OrderState",

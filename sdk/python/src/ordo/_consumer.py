@@ -6,7 +6,6 @@ import asyncio
 import contextvars
 import functools
 import inspect
-import itertools
 import logging
 import math
 import time
@@ -24,9 +23,10 @@ from ._errors import ClosedError, Failure, OrdoError, RefusedError
 from ._handlers import Handler, Threads
 from ._outages import is_outage
 from ._pauses import OutagePauses
+from ._prefix import OfferedSubscription, OfferFilter, Offers, PositionLookup, PrefixSubscription
 from ._session import Service, Session
-from ._subscription import Subscription
-from ._tasks import Signal, cancel
+from ._subscription import Key, Subscription
+from ._tasks import RareWarning, Signal, cancel
 from ._values import FRAME_SUBSCRIPTIONS_MAX, Duration
 
 log = logging.getLogger("ordo")
@@ -87,10 +87,13 @@ class Consumer(Session[pb.DeliverResponse], Service):
         self._error: OrdoError | None = None
         self._lease = _lease.Lease()
         self._progress = Signal()
+        self._offers = Offers(self)
+        self._warn_of_limit = RareWarning()
 
-        self._numbers = itertools.count(1)
+        self._last_number = 0
+        self._numbers_in_use: set[int] = set()
         self._subscriptions: dict[int, Subscription] = {}
-        self._latest: dict[tuple[str, str], Subscription] = {}
+        self._latest: dict[Key, Subscription] = {}
         self._ready: OrderedDict[Subscription, None] = OrderedDict()
         self._busy: set[Subscription] = set()
         # Subscriptions that had a grant when their stream ended, until the next stream reports their state.
@@ -165,17 +168,69 @@ class Consumer(Session[pb.DeliverResponse], Service):
             receiver: The system that gets the messages. Subscriptions with the same name share one circuit breaker,
                 also across consumers. Viewers see it. Without it, this consumer has one for each destination's name.
         """
-        if self._stopping:
-            raise ClosedError("the consumer is closed")
         skips = None if on_skip is None else Handler(on_skip)
-        number = next(self._numbers)
+        number = self._next_number()
         new = Subscription(
             self, number, interface, destination, Handler(handler), skips, position, credits, credit_bytes, receiver
         )
-        earlier = self._latest.get((interface, destination))
+        return self._add(new)
+
+    def subscribe_prefix(
+        self,
+        prefix: str,
+        handler: DeliveryHandler,
+        *,
+        destination: str = "default",
+        position: PositionLookup | None = None,
+        accept: OfferFilter | None = None,
+        idle_after: Duration = 60.0,
+        on_skip: SkipHandler | None = None,
+        credits: int = 0,
+        credit_bytes: int = 0,
+        receiver: str = "",
+    ) -> Subscription:
+        """Owns a destination of all interfaces under a prefix, or stands by for its owner. Needs feature level 8.
+
+        Each interface is handled as by `subscribe` while it has something to deliver. The result has the prefix as its
+        `interface`, and the state "granted" while it owns that. Closing it returns the prefix and the grants.
+
+        `position` and `accept` take an Offer, and run like handlers. If one fails, the interface gets nothing until it
+        is offered again, within 10 s.
+
+        Args:
+            position: Returns the last delivery that the receiver has stored, or None if it has none.
+            accept: Returns False to yield the destination to a shorter prefix or a subscription by name, until the
+                next reconnect.
+            idle_after: How long an interface keeps its grant without a delivery; at least 1 s.
+        """
+        skips = None if on_skip is None else Handler(on_skip)
+        number = self._next_number()
+        new = PrefixSubscription(
+            self, number, prefix, destination, Handler(handler), skips, None, credits, credit_bytes, receiver
+        )
+        new._set_offer_options(accept, position, idle_after)
+        return self._add(new)
+
+    def _next_number(self) -> int:
+        """Subscription numbers have 32 bits: 4,294,967,295 is followed by 1, or by 2 if 1 is still in use."""
+        while True:
+            self._last_number = self._last_number % values.UINT32_MAX + 1
+            if self._last_number not in self._numbers_in_use:
+                return self._last_number
+
+    def _add(self, new: Subscription) -> Subscription:
+        if self._stopping:
+            raise ClosedError("the consumer is closed")
+        if isinstance(offered := self._latest.get(new._key), OfferedSubscription):
+            # Subscribing by name must not depend on whether a prefix is serving the interface at this moment.
+            offered.close()
+        earlier = self._latest.get(new._key)
         if earlier is not None and not earlier._closing:
-            raise ValueError(f"this consumer already subscribes to the destination {destination!r} of {interface!r}")
-        self._latest[interface, destination] = new
+            raise ValueError(
+                f"this consumer already subscribes to the destination {new.destination!r} of {new.interface!r}"
+            )
+        self._latest[new._key] = new
+        self._numbers_in_use.add(new._number)
         if earlier is None:
             self._activate(new)
         else:
@@ -215,7 +270,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
             self._revoke_all()
             self._threads.close()
             try:
-                await cancel(stream, deadlines)
+                await cancel(stream, deadlines, *self._offers.tasks.values())
             finally:
                 for subscription in self._latest.values():
                     subscription.state = "ended"
@@ -283,13 +338,15 @@ class Consumer(Session[pb.DeliverResponse], Service):
             self._sendable.set()
             return
         del self._subscriptions[subscription._number]
+        self._numbers_in_use.remove(subscription._number)
         self._pauses.forget(subscription._dependency, subscription._number)
         self._interrupted.discard(subscription)
         subscription.state = "ended"
         if subscription._successor is not None:
             self._activate(subscription._successor)
         else:
-            del self._latest[subscription.interface, subscription.destination]
+            del self._latest[subscription._key]
+        self._offers.released(subscription)
         self._progress.set()
 
     def _fail(self, subscription: Subscription, failure: Failure) -> None:
@@ -297,7 +354,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         subscription.error = error = failure.as_error(RefusedError, f"the subscription to {place} ended")
         subscription._revoke()
         subscription._drop_grant()
-        self._unsubscribe(subscription)
+        subscription.close()
         if self._on_error is None:
             self._error = self._error or error
             self._stopping = True
@@ -364,7 +421,8 @@ class Consumer(Session[pb.DeliverResponse], Service):
         self._heartbeat_due, self._heartbeat_at = True, time.monotonic()
 
     def _next_frame(self) -> pb.DeliverRequest | None:
-        if not (self._heartbeat_due or self._to_subscribe or self._to_answer or self._to_unsubscribe):
+        to_yield = self._offers.to_yield
+        if not (self._heartbeat_due or self._to_subscribe or self._to_answer or self._to_unsubscribe or to_yield):
             return None
         frame = pb.DeliverRequest()
         if self._heartbeat_due:
@@ -382,6 +440,8 @@ class Consumer(Session[pb.DeliverResponse], Service):
             answers = self._to_answer.popitem(last=False)[0]._take_answers()
             frame.answers.extend(answers)
             self._unanswered.extend(answers)
+        for _ in range(min(len(to_yield), FRAME_SUBSCRIPTIONS_MAX)):
+            frame.yields.append(to_yield.popleft())
         if not self._to_answer:
             # A node executes a frame's answers before it ends subscriptions.
             for _ in range(min(len(self._to_unsubscribe), FRAME_SUBSCRIPTIONS_MAX)):
@@ -396,6 +456,8 @@ class Consumer(Session[pb.DeliverResponse], Service):
         for state in response.states:
             if subscription := self._subscriptions.get(state.subscription):
                 self._on_state(subscription, state)
+        for offer in response.offers:
+            self._offers.receive(offer)
         for deliveries in response.deliveries:
             if subscription := self._subscriptions.get(deliveries.subscription):
                 if not all(delivery.WhichOneof("content") for delivery in deliveries.deliveries):
@@ -423,6 +485,8 @@ class Consumer(Session[pb.DeliverResponse], Service):
         kind = state.WhichOneof("state")
         if kind == "granted":
             subscription._granted(state.granted)
+        elif kind == "owned":
+            subscription.state = "granted"
         elif kind is not None:
             subscription._revoke()
             subscription._drop_grant()
@@ -431,15 +495,19 @@ class Consumer(Session[pb.DeliverResponse], Service):
                 subscription._on_stream = False
                 self._on_ended(subscription, Failure.of_item(state.ended.reason, state.ended.text))
 
-    def _on_ended(self, subscription: Subscription, failure: Failure) -> None:
+    def _on_ended(self, subscription: Subscription, end: Failure) -> None:
         if subscription._closing:
             self._release_if_closed(subscription)
+        elif (failure := subscription._interpret_end(end)) is None:
+            self._unsubscribe(subscription)
         elif failure.reason is Reason.POSITION and not subscription._has_own_position and subscription._history:
             # The interface was created again, so the position that this process remembers is void.
             subscription._history, subscription._handled = None, 0
             self._to_subscribe.append(subscription)
             self._sendable.set()
         elif failure.transient or failure.reason in (Reason.EPOCH, Reason.REPLACED):
+            if failure.reason is Reason.NODE_FULL:
+                self._warn_of_limit("%r was refused for a limit; retrying: %s", subscription, failure)
             self._postponed.append((self._received_at + _ASK_PAUSE, subscription))
         else:
             self._fail(subscription, failure)
@@ -481,8 +549,9 @@ class Consumer(Session[pb.DeliverResponse], Service):
     def _stream_ended(self) -> None:
         for pending in (self._to_answer, self._to_unsubscribe, self._postponed, self._unanswered, self._heartbeats):
             pending.clear()
+        self._offers.to_yield.clear()
         for subscription in list(self._subscriptions.values()):
-            if subscription._grant is not None:
+            if subscription.state == "granted" and subscription.error is None:
                 self._interrupted.add(subscription)
             subscription._drop_grant()
             subscription._on_stream = False

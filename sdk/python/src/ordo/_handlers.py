@@ -22,9 +22,9 @@ Result = tuple[object, BaseException | None]
 
 
 class Handler:
-    def __init__(self, function: Callable[[Any], object]) -> None:
+    def __init__(self, function: Callable[[Any], object], field: str = "handler") -> None:
         if not callable(function):
-            raise TypeError(f"handler: expected a function, got {type(function).__name__}")
+            raise TypeError(f"{field}: expected a function, got {type(function).__name__}")
         try:
             signature = inspect.signature(function)
         except ValueError:
@@ -34,7 +34,7 @@ class Handler:
                 signature.bind(None)
             except TypeError:
                 name = getattr(function, "__qualname__", type(function).__name__)
-                raise TypeError(f"handler: {name} must take one argument") from None
+                raise TypeError(f"{field}: {name} must take one argument") from None
         self.function = function
         self.is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
 

@@ -8,12 +8,12 @@ import logging
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from . import _pb as pb
 from . import _values as values
 from ._delivery import ACK, Answer, Delivery, Grant, Position, SkipMarker
-from ._errors import OrdoError
+from ._errors import Failure, OrdoError
 from ._handlers import Handler, describe_failure, describe_invalid, in_own_context
 
 if TYPE_CHECKING:
@@ -33,8 +33,18 @@ def _backoff(failures: int) -> float:
     return min(2.0 ** min(failures, 10), _BACKOFF_MAX)
 
 
+class Key(NamedTuple):
+    """A consumer has at most one active subscription for each key."""
+
+    interface: str
+    destination: str
+    is_prefix: bool = False
+
+
 class Subscription:
     """A subscription to one destination of an interface. Its handler gets one delivery at a time, in order."""
+
+    _is_prefix = False
 
     def __init__(
         self,
@@ -49,7 +59,8 @@ class Subscription:
         credit_bytes: int,
         receiver: str = "",
     ) -> None:
-        self.interface = values.to_name("interface", interface)
+        field, shortest = ("prefix", 0) if self._is_prefix else ("interface", 1)
+        self.interface = values.to_name(field, interface, shortest)
         self.destination = values.to_name("destination", destination)
         self.state: Literal["connecting", "waiting", "granted", "ended"] = "connecting"
         """"waiting" means that another consumer has the grant."""
@@ -60,6 +71,7 @@ class Subscription:
 
         self._consumer = consumer
         self._number = number
+        self._key = Key(interface, destination, self._is_prefix)
         self._handler = handler
         self._on_skip = on_skip
         self._receiver = values.to_name("receiver", receiver, 0)
@@ -127,6 +139,10 @@ class Subscription:
         self.checkpoint = self._received = self._acked = granted.checkpoint
         self._handled = max(self._handled, granted.checkpoint)
         self.state = "granted"
+
+    def _interpret_end(self, failure: Failure) -> Failure | None:
+        """Takes the leader's reason for ending the subscription. Returns what went wrong, or None for a normal end."""
+        return failure
 
     def _drop_grant(self) -> None:
         self._grant = self._answer = None

@@ -307,6 +307,7 @@ class Consumer(_Service[ordo.Consumer]):
 
     on = _decorating(ordo.Consumer.on)
     subscribe = _wrapping(Subscription, ordo.Consumer.subscribe)
+    subscribe_prefix = _wrapping(Subscription, ordo.Consumer.subscribe_prefix)
 
     def close(self) -> None:
         """Finishes the deliveries in flight, and returns the grants. A handler must use `stop` instead."""

@@ -1,0 +1,197 @@
+"""Subscriptions to a prefix, which turn the leader's offers into subscriptions by name."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections import deque
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+from uuid import UUID
+
+from . import _pb as pb
+from . import _values as values
+from ._delivery import Position
+from ._enums import Reason
+from ._errors import Failure
+from ._handlers import Handler, describe_failure
+from ._subscription import Key, Subscription
+from ._tasks import discard_result
+
+if TYPE_CHECKING:
+    from ._consumer import Consumer
+
+# After a restore, thousands of interfaces are offered each second. Their callbacks must not flood a database.
+_CALLBACKS_MAX = 16
+
+
+@dataclass(frozen=True, slots=True)
+class Offer:
+    """A destination that waits for the owner of its prefix. See `Consumer.subscribe_prefix`."""
+
+    interface: str
+    interface_id: UUID
+    destination: str
+
+
+OfferFilter = Callable[[Offer], bool | Awaitable[bool]]
+PositionLookup = Callable[[Offer], Position | Awaitable[Position | None] | None]
+
+
+class PrefixSubscription(Subscription):
+    """Owns the prefix in `interface`. It gets no deliveries, and holds the options for the offered interfaces."""
+
+    _is_prefix = True
+
+    def _set_offer_options(
+        self, accept: OfferFilter | None, position: PositionLookup | None, idle_after: values.Duration
+    ) -> None:
+        self._accept = None if accept is None else Handler(accept, "accept")
+        self._lookup = None if position is None else Handler(position, "position")
+        self._idle_ms = values.to_ms("idle_after", idle_after, values.UINT32_MAX)
+        if self._idle_ms < 1000:
+            raise ValueError(f"idle_after: {self._idle_ms / 1000} s is out of range; allowed: 1 or more")
+
+    def close(self) -> None:
+        super().close()
+        for subscription in list(self._consumer._subscriptions.values()):
+            if isinstance(subscription, OfferedSubscription) and subscription._prefix is self:
+                subscription.close()
+
+    def _takes_offers(self) -> bool:
+        return self.state == "granted" and not self._closing and not self._consumer._stopping
+
+    def _request(self, consumer_id: bytes, name: str) -> pb.Subscribe:
+        request = super()._request(consumer_id, name)
+        request.prefix, request.interface = self.interface, ""
+        return request
+
+    def _interpret_end(self, failure: Failure) -> Failure | None:
+        if failure.reason is not Reason.UNKNOWN_INTERFACE:
+            return failure
+        # A node before version 0.7 ignores the prefix, and looks for an interface with an empty name.
+        text = "a prefix needs feature level 8, but the leader is older than 0.7; upgrade, or subscribe by name"
+        return Failure.of_item(Reason.FEATURE_LEVEL.value, text)
+
+
+class OfferedSubscription(Subscription):
+    """Follows an offer, and lasts until its destination is idle."""
+
+    def __init__(self, prefix: PrefixSubscription, interface: str, position: Position | None) -> None:
+        super().__init__(
+            prefix._consumer,
+            prefix._consumer._next_number(),
+            interface,
+            prefix.destination,
+            prefix._handler,
+            prefix._on_skip,
+            position,
+            prefix._credits,
+            prefix._credit_bytes,
+            prefix._receiver,
+        )
+        self._prefix = prefix
+
+    def _request(self, consumer_id: bytes, name: str) -> pb.Subscribe:
+        request = super()._request(consumer_id, name)
+        request.idle_ms = self._prefix._idle_ms
+        return request
+
+    def _granted(self, granted: pb.SubscriptionGranted) -> None:
+        super()._granted(granted)
+        # If the position is refused after a reconnect, the next offer asks the receiver for it again.
+        self._has_own_position = False
+
+    def _interpret_end(self, failure: Failure) -> Failure | None:
+        is_deleted = failure.reason in (Reason.UNKNOWN_INTERFACE, Reason.UNKNOWN_DESTINATION)
+        if is_deleted or (failure.reason is Reason.POSITION and not self._has_own_position):
+            self._history = None
+            return None
+        # The leader gives no reason if the destination is idle, or the prefix has passed to another consumer.
+        return None if failure.reason is Reason.UNSPECIFIED else failure
+
+
+class Offers:
+    """Answers the offers for all prefixes of a consumer, one at a time for each destination."""
+
+    def __init__(self, consumer: Consumer) -> None:
+        self._consumer = consumer
+        self._callbacks = asyncio.Semaphore(_CALLBACKS_MAX)
+        self.tasks: dict[Key, asyncio.Task[None]] = {}
+        self.to_yield: deque[pb.Offer] = deque()
+        # Offers that wait for the end of their destination's previous offer or subscription.
+        self._kept: dict[Key, tuple[PrefixSubscription, Offer]] = {}
+        # The incarnation and last sequence of each idle destination, by interface id and destination name.
+        self._idle: dict[tuple[bytes, str], tuple[int, int]] = {}
+
+    def receive(self, wire: pb.Offer) -> None:
+        prefix = self._consumer._subscriptions.get(wire.subscription)
+        if isinstance(prefix, PrefixSubscription):
+            key = Key(wire.interface, prefix.destination)
+            self._kept[key] = prefix, Offer(wire.interface, UUID(bytes=wire.interface_id), prefix.destination)
+            self._start(key)
+
+    def released(self, subscription: Subscription) -> None:
+        """Called when a subscription has ended and its handler has finished, so that its position is final."""
+        if isinstance(subscription, OfferedSubscription) and subscription._history and subscription._handled:
+            interface_id, incarnation = subscription._history
+            self._idle[interface_id, subscription.destination] = incarnation, subscription._handled
+        self._start(subscription._key)
+
+    def _start(self, key: Key) -> None:
+        def ended(task: asyncio.Task[None]) -> None:
+            discard_result(task)
+            del self.tasks[key]
+            self._start(key)
+
+        if key in self._kept and key not in self.tasks and key not in self._consumer._latest:
+            prefix, offer = self._kept.pop(key)
+            if prefix._takes_offers():
+                self.tasks[key] = self._consumer._context.run(asyncio.create_task, self._try_answer(key, prefix, offer))
+                self.tasks[key].add_done_callback(ended)
+
+    async def _try_answer(self, key: Key, prefix: PrefixSubscription, offer: Offer) -> None:
+        try:
+            async with self._callbacks:
+                if prefix._takes_offers():
+                    await self._answer(key, prefix, offer)
+        except (asyncio.CancelledError, KeyboardInterrupt, GeneratorExit):
+            raise
+        except SystemExit as error:
+            self._consumer._stop_for(error)
+        except BaseException as error:
+            # The destination gets nothing for now. The leader repeats an unanswered offer within 10 s.
+            describe_failure(error, offer, self._consumer._exception_text)
+
+    async def _answer(self, key: Key, prefix: PrefixSubscription, offer: Offer) -> None:
+        accepted = True if prefix._accept is None else await self._call(prefix._accept, offer)
+        if not isinstance(accepted, bool):
+            raise TypeError(f"accept: returned {type(accepted).__name__}; allowed: True or False")
+        stored = await self._call(prefix._lookup, offer) if accepted and prefix._lookup else None
+        if not prefix._takes_offers():
+            return
+        interface_id = offer.interface_id.bytes
+        if not accepted:
+            wire = pb.Offer(subscription=prefix._number, interface=offer.interface, interface_id=interface_id)
+            self.to_yield.append(wire)
+            self._consumer._sendable.set()
+        elif key in self._consumer._latest:
+            # The application has subscribed by name while a callback ran.
+            self._kept.setdefault(key, (prefix, offer))
+        else:
+            subscription = OfferedSubscription(prefix, offer.interface, stored)
+            remembered = self._idle.pop((interface_id, offer.destination), None)
+            if stored is None and remembered is not None:
+                incarnation, subscription._handled = remembered
+                subscription._history = interface_id, incarnation
+            self._consumer._add(subscription)
+
+    async def _call(self, callback: Handler, offer: Offer) -> Any:
+        if callback.is_async:
+            result = callback.function(offer)
+        else:
+            result, error = await self._consumer._threads.call(callback.function, offer)
+            if error is not None:
+                raise error
+        return await result if inspect.isawaitable(result) else result

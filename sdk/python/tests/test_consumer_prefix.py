@@ -1,0 +1,125 @@
+import asyncio
+import contextvars
+import queue
+from uuid import uuid4
+
+import pytest
+
+import ordo
+from ordo import _pb as pb
+
+from support import PATIENCE, SECRET, checkpoint_reaches, receive, send, until
+
+
+class Leader:
+    """Exchanges frames with a consumer that is not connected, and makes it the owner of a prefix."""
+
+    def __init__(self, **options):
+        self.interface_id = uuid4()
+        self.consumer = ordo.Client().consumer()
+        self.consumer._context = contextvars.copy_context()
+        self.consumer._id = uuid4().bytes
+        self.prefix = self.consumer.subscribe_prefix("in/", lambda _: None, **options)
+        self.consumer._next_frame()
+        self.tell(1, owned={})
+
+    def tell(self, number, **state):
+        self.consumer._on_response(pb.DeliverResponse(states=[{"subscription": number, **state}]))
+
+    async def offer(self):
+        offer = pb.Offer(subscription=1, interface="in/a", interface_id=self.interface_id.bytes)
+        self.consumer._on_response(pb.DeliverResponse(offers=[offer]))
+        return await self.next_frame()
+
+    async def next_frame(self):
+        await until(lambda: not self.consumer._offers.tasks)
+        return self.consumer._next_frame()
+
+
+async def test_an_offer_waits_for_the_previous_handler_and_presents_its_position():
+    leader = Leader()
+    leader.consumer._last_number = 2**32 - 2
+    number = (await leader.offer()).subscribe[0].subscription
+    leader.tell(number, granted={"epoch": 1, "interface_id": leader.interface_id.bytes, "incarnation": 3})
+    first = leader.consumer._subscriptions[number]
+    leader.consumer._busy.add(first)
+    leader.tell(number, ended={})
+    assert await leader.offer() is None
+    first._handled = 7
+    leader.consumer._task_ended(first, None)
+    [second] = (await leader.next_frame()).subscribe
+    assert (number, second.subscription) == (2**32 - 1, 2)
+    assert second.position == pb.Position(interface_id=leader.interface_id.bytes, incarnation=3, sequence=7)
+
+
+async def test_a_failed_lookup_is_not_a_missing_position(caplog):
+    stored = {}
+
+    async def position(offer):
+        return stored[SECRET]
+
+    leader = Leader(position=position)
+    assert await leader.offer() is None
+    assert "KeyError" in caplog.text
+    assert SECRET not in caplog.text
+    stored[SECRET] = False
+    assert await leader.offer() is None
+    stored[SECRET] = ordo.Position(leader.interface_id, 1, 5)
+    assert (await leader.offer()).subscribe[0].position.sequence == 5
+
+
+async def test_refusals_are_explained(caplog):
+    leader = Leader()
+    await leader.offer()
+    for number in (1, 2):
+        leader.tell(number, ended={"reason": ordo.Reason.NODE_FULL.value})
+    assert caplog.text.count("refused for a limit") == 1
+    leader.tell(1, ended={"reason": ordo.Reason.UNKNOWN_INTERFACE.value})
+    assert leader.prefix.error.reason is ordo.Reason.FEATURE_LEVEL
+
+
+async def test_an_owner_yields_outlives_an_interface_and_hands_over(client):
+    for name in ("in/deleted", "in/yielded", "in/a"):
+        await client.admin.create_interface(name)
+    first, second, named = asyncio.Queue(), asyncio.Queue(), asyncio.Queue()
+    async with client.consumer() as owner, client.consumer() as standby:
+        prefix = owner.subscribe_prefix("in/", first.put, accept=lambda offer: offer.interface != "in/yielded")
+        await until(lambda: prefix.state == "granted")
+        await send(client, "in/yielded", "y")
+        await receive(client, "in/yielded", 1)
+        await send(client, "in/deleted", "d")
+        await checkpoint_reaches(client, "in/deleted", 1)
+        await client.admin.delete_interface("in/deleted", discard=True)
+        await send(client, "in/a", "1")
+        await checkpoint_reaches(client, "in/a", 1)
+        assert [(await first.get()).text for _ in range(2)] == ["d", "1"]
+        standby.subscribe_prefix("in/", second.put)
+        prefix.close()
+        await send(client, "in/a", "2")
+        assert (await second.get()).text == "2"
+        standby.subscribe("in/a", named.put)
+        await send(client, "in/a", "3")
+        assert (await named.get()).text == "3"
+
+
+async def test_an_idle_interface_is_dropped_and_served_again(client):
+    await client.admin.create_interface("a")
+    received = asyncio.Queue()
+    async with client.consumer() as consumer:
+        with pytest.raises(ValueError, match="idle_after"):
+            consumer.subscribe_prefix("", received.put, idle_after=0)
+        consumer.subscribe_prefix("", received.put, idle_after=1)
+        for text in "12":
+            await until(lambda: len(consumer._subscriptions) == 1)
+            await send(client, "a", text)
+            assert (await received.get()).text == text
+
+
+def test_a_blocking_consumer_starts_after_the_stored_position(ordo_client):
+    ordo_client.admin.create_interface("in/a")
+    producer, received = ordo_client.producer(), queue.SimpleQueue()
+    for text in "12":
+        producer.send("in/a", text)
+    with ordo_client.consumer() as consumer:
+        consumer.subscribe_prefix("in/", received.put, position=lambda offer: ordo.Position(offer.interface_id, 1, 1))
+        assert received.get(timeout=PATIENCE).text == "2"
