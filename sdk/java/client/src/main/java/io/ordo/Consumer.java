@@ -3,7 +3,10 @@ package io.ordo;
 import static java.util.Objects.requireNonNull;
 
 import java.time.Duration;
+import java.util.HashSet;
+import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -35,8 +38,8 @@ public final class Consumer implements AutoCloseable {
   private final CompletableFuture<Void> ended;
   private final Object lock = new Object();
   private final AtomicBoolean failurePolled = new AtomicBoolean();
+  private final Set<List<String>> claimedPrefixes = new HashSet<>();
   private volatile boolean closed;
-  private int subscriptions;
 
   private Consumer(Builder settings) {
     loop = new ConsumerLoop(settings.client.cluster(), settings);
@@ -77,13 +80,45 @@ public final class Consumer implements AutoCloseable {
   /**
    * Calls {@code subscriber} for each interface with this prefix and destination that the consumer
    * has no subscription to, now and every 5 s. It should subscribe to its argument, whose failure
-   * shows only in {@link #health}.
+   * shows only in {@link #health}. Consumers of the same prefix share its interfaces; see also
+   * {@link #ownPrefix}.
    */
   public void subscribePrefix(
       String prefix, String destination, java.util.function.Consumer<SubscribeTo> subscriber) {
     checkOpen();
     new Discovery(loop, admin, prefix, destination, requireNonNull(subscriber, "subscriber"))
-        .start();
+        .start(() -> false);
+  }
+
+  /**
+   * Owns this destination of all interfaces with a prefix until the consumer closes, or stands by
+   * while another consumer does.
+   *
+   * <p>{@code subscriber} is called whenever an interface needs a consumer, for one at a time, so
+   * it should not block. It subscribes to its argument, to which it may add a {@linkplain
+   * SubscribeTo#position(PositionSource) position} and other settings. That subscription ends after
+   * an idle minute. If it returns without subscribing, it yields the destination to other consumers
+   * until the next reconnect. If it throws, it is called again within 10 s. Failures show only in
+   * {@link #health}.
+   *
+   * <p>While the feature level is below 8, this works as {@link #subscribePrefix} does.
+   */
+  public PrefixSubscription ownPrefix(
+      String prefix, String destination, java.util.function.Consumer<SubscribeTo> subscriber) {
+    requireNonNull(subscriber, "subscriber");
+    Discovery discovery =
+        new Discovery(
+            loop, admin, prefix, destination, to -> subscriber.accept(to.endingWhenIdle()));
+    SubscribeTo claim = discovery.claim();
+    synchronized (lock) {
+      checkOpen();
+      if (!claimedPrefixes.add(claim.key())) {
+        throw alreadySubscribed(claim);
+      }
+    }
+    PrefixSubscription subscription = new PrefixSubscription(this, admin, claim);
+    discovery.start(subscription::ensureClaimed);
+    return subscription;
   }
 
   /** Returns the rule that tells outages from other exceptions of handlers. */
@@ -171,13 +206,18 @@ public final class Consumer implements AutoCloseable {
   private Subscription add(SubscribeTo to, DeliveryHandler handler) {
     synchronized (lock) {
       checkOpen();
-      Subscription subscription = new Subscription(loop, ++subscriptions, to, handler);
+      Subscription subscription = new Subscription(loop, loop.numbers.take(), to, handler);
       if (loop.open.putIfAbsent(to.key(), subscription) != null) {
-        throw new IllegalStateException("this consumer is subscribed to " + to + " already");
+        loop.numbers.release(subscription.number);
+        throw alreadySubscribed(to);
       }
       loop.subscribe(subscription);
       return subscription;
     }
+  }
+
+  private static IllegalStateException alreadySubscribed(SubscribeTo to) {
+    return new IllegalStateException("this consumer is subscribed to " + to + " already");
   }
 
   private void checkOpen() {

@@ -46,6 +46,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   private static final long LET_GO_WITHIN = TimeUnit.SECONDS.toNanos(1);
 
   private static final Duration CAP_PAUSE = Duration.ofSeconds(60);
+  private static final int IDLE_AFTER_MILLIS = 60_000;
 
   /** How far a subscription is on the current stream. */
   private enum Phase {
@@ -85,6 +86,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   final Lease lease;
   final Dispatcher dispatcher;
   final OutagePauses pauses = new OutagePauses();
+  final SubscriptionNumbers numbers = new SubscriptionNumbers();
 
   /** Like {@link #ended}, but fails as soon as a subscription without a failure callback does. */
   final CompletableFuture<Void> outcome = new CompletableFuture<>();
@@ -113,6 +115,8 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   private final Queue<Heartbeat> heartbeats = new ArrayDeque<>();
   private final Log warnings = new Log();
   private final Log aborts = new Log();
+  private final Log refusals = new Log();
+  private final Offers offers = new Offers(this);
 
   /** The oldest confirmation of any grant, or null. */
   private Lease.Stamp oldest;
@@ -144,6 +148,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
           Queue<Subscription> line =
               lines.computeIfAbsent(subscription.to.key(), key -> new ArrayDeque<>(1));
           line.add(subscription);
+          offers.subscribed(subscription);
           if (line.size() == 1) {
             admit(subscription);
           }
@@ -193,6 +198,13 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     after(closeTimeout, () -> slots.values().forEach(slot -> slot.subscription.abort()));
     after(closeTimeout + LET_GO_WITHIN, () -> stop(null));
     checkExits();
+  }
+
+  /**
+   * Returns true if a destination has a subscription, even a closed one that is still finishing.
+   */
+  boolean hasSubscription(List<String> key) {
+    return lines.containsKey(key);
   }
 
   private void checkExits() {
@@ -335,9 +347,11 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     } else {
       admit(line.peek());
     }
+    offers.left(subscription);
   }
 
   private void complete(Subscription subscription) {
+    numbers.release(subscription.number);
     if (subscription.failure().isEmpty()) {
       dispatcher.callbacks.execute(() -> subscription.ended.complete(null));
     }
@@ -424,7 +438,11 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     boolean heartbeatDue =
         now - heartbeatSentAt
             >= (lease.mayBegin(lease.confirmed()) ? HEARTBEAT_EVERY : HEARTBEAT_WITHOUT_LEASE);
-    if (!heartbeatDue && toSubscribe.isEmpty() && toAnswer.isEmpty() && toUnsubscribe.isEmpty()) {
+    if (!heartbeatDue
+        && toSubscribe.isEmpty()
+        && toAnswer.isEmpty()
+        && toUnsubscribe.isEmpty()
+        && !offers.hasYields()) {
       return null;
     }
     DeliverRequest.Builder frame = DeliverRequest.newBuilder();
@@ -437,6 +455,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
         frame.addSubscribe(request(slot));
       }
     }
+    offers.takeYields(frame);
     // A subscription adds up to two answers.
     int answersMax = Wire.FRAME_SUBSCRIPTIONS_MAX - 2;
     while (!toUnsubscribe.isEmpty()
@@ -464,14 +483,22 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     Subscribe.Builder request =
         Subscribe.newBuilder()
             .setSubscription(subscription.number)
-            .setInterface(subscription.interfaceName())
             .setDestination(subscription.destination())
             .setConsumerId(consumerId)
             .setName(name)
             .setReceiver(subscription.to.receiver)
             .setCredits(subscription.to.credits)
             .setCreditBytes(subscription.to.creditBytes);
-    Position position = subscription.position(slot.stored);
+    if (subscription.to.discovery != null) {
+      return request.setPrefix(subscription.to.discovery.prefix);
+    }
+    request.setInterface(subscription.interfaceName());
+    if (subscription.to.endsWhenIdle) {
+      request.setIdleMs(IDLE_AFTER_MILLIS);
+    }
+    Position position =
+        subscription.position(
+            slot.stored != null ? slot.stored : offers.lastPosition(subscription.to));
     if (position != null) {
       request.setPosition(position.toWire());
     }
@@ -484,6 +511,12 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     abortOverdue();
     frame.getStatesList().forEach(this::onState);
     onEcho(frame.getHeartbeat(), now);
+    for (DeliveryOuterClass.Offer offer : frame.getOffersList()) {
+      Slot slot = slots.get(offer.getSubscription());
+      if (slot != null && slot.subscription.to.discovery != null) {
+        offers.received(slot.subscription, offer);
+      }
+    }
     for (Deliveries deliveries : frame.getDeliveriesList()) {
       for (DeliveryOuterClass.Delivery delivery : deliveries.getDeliveriesList()) {
         if (!delivery.hasMessage() && !delivery.hasSkip()) {
@@ -528,6 +561,8 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     if (state.hasGranted()) {
       slot.subscription.granted(state.getGranted());
       checkLease(slot.subscription);
+    } else if (state.hasOwned()) {
+      slot.subscription.owned();
     } else {
       slot.subscription.revoked(Subscription.State.WAITING);
     }
@@ -544,13 +579,24 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
       leaveIfClosed(slot);
     } else if (hasLeft) {
       after(ASK_AGAIN_AFTER, () -> lineUpAgain(slot));
-    } else if (refusal.reason == Reason.POSITION && subscription.forgetPosition()) {
+    } else if (subscription.to.endsWhenIdle && ended.getReasonValue() == 0) {
+      // The destination is idle, or its prefix has passed to another consumer.
+      subscription.close();
+    } else if (refusal.reason == Reason.POSITION
+        && (offers.forgetPosition(subscription.to) || subscription.forgetPosition())) {
       // The interface may have been created again. If the receiver's own position is wrong too, the
       // next try fails.
       ask(slot);
     } else if (refusal.reason == Reason.EPOCH
         || refusal.reason == Reason.REPLACED
         || refusal.isTransient()) {
+      if (refusal.reason == Reason.NODE_FULL || refusal.reason == Reason.RATE_LIMITED) {
+        refusals.warn(
+            "the subscription to "
+                + subscription.to
+                + " was refused, and will be tried again: "
+                + refusal.getMessage());
+      }
       // Only a stream that this consumer gave up can have replaced it, because each consumer draws
       // its own id.
       after(ASK_AGAIN_AFTER, () -> ask(slot));
@@ -602,6 +648,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     toUnsubscribe.clear();
     unanswered.clear();
     heartbeats.clear();
+    offers.streamEnded();
     for (Slot slot : List.copyOf(slots.values())) {
       slot.interrupted |=
           slot.subscription.streamEnded()

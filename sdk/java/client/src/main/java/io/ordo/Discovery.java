@@ -3,9 +3,13 @@ package io.ordo;
 import io.ordo.admin.InterfaceInfo;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.BooleanSupplier;
 
-/** Keeps a consumer subscribed to one destination of all interfaces with a prefix. */
+/**
+ * Keeps a consumer subscribed to one destination of all interfaces with a prefix, which it lists or
+ * is offered.
+ */
 final class Discovery {
   private static final long LIST_EVERY = TimeUnit.SECONDS.toNanos(5);
 
@@ -14,16 +18,24 @@ final class Discovery {
 
   private static final int BYTES_MAX = 4 << 20;
 
+  /**
+   * For how many refreshes a failure shows in the health: until after the next try, which for an
+   * offer comes within 10 s.
+   */
+  private static final int LISTED_FAILURE_REFRESHES = 1;
+
+  private static final int OFFERED_FAILURE_REFRESHES = 3;
+
+  final String prefix;
   private final ConsumerLoop loop;
   private final Admin admin;
-  private final String prefix;
   private final String destination;
   private final java.util.function.Consumer<SubscribeTo> subscriber;
 
   /** Not the consumer's callbacks, which may all be waiting for a receiver. */
   private final Pool thread = new Pool("ordo-consumer-discovery", 1);
 
-  private final AtomicBoolean failedSinceListing = new AtomicBoolean();
+  private final AtomicInteger unhealthyRefreshes = new AtomicInteger();
 
   Discovery(
       ConsumerLoop loop,
@@ -42,29 +54,65 @@ final class Discovery {
     }
   }
 
-  void start() {
-    thread.execute(this::refresh);
+  /** Returns the options of a subscription to the prefix itself. */
+  SubscribeTo claim() {
+    return options(SubscribeTo.prefixOf(this), LISTED_FAILURE_REFRESHES);
   }
 
-  private void refresh() {
+  /**
+   * Lists the interfaces now and every 5 s, except when {@code getsOffers}, which may block,
+   * returns true.
+   */
+  void start(BooleanSupplier getsOffers) {
+    thread.execute(() -> refresh(getsOffers));
+  }
+
+  /**
+   * Passes an offered interface to the subscriber, then runs one of the two callbacks on the loop.
+   */
+  void offer(Subscription claim, String name, Runnable onReturned, Runnable onThrown) {
+    thread.execute(
+        () -> {
+          try {
+            // How many interfaces will be busy at once is unknown, so the nth gets 1/(8n) of the
+            // bytes. Then 25,000 of them have 1.3 times the total.
+            subscribe(name, 8L * Math.max(loop.open.size(), 1), OFFERED_FAILURE_REFRESHES);
+            loop.post(onReturned);
+          } catch (Throwable e) {
+            loop.post(onThrown);
+            if (!claim.isClosed()) {
+              report(
+                  name + ": the subscriber threw " + e.getClass().getName(),
+                  OFFERED_FAILURE_REFRESHES);
+            }
+          }
+        });
+  }
+
+  private void refresh(BooleanSupplier getsOffers) {
     try {
       List<InterfaceInfo> found =
-          admin.listInterfaces(prefix).stream().filter(this::isWanted).toList();
-      if (!failedSinceListing.getAndSet(false)) {
+          getsOffers.getAsBoolean()
+              ? List.of()
+              : admin.listInterfaces(prefix).stream().filter(this::isWanted).toList();
+      if (unhealthyRefreshes.getAndUpdate(left -> Math.max(left - 1, 0)) == 0) {
         loop.troubles.end(this);
       }
       for (InterfaceInfo info : found) {
-        SubscribeTo to = SubscribeTo.of(info.name()).destination(destination);
-        if (!loop.open.containsKey(to.key())) {
-          int bytes = (int) Math.min(1 + BYTES_TOTAL / found.size(), BYTES_MAX);
-          subscriber.accept(to.creditBytes(bytes).onFailure(failure -> failed(to, failure)));
-        }
+        subscribe(info.name(), found.size(), LISTED_FAILURE_REFRESHES);
       }
     } catch (RuntimeException e) {
       loop.troubles.report(
           this, "cannot subscribe to the prefix " + prefix + ": " + e.getMessage());
     }
-    loop.post(() -> loop.after(LIST_EVERY, this::start));
+    loop.post(() -> loop.after(LIST_EVERY, () -> start(getsOffers)));
+  }
+
+  private void subscribe(String name, long shares, int failureRefreshes) {
+    SubscribeTo to = options(SubscribeTo.of(name), failureRefreshes);
+    if (!loop.open.containsKey(to.key())) {
+      subscriber.accept(to.creditBytes((int) Math.min(1 + BYTES_TOTAL / shares, BYTES_MAX)));
+    }
   }
 
   /** Taking the grant of a JMS bridge's lock would stop its route. */
@@ -74,11 +122,24 @@ final class Discovery {
         && info.destinations().stream().anyMatch(state -> state.name().equals(destination));
   }
 
-  private void failed(SubscribeTo to, OrdoException failure) {
-    if (failure.reason() != Reason.UNKNOWN_INTERFACE
-        && failure.reason() != Reason.UNKNOWN_DESTINATION) {
-      failedSinceListing.set(true);
-      loop.troubles.report(this, "cannot subscribe to " + to + ": " + failure.getMessage());
-    }
+  /** Selects the destination, and keeps a failure from ending the consumer. */
+  private SubscribeTo options(SubscribeTo named, int failureRefreshes) {
+    SubscribeTo to = named.destination(destination);
+    return to.onFailure(
+        failure -> {
+          if (!isDeletion(failure)) {
+            report(to + ": " + failure.getMessage(), failureRefreshes);
+          }
+        });
+  }
+
+  private void report(String failure, int refreshes) {
+    unhealthyRefreshes.set(refreshes);
+    loop.troubles.report(this, "cannot subscribe to " + failure);
+  }
+
+  static boolean isDeletion(OrdoException failure) {
+    return failure.reason() == Reason.UNKNOWN_INTERFACE
+        || failure.reason() == Reason.UNKNOWN_DESTINATION;
   }
 }

@@ -17,6 +17,12 @@ public final class SubscribeTo {
   java.util.function.Consumer<Grant> onGranted;
   java.util.function.Consumer<OrdoException> onFailure;
 
+  /** Takes the offers of a subscription to a prefix. Null for a subscription to an interface. */
+  Discovery discovery;
+
+  /** It was made for a prefix with an owner, so the leader may end it and offer it again later. */
+  boolean endsWhenIdle;
+
   private SubscribeTo(String interfaceName) {
     this.interfaceName = interfaceName;
   }
@@ -24,6 +30,13 @@ public final class SubscribeTo {
   /** Selects the destination {@code default} of this interface. */
   public static SubscribeTo of(String interfaceName) {
     return new SubscribeTo(Settings.name("interfaceName", interfaceName, 1));
+  }
+
+  /** Selects a prefix. The name ends in {@code *}, so that it differs from every interface's. */
+  static SubscribeTo prefixOf(Discovery discovery) {
+    SubscribeTo to = new SubscribeTo(discovery.prefix + "*");
+    to.discovery = discovery;
+    return to;
   }
 
   /** Returns the interface's name. */
@@ -124,6 +137,12 @@ public final class SubscribeTo {
     return copy;
   }
 
+  SubscribeTo endingWhenIdle() {
+    SubscribeTo copy = copy();
+    copy.endsWhenIdle = true;
+    return copy;
+  }
+
   List<String> key() {
     return List.of(interfaceName, destination);
   }
@@ -144,6 +163,8 @@ public final class SubscribeTo {
     copy.positionSource = positionSource;
     copy.onGranted = onGranted;
     copy.onFailure = onFailure;
+    copy.discovery = discovery;
+    copy.endsWhenIdle = endsWhenIdle;
     return copy;
   }
 

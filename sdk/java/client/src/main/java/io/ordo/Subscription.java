@@ -291,6 +291,13 @@ public final class Subscription implements AutoCloseable {
     }
   }
 
+  /** Records that a subscription to a prefix owns it. It has no epoch and gets no deliveries. */
+  void owned() {
+    synchronized (lock) {
+      state = State.GRANTED;
+    }
+  }
+
   /** Handles the loss of the grant in the cluster. */
   void revoked(State next) {
     synchronized (lock) {
@@ -313,10 +320,10 @@ public final class Subscription implements AutoCloseable {
     }
   }
 
-  /** Returns true if the stream had the grant. */
+  /** Returns true if the stream had the grant, or owned the prefix. */
   boolean streamEnded() {
     synchronized (lock) {
-      boolean had = deliveries.epoch() != null;
+      boolean had = state == State.GRANTED;
       deliveries.dropEpoch();
       state = State.CONNECTING;
       if (grant != null) {

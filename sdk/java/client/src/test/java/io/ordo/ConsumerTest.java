@@ -44,6 +44,32 @@ class ConsumerTest extends SharedServerTest {
   }
 
   @Test
+  void aPrefixOutlivesAnInterfaceAndPassesOnWhenItsOwnerCloses() {
+    BlockingQueue<Subscription> made = new LinkedBlockingQueue<>();
+    PrefixSubscription first =
+        consumer.ownPrefix(name, "default", to -> made.add(consumer.subscribe(to, seen::add)));
+    await().until(first::isOwner);
+    Consumer standby = client.consumer().start();
+    PrefixSubscription second =
+        standby.ownPrefix(name, "default", to -> standby.subscribe(to, seen::add));
+    await().until(() -> standby.health().state() == Health.State.CONNECTED);
+
+    admin.createInterface(name);
+    send(Message.of("one"));
+    assertThat(take(seen).decode(UTF_8)).isEqualTo("one");
+    await().until(() -> checkpoint() == 1);
+    admin.deleteInterface(name);
+    await().until(take(made).whenEnded()::isDone);
+    await().until(() -> consumer.health().state() == Health.State.CONNECTED);
+
+    consumer.close();
+    await().until(second::isOwner);
+    admin.createInterface(name);
+    send(Message.of("two"));
+    assertThat(take(seen).decode(UTF_8)).isEqualTo("two");
+  }
+
+  @Test
   void skipMarkersReachOnlyHandlersThatAskForThem() {
     admin.createInterface(
         name, InterfaceConfig.builder().stages("s").destinations("default", "all").build());

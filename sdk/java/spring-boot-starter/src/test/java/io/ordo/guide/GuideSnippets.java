@@ -5,6 +5,7 @@ import io.ordo.Assignment;
 import io.ordo.Consumer;
 import io.ordo.Delivery;
 import io.ordo.Message;
+import io.ordo.MessageHandler;
 import io.ordo.OrdoClient;
 import io.ordo.Outcome;
 import io.ordo.PayloadTextException;
@@ -88,6 +89,11 @@ abstract class GuideSnippets {
     Consumer consumer = client.consumer().start();
     consumer.subscribe("orders", delivery -> laboratory.send(delivery.payload()));
     consumer.run(); // Blocks until the JVM shuts down, and throws if the consumer fails.
+  }
+
+  void ownPrefix(Consumer consumer, Receiver laboratory) {
+    MessageHandler handler = delivery -> laboratory.send(delivery.payload());
+    consumer.ownPrefix("ward/", "lis", to -> consumer.subscribe(to, handler));
   }
 
   Outcome enrich(Assignment work) {
