@@ -108,7 +108,8 @@ impl Prefixes {
         interface: &Interface,
         number: DestinationNumber,
     ) -> Option<&Line> {
-        if self.is_empty() {
+        // The grant of a lock decides which bridge runs a route, so no prefix may reserve it.
+        if self.is_empty() || interface.is_bridge_lock() {
             return None;
         }
         let whole = PrefixKey::new(interface.destination_name(number), &interface.name);

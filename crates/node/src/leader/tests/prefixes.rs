@@ -189,6 +189,16 @@ async fn the_longest_prefix_wins_unless_it_yields_and_no_holder_is_preempted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_prefix_covers_the_lock_of_a_bridge() {
+    let mut site = Site::new();
+    site.world
+        .apply(vec![create(interface_id(3), "jms-bridge/in", stages(&[]))]);
+    site.subscribe(1, "*");
+    site.subscribe(2, "jms-bridge/in");
+    assert_eq!(site.told(), "0:owns 1:granted");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_gateway_stands_by_until_all_older_ones_have_left() {
     let mut site = Site::new();
     site.subscribe(1, "a");
