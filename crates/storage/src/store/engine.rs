@@ -50,6 +50,12 @@ pub trait Engine: Send + Sync + 'static {
         self.cursor()
     }
 
+    /// A cursor for a short pass that leaves no trace in a cache. It may leave out the keys from `end` on, and so need not step over the
+    /// deleted rows that follow.
+    fn scan_before(&self, _end: &[u8]) -> Box<dyn Cursor + '_> {
+        self.cursor()
+    }
+
     /// Puts a copy of the map into `directory`, which must not exist. The map itself does not change.
     fn checkpoint(&self, directory: &Path) -> Result<(), StoreError>;
 

@@ -325,6 +325,13 @@ impl Engine for RocksEngine {
         Box::new(self.reading_much())
     }
 
+    fn scan_before(&self, end: &[u8]) -> Box<dyn Cursor + '_> {
+        let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        options.set_iterate_upper_bound(end);
+        Box::new(self.reading(options))
+    }
+
     fn checkpoint(&self, directory: &Path) -> Result<(), StoreError> {
         let checkpoint = Checkpoint::new(&self.db).map_err(self.error("prepare a checkpoint"))?;
         // Nothing needs a flush, and one would wait until merges have caught up.

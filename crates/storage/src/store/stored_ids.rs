@@ -69,10 +69,9 @@ impl StateStore {
         let (mut first, end) = keys::interface_range(keys::STORED_ID, interface);
         keys::encode(&Key::StoredId(interface, from), &mut first);
         self.read(|engine| {
-            let mut cursor = engine.cursor();
+            let mut cursor = engine.scan_before(&end);
             cursor.seek(&first);
             while let Some((key, value)) = cursor.item()
-                && key < end.as_slice()
                 && let (Key::StoredId(_, id), Row::StoredId(sequence)) = self.decode(key, value)?
                 && see(id, sequence)
             {

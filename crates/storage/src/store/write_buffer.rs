@@ -282,6 +282,14 @@ impl WriteBuffer {
         MergedCursor::new(tables, self.shared.engine.cursor())
     }
 
+    /// Like [`Self::cursor`], for the rows before `end`. They leave no trace in the engine's cache.
+    pub(crate) fn scan_before(&self, end: &[u8]) -> MergedCursor<Box<dyn Cursor + '_>> {
+        let tables = self.shared.tables().clone();
+        let mut cursor = MergedCursor::new(tables, self.shared.engine.scan_before(end));
+        cursor.end_before(end.to_vec());
+        cursor
+    }
+
     /// The engine, which has only what was flushed.
     pub(crate) fn engine(&self) -> &dyn Engine {
         &*self.shared.engine
