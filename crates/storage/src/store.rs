@@ -10,6 +10,7 @@ pub(crate) mod codec;
 mod dead_letters;
 pub(crate) mod directory;
 pub(crate) mod engine;
+mod grouped_rows;
 pub(crate) mod hash;
 mod kept_headers;
 pub(crate) mod keys;

@@ -5,11 +5,11 @@
 //! scanned. A new row that is deleted in the same table leaves nothing for the disk.
 
 use super::engine::{Batch, READ_AHEAD};
+use super::grouped_rows::GroupedRows;
 use super::keys;
-use super::sorted_map::{SortedMap, change_in_tree};
+use super::sorted_map::SortedMap;
 use foldhash::{HashMap, HashMapExt};
 use ordo_core::Mutation;
-use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::ops::Bound;
@@ -86,17 +86,13 @@ const fn part_of(inner: KeyInInterface) -> usize {
     }
 }
 
-/// A key that lies in its tree's node. Ids and terms come in random order, and with keys on the heap each comparison of a
-/// search would miss the processor's caches.
-type WholeKey = SmallVec<[u8; 48]>;
-
 /// The changes since the last table began.
 #[derive(Default)]
 pub(super) struct RowTable {
     /// Rows of interfaces that nobody reads in order. An interface has few of them, so a change touches little memory.
     interfaces: HashMap<Interface, Rows>,
     /// All other rows, by their whole key.
-    others: BTreeMap<WholeKey, Change>,
+    others: GroupedRows<Change>,
     /// Ranges of the engine's rows that are deleted, by their first key, with the end: disjoint, and older than the
     /// changes.
     deleted: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -183,10 +179,7 @@ impl RowTable {
 
     /// The first change at or after a key, or after it.
     pub(super) fn next(&self, from: Bound<&[u8]>) -> Option<(&[u8], Option<&[u8]>)> {
-        let (key, change) = self
-            .others
-            .range::<[u8], _>((from, Bound::Unbounded))
-            .next()?;
+        let (key, change) = self.others.next(from)?;
         Some((key, change.value()))
     }
 
@@ -203,10 +196,8 @@ impl RowTable {
 
     /// The same table with all of its rows in key order.
     pub(super) fn in_order(&self) -> Self {
-        let mut others = BTreeMap::new();
-        self.each(&mut |key, change| {
-            drop(others.insert(WholeKey::from_slice(key), change.clone()))
-        });
+        let mut others = GroupedRows::default();
+        self.each(&mut |key, change| others.change(key, |_| Some(change.clone())));
         Self {
             interfaces: HashMap::new(),
             others,
@@ -261,7 +252,7 @@ impl RowTable {
             }
             None => {
                 let change = counted(&mut self.bytes, key.len(), change);
-                change_in_tree(&mut self.others, WholeKey::from_slice(key), change);
+                self.others.change(key, change);
             }
         }
     }
@@ -283,13 +274,9 @@ impl RowTable {
                 });
             }
             None => {
-                let gone = self.others.extract_if(
-                    WholeKey::from_slice(first)..WholeKey::from_slice(end),
-                    |_, _| true,
-                );
-                for (key, change) in gone {
-                    self.bytes -= change.bytes(key.len());
-                }
+                self.others.remove_range(first, end, |key, change| {
+                    self.bytes -= change.bytes(key.len())
+                });
             }
         }
     }

@@ -6,7 +6,7 @@
 use std::collections::btree_map::Entry::{Occupied, Vacant};
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
-use std::ops::Range;
+use std::ops::{Bound, Range, RangeBounds};
 
 /// Most entries of a list that move for one change. A change further from both ends turns it into a tree.
 const MOVED_MAX: usize = 32;
@@ -36,6 +36,19 @@ impl<K: Ord, V: Default> SortedMap<K, V> {
         match self {
             Self::List(list) => list.back().map(|(key, _)| key),
             Self::Tree(tree) => tree.last_key_value().map(|(key, _)| key),
+        }
+    }
+
+    /// The first entry within a lower bound.
+    pub(super) fn next(&self, from: Bound<&K>) -> Option<(&K, &V)> {
+        let range = (from, Bound::Unbounded);
+        match self {
+            Self::List(list) => {
+                let (key, value) =
+                    list.get(list.partition_point(|(key, _)| !range.contains(key)))?;
+                Some((key, value))
+            }
+            Self::Tree(tree) => tree.range(range).next(),
         }
     }
 
@@ -117,7 +130,7 @@ fn release_memory<T>(list: &mut VecDeque<T>) {
 }
 
 /// Adds, replaces or removes an entry of a tree: `change` gets what was there.
-pub(super) fn change_in_tree<K: Ord, V: Default>(
+fn change_in_tree<K: Ord, V: Default>(
     tree: &mut BTreeMap<K, V>,
     key: K,
     change: impl FnOnce(Option<V>) -> Option<V>,
