@@ -154,7 +154,9 @@ impl SendQueues {
         self.unanswered += 1;
         let state = &mut self.queues[queue as usize];
         state.waiting.push_back(entry);
-        if state.limit.is_none() && !state.asking {
+        // A quiet interface has one message at a time, for which the limit need not be requested.
+        let unanswered = state.waiting.len() + state.in_flight + state.refused.len();
+        if state.limit.is_none() && !state.asking && unanswered > IN_FLIGHT_UNKNOWN {
             state.asking = true;
             self.unasked.push(queue);
         }
@@ -255,6 +257,10 @@ impl SendQueues {
                 queue.in_flight += 1;
                 batch.messages.push(entry.message.clone());
                 self.in_flight.push_back((index, entry));
+            }
+            if queue.waiting.is_empty() {
+                // Most of many thousand interfaces are idle most of the time.
+                queue.waiting = VecDeque::new();
             }
             let sent = !batch.messages.is_empty();
             if sent {

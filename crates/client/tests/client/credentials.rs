@@ -345,6 +345,7 @@ async fn a_producer_that_may_not_read_the_interface_sends_without_asking_for_eac
     let producer = node.cluster().producer().start().unwrap();
     let begin = tokio::time::Instant::now();
     let mut sent = producer.send("orders", Message::new("a"));
+    let mut next = producer.send("orders", Message::new("a"));
     let mut ingest = node.ingest().await;
     let asked = || MESSAGES - node.script(|script| script.fails_once.len()) as u64;
     until("the limit is requested", || asked() == 1).await;
@@ -352,7 +353,7 @@ async fn a_producer_that_may_not_read_the_interface_sends_without_asking_for_eac
         ingest.next().await;
         ingest.send(results([accepted(sequence, false)]));
         assert_eq!(within(sent).await.unwrap().sequence, sequence);
-        sent = producer.send("orders", Message::new("a"));
+        sent = std::mem::replace(&mut next, producer.send("orders", Message::new("a")));
     }
     assert!(asked() <= 1 + begin.elapsed().as_secs() / 10, "{}", asked());
 }

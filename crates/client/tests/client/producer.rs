@@ -66,15 +66,19 @@ fn ids(frame: &IngestRequest) -> Vec<u128> {
 #[tokio::test]
 async fn messages_sent_together_are_answered_in_order() {
     let (mut node, producer) = start(identity).await;
-    // The limit is known, so all go in one frame.
     let first = producer.send("orders", message(1));
     let mut stream = stream_after_first(&mut node).await;
     stream.send(results([accepted(1, false)]));
     assert_eq!(within(first).await.unwrap().sequence, 1);
-    let has_asked = || node.script(|script| script.calls) == 2;
-    until("the limit is requested", has_asked).await;
+    assert_eq!(
+        node.script(|script| script.calls),
+        1,
+        "a single message needs no limit"
+    );
     // The request for the limit is not answered yet; until then one message is sent at a time.
     let sends = send_all(&producer, 2..=4);
+    let has_asked = || node.script(|script| script.calls) == 2;
+    until("the limit is requested", has_asked).await;
     let mut seen = Vec::new();
     while seen.len() < 3 {
         let frame = ids(&stream.next().await);
