@@ -132,7 +132,13 @@ impl Sender {
     /// Delivers until the interface is idle. After an error, it is offered again if it still exists.
     async fn serve(mut self, offer: Offer) {
         if let Err(error) = self.deliver_all(offer.accept(None), &mut false).await {
-            tracing::warn!(interface = self.interface, destination = self.to.config.destination, %error, "a subscription has ended");
+            let pause = Resubscribe::new(self.to.shared.denials.clone()).pause(
+                &self.interface,
+                &self.to.config.destination,
+                &error,
+                false,
+            );
+            self.stop.run_until_cancelled(sleep(pause)).await;
         }
     }
 
