@@ -139,6 +139,8 @@ bugs! {
     EpochNotRaised,
     /// A grant is sent to its consumer before it is applied.
     GrantBeforeApplied,
+    /// The owner of a prefix does not get a destination back that has been idle.
+    IdleNeverServedAgain,
     /// An acknowledgement of less moves the checkpoint back.
     CheckpointMovesBack,
     /// An acknowledgement moves the checkpoint one further than it says.

@@ -567,6 +567,7 @@ impl Watch {
                 watermark: interface.watermark,
                 checkpoints: names
                     .zip(&interface.destinations)
+                    .filter(|(config, _)| !config.is_removed())
                     .map(|(config, destination)| {
                         let checkpoint = destination.checkpoint.0;
                         let epoch = destination.epoch.0;

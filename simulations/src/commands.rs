@@ -34,6 +34,7 @@ table! {
     Ingest | BeginOrder | AddItems | FinishOrder | AbandonOrder => Actor(Faults),
     // Workers and consumers.
     Report | Loss | Grant | GrantEnd | Answer | NoteDelivery => Actor(Faults),
+    GrantPrefix | PresentPosition => Actor(Faults),
     // The leader.
     ProbeStage | ExpireDeadline | ExpireOrder | Continue => Actor(Faults),
     // Operators.
@@ -43,7 +44,7 @@ table! {
     Operate | RecordAction | RaiseLevel | ChangeAccess => Actor(Faults),
     ReleaseInterfaces | MarkReceived => Actor(Disaster),
     // The gateway.
-    GrantPrefix | TrackReplies | CountUnmatched => Actor(Gateway),
+    TrackReplies | CountUnmatched => Actor(Gateway),
     // Repairs, and the leader when an hour of retention lasts a second.
     RepairMessages | ManageRepair | ForgetFinished => Actor(Repairs),
 

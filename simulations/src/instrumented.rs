@@ -291,6 +291,8 @@ impl Observer for WatchedLoops {
         match event {
             _ if self.host.is_dead(self.boot) => {}
             Event::Tick if bugs::has(Bug::TimersNeverFire) => {}
+            Event::Subscribe(subscribe)
+                if bugs::has(Bug::IdleNeverServedAgain) && follows_idleness(view, &subscribe) => {}
             Event::Lead { term } => {
                 self.watch.leads(&self.host, term, view.applied_index);
                 let seen = if bugs::has(Bug::EffectsNotRebuilt) {
@@ -355,6 +357,15 @@ fn leases_for_ever(entry: &mut ordo_core::Entry) {
     }
 }
 
+/// Returns true if a subscription follows the offer of a destination that had deliveries, and has no holder now.
+fn follows_idleness(view: View<'_>, event: &SubscribeEvent) -> bool {
+    let interface = view.state.interface_named(&event.interface);
+    let destination =
+        interface.and_then(|it| it.destination(it.config.destination_number(&event.destination)?));
+    event.idle_after.is_some()
+        && destination.is_some_and(|it| it.holder.is_none() && it.checkpoint.0 > 0)
+}
+
 /// Planted bug: tells a consumer of a grant that is not even proposed.
 fn grant_at_once(view: View<'_>, event: &SubscribeEvent) -> Option<()> {
     let interface = view.state.interface_named(&event.interface)?;
@@ -369,6 +380,7 @@ fn grant_at_once(view: View<'_>, event: &SubscribeEvent) -> Option<()> {
         destination: number,
         incarnation: interface.incarnation,
         has_breaker: false,
+        expects_position: false,
     };
     event.push.send(granted).ok()
 }

@@ -13,6 +13,7 @@ mod bucket;
 pub mod bugs;
 mod canary;
 pub mod checker;
+mod clinics;
 mod commands;
 mod disk;
 mod drill;

@@ -215,7 +215,7 @@ fn summary(total: &SweepTotal, started: Instant) {
 }
 
 /// Events that a sweep must have seen to mean anything.
-const MUST_HAPPEN: [&str; 7] = [
+const MUST_HAPPEN: [&str; 8] = [
     "unsynced writes lost",
     "torn tails",
     "snapshots installed",
@@ -223,6 +223,7 @@ const MUST_HAPPEN: [&str; 7] = [
     "crashes inside membership changes",
     "truncations",
     crate::access::ACROSS_LEADER_CHANGES,
+    crate::clinics::LOSSES_FOUND,
 ];
 
 /// Number of seeds from which on all of them are required.

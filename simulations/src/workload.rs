@@ -3,7 +3,7 @@
 use crate::access::Secure;
 use crate::run::Notes;
 use crate::shape::Shape;
-use crate::{canary, network};
+use crate::{canary, clinics, network};
 use futures_util::{StreamExt, stream};
 use ordo_client::proto::{InterfaceConfig, StageConfig};
 use ordo_client::{Cluster, Message, Secret};
@@ -91,11 +91,18 @@ struct Common {
     /// The watcher's place, which outlives its process.
     bookmark: Bookmark,
     canary: Rc<canary::Canary>,
+    database: Arc<clinics::Database>,
+    notes: Notes,
     /// The interfaces, once they exist.
     ready: watch::Receiver<Vec<InterfaceShape>>,
 }
 
 impl Common {
+    /// Returns true if consumers may subscribe to prefixes in this run.
+    fn has_prefixes(&self) -> bool {
+        self.shape.level_raised_after.is_none() && sub_seed(self.seed, "prefixes").is_multiple_of(3)
+    }
+
     /// The token that allows everything, if roles are required.
     fn token(&self) -> Option<Secret> {
         self.secure.as_ref().map(|secure| secure.token.clone())
@@ -150,6 +157,8 @@ impl Workload {
             making: Rc::default(),
             bookmark: Bookmark::default(),
             canary: Rc::default(),
+            database: Arc::default(),
+            notes: notes.clone(),
             ready,
         };
         let mut this = Self {
@@ -163,6 +172,12 @@ impl Workload {
         this.clerk(sim, &common, made);
         this.makers(sim, &common);
         this.takers(sim, &common);
+        // Some runs with a canary judge the cluster's status, which a held clinic would change.
+        if common.has_prefixes() && !common.shape.canary {
+            this.host(sim, &common, "clinics", open_clinics);
+            this.host(sim, &common, "clinic-c0", serve_clinics);
+            this.host(sim, &common, "clinic-c1", serve_clinics);
+        }
         this
     }
 
@@ -578,6 +593,23 @@ async fn create_and_delete(mut life: Life) {
     }
 }
 
+async fn open_clinics(life: Life) {
+    let common = life.common;
+    let _making = Making::begin(&common.making);
+    clinics::open_and_close(
+        life.cluster,
+        &common.database,
+        life.random,
+        &common.ending,
+        &common.notes,
+    )
+    .await;
+}
+
+async fn serve_clinics(life: Life) {
+    clinics::receive(life.cluster, life.common.database).await;
+}
+
 async fn change_access(mut life: Life) {
     let _making = Making::begin(&life.common.making);
     let secure = life.common.secure.clone();
@@ -703,10 +735,7 @@ async fn consume_for(mut life: Life, restless: bool) {
     if restless {
         plan.lives = Some(actors::Lives::restless(&mut life.random));
         plan.leaves_when_idle = true;
-    } else if life.common.shape.level_raised_after.is_none()
-        && sub_seed(life.common.seed, "prefixes").is_multiple_of(3)
-        && !plan.seed.is_multiple_of(4)
-    {
+    } else if life.common.has_prefixes() && !plan.seed.is_multiple_of(4) {
         // In these runs, consumers with prefixes of different lengths meet those that subscribe by name.
         let length = (plan.seed % 3) as usize;
         plan.prefixes = subscriptions

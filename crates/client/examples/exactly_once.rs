@@ -2,7 +2,8 @@
 //!
 //! The file is not locked, so run only one of these at a time.
 use anyhow::{Result, bail};
-use ordo_client::{Answer, Cluster, Delivery, Position, SubscribeTo};
+use ordo_client::{Answer, Cluster, Delivery, Position, PositionStore, SubscribeTo};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
 use std::time::Duration;
@@ -41,10 +42,12 @@ fn save(count: u64, position: Position) -> Result<()> {
 
 fn count_once(delivery: &Delivery) -> Result<Answer> {
     let (count, stored) = load()?;
+    let new = delivery.position();
+    let nothing = Position { sequence: 0, ..new };
+    let stored = stored.or(delivery.expects_position().then_some(nothing));
     if let Some(hold) = stored.and_then(|stored| delivery.answer_if_behind(stored)) {
         return Ok(hold);
     }
-    let new = delivery.position();
     let is_repeat = stored.is_some_and(|old| {
         (old.interface_id, old.incarnation) == (new.interface_id, new.incarnation)
             && new.sequence <= old.sequence
@@ -53,6 +56,15 @@ fn count_once(delivery: &Delivery) -> Result<Answer> {
         save(count + 1, new)?; // The effect and the position, in one atomic write.
     }
     Ok(Answer::Ack)
+}
+
+async fn positions(
+    _destination: String,
+    _interfaces: Vec<String>,
+) -> Result<BTreeMap<String, Position>> {
+    let (_, stored) = tokio::task::spawn_blocking(load).await??;
+    let entry = stored.map(|position| ("orders".to_owned(), position));
+    Ok(entry.into_iter().collect())
 }
 
 async fn receive(delivery: &Delivery) -> Answer {
@@ -65,10 +77,7 @@ async fn receive(delivery: &Delivery) -> Answer {
 #[tokio::main]
 async fn main() -> Result<()> {
     let consumer = Cluster::connect(["127.0.0.1:7400"])?.consumer().start()?;
-    let mut to = SubscribeTo::interface("orders");
-    if let (_, Some(position)) = load()? {
-        to = to.position(position);
-    }
+    let to = SubscribeTo::interface("orders").position_store(PositionStore::new(positions));
     tokio::select! {
         ended = consumer.run([to], receive) => ended?,
         _ = tokio::signal::ctrl_c() => {}

@@ -1,8 +1,10 @@
 //! Receives each interface's messages in sequence order, under a grant, with cumulative acknowledgements.
 
 mod delivery;
+mod idle_positions;
 mod lease;
 mod outbox;
+mod positions;
 mod prefix;
 mod run;
 mod subscription;
@@ -15,9 +17,10 @@ use crate::cluster::Cluster;
 use crate::error::{CallError, ConfigError, ConsumeError, Refusal};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use idle_positions::IdlePositions;
 use lease::Lease;
 use ordo_wire::v1;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -28,6 +31,7 @@ use tonic::Code;
 use uuid::Uuid;
 
 pub use delivery::{Answer, Content, Delivery, Held};
+pub use positions::PositionStore;
 pub use prefix::{Offer, PrefixEvent, PrefixSubscription};
 pub use subscription::{RelayEvent, Subscription};
 pub use subscription_state::Standing;
@@ -71,6 +75,7 @@ pub struct SubscribeTo {
     credits: u32,
     credit_bytes: u32,
     position: Option<Position>,
+    store: Option<PositionStore>,
     is_relay: bool,
     /// True if `interface` is a prefix.
     is_prefix: bool,
@@ -88,6 +93,7 @@ impl SubscribeTo {
             credits: 0,
             credit_bytes: 0,
             position: None,
+            store: None,
             is_relay: false,
             is_prefix: false,
             idle_after: None,
@@ -151,6 +157,15 @@ impl SubscribeTo {
     #[must_use]
     pub fn position(mut self, position: Position) -> Self {
         self.position = Some(position);
+        self
+    }
+
+    /// For a receiver that stores the position of every message that it acknowledges. The [position](Self::position), unless
+    /// one is given, is read from `store` before an interface is subscribed to. From feature level 8 on, the leader also asks
+    /// for the positions of quiet interfaces, and holds a destination whose receiver has lost messages.
+    #[must_use]
+    pub fn position_store(mut self, store: PositionStore) -> Self {
+        self.store = Some(store);
         self
     }
 
@@ -347,10 +362,6 @@ struct ConsumerShared {
     closing: watch::Sender<bool>,
 }
 
-/// The last positions of the subscriptions that have ended as idle, by destination and interface. Presenting them again
-/// shows a restored cluster what it has lost, and keeps it from sending that twice.
-type IdlePositions = BTreeMap<String, BTreeMap<Uuid, (u32, u64)>>;
-
 /// The numbers of the subscriptions. Offers use them up, so they wrap around in a process that runs for years.
 #[derive(Default)]
 struct Numbers {
@@ -373,6 +384,9 @@ impl Numbers {
 #[derive(Default)]
 struct TaskRequests {
     subscribe: Vec<Arc<SubscriptionState>>,
+    /// Subscriptions whose position must be read first.
+    unread: Vec<(PositionStore, Arc<SubscriptionState>)>,
+    check_positions: bool,
     unsubscribe: Vec<u32>,
     yields: Vec<v1::Offer>,
     /// Subscriptions that were dropped while a delivery was in hand.
@@ -392,6 +406,21 @@ impl ConsumerShared {
         self.numbers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn idle(&self) -> MutexGuard<'_, IdlePositions> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps the position of a subscription that can end as idle, unless the receiver stores it.
+    fn remember(&self, subscription: &SubscriptionState) {
+        let to = &subscription.to;
+        if to.idle_after.is_some()
+            && to.store.is_none()
+            && let Some(position) = subscription.state().position()
+        {
+            self.idle().insert(to.destination_name(), position);
+        }
+    }
+
     fn subscribe(self: &Arc<Self>, to: SubscribeTo) -> Subscription {
         self.subscribe_after(to.position, to)
     }
@@ -402,9 +431,21 @@ impl ConsumerShared {
         handled: Option<Position>,
         to: SubscribeTo,
     ) -> Subscription {
+        let needs_position = !to.is_prefix && to.position.is_none();
+        let store = if needs_position {
+            to.store.clone()
+        } else {
+            None
+        };
         let subscription = Arc::new(SubscriptionState::new(self.numbers().take(), to));
         subscription.state().handled = handled;
-        self.wanted().subscribe.push(Arc::clone(&subscription));
+        match store {
+            Some(store) => self
+                .wanted()
+                .unread
+                .push((store, Arc::clone(&subscription))),
+            None => self.wanted().subscribe.push(Arc::clone(&subscription)),
+        }
         self.arrived.notify_one();
         Subscription::new(subscription, Arc::clone(self))
     }
@@ -478,6 +519,13 @@ impl Consumer {
             result?;
         }
         Ok(())
+    }
+
+    /// Has the leader check all positions in this consumer's [stores](SubscribeTo::position_store), in the background. Call it
+    /// after reconnecting to the receiver's database, which may have lost commits. Does nothing below feature level 8.
+    pub fn check_positions(&self) {
+        self.shared.wanted().check_positions = true;
+        self.shared.arrived.notify_one();
     }
 
     /// Stores a receiver's remark about a message, made after its delivery was settled, with the message's history: see

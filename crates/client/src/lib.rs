@@ -38,7 +38,8 @@ pub use cluster::{Cluster, ClusterBuilder};
 pub use connector::{Connect, TcpConnector, endpoint};
 pub use consumer::{
     Answer, Checkpoint, Consumer, ConsumerBuilder, Content, Delivery, GrantState, Held, Offer,
-    Position, PrefixEvent, PrefixSubscription, RelayEvent, Standing, SubscribeTo, Subscription,
+    Position, PositionStore, PrefixEvent, PrefixSubscription, RelayEvent, Standing, SubscribeTo,
+    Subscription,
 };
 pub use credentials::Credentials;
 pub use error::{

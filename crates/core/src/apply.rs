@@ -70,6 +70,7 @@ impl CommandContext<'_> {
             Command::Loss(command) => self.loss(command.clone()),
             Command::Grant(command) => self.grant(command.clone()),
             Command::GrantEnd(command) => self.grant_end(command),
+            Command::PresentPosition(command) => self.present_position(*command),
             Command::GrantPrefix(command) => self.grant_prefix(command.clone()),
             Command::Answer(command) => self.answer(command),
             Command::CreateInterface(command) => self.create_interface((**command).clone()),

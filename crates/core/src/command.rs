@@ -23,8 +23,8 @@ pub use decision::{
 };
 pub use delivery::{
     Answer, AnswerKind, CountUnmatched, DismissOverdue, DismissRejections, DismissUnmatched, Grant,
-    GrantEnd, GrantPrefix, NoteDelivery, ReceiverReply, ReplyChanges, ResumeDelivery, SkipDelivery,
-    TrackReplies,
+    GrantEnd, GrantPrefix, NoteDelivery, PresentPosition, ReceiverReply, ReplyChanges,
+    ResumeDelivery, SkipDelivery, TrackReplies,
 };
 pub use interface::{
     Continue, CreateInterface, DeleteInterface, ForgetFinished, LiftQuarantine,
@@ -105,6 +105,8 @@ pub enum Command {
     Grant(Grant),
     GrantEnd(GrantEnd),
     GrantPrefix(GrantPrefix),
+    /// A consumer says what its receiver has.
+    PresentPosition(PresentPosition),
     Answer(Answer),
     CreateInterface(Box<CreateInterface>),
     UpdateInterface(Box<UpdateInterface>),
@@ -171,6 +173,7 @@ impl Command {
             Self::Loss(command) => command.interface,
             Self::Grant(command) => command.interface,
             Self::GrantEnd(command) => command.interface,
+            Self::PresentPosition(command) => command.interface,
             Self::Answer(command) => command.interface,
             Self::CreateInterface(command) => command.interface,
             Self::UpdateInterface(command) => command.interface,

@@ -401,7 +401,9 @@ impl InterfaceConfig {
         let mut changes = Vec::new();
         let names = |of: &Self| {
             let stages: Vec<&str> = of.stages.iter().map(|stage| &*stage.name).collect();
-            let destinations = of.destinations.iter().map(|destination| &*destination.name);
+            let destinations = of
+                .named_destinations()
+                .map(|destination| &*destination.name);
             let destinations: Vec<&str> = destinations.collect();
             [
                 ("stages", stages.join(", ")),
@@ -543,7 +545,7 @@ impl InterfaceConfig {
         let at = self
             .destinations
             .iter()
-            .position(|destination| destination.name == name)?;
+            .position(|destination| destination.name == name && !destination.is_removed())?;
         u8::try_from(at).ok().map(DestinationNumber)
     }
 

@@ -24,6 +24,7 @@ mod migration;
 mod orders;
 mod reentered;
 mod rejected;
+mod removed;
 mod repairs;
 mod restored;
 mod settlement;
@@ -78,7 +79,7 @@ pub(crate) use slot_history::SlotHistory;
 
 use crate::block_queue::BlockQueue;
 use crate::command::Command;
-use crate::config::InterfaceConfig;
+use crate::config::{DestinationConfig, InterfaceConfig};
 use crate::effect::Effect;
 use crate::hours::Hours;
 use crate::id_index::IdIndex;
@@ -348,7 +349,9 @@ impl Interface {
     /// A destination's state.
     #[must_use]
     pub fn destination(&self, number: DestinationNumber) -> Option<&Destination> {
-        self.destinations.get(usize::from(number.0))
+        self.destinations
+            .get(usize::from(number.0))
+            .filter(|destination| !destination.is_removed())
     }
 
     /// The checkpoint of the slowest destination.
@@ -511,8 +514,8 @@ impl Interface {
     /// Applies a configuration. Destinations keep their state by name; new ones begin at the watermark.
     ///
     /// Receivers fence by epoch, so a destination that is removed and comes back under the same name must not see lower
-    /// epochs. New destinations therefore begin at the highest epoch there is. When one is removed, the remaining ones,
-    /// which have nothing undelivered then, take that epoch over.
+    /// epochs. New destinations therefore begin at the highest epoch there is. When one is removed, its placeholder keeps
+    /// that epoch. Without one, the remaining destinations take it over; they have nothing undelivered then.
     pub(crate) fn configure(&mut self, config: InterfaceConfig, level: FeatureLevel) {
         let epochs = self
             .destinations
@@ -521,22 +524,29 @@ impl Interface {
         let highest = epochs.max().unwrap_or_default();
         let turns = self.destinations.iter().map(|destination| destination.turn);
         let highest_turn = turns.max().unwrap_or_default();
-        let mut before = self.config.destinations.iter();
-        let one_goes =
-            before.any(|destination| config.destination_number(&destination.name).is_none());
-        // Otherwise renaming the destination of a held interface would start its deliveries.
-        let are_all_held = self
+        let one_goes = !config
             .destinations
             .iter()
-            .all(|destination| destination.operator_hold().is_some());
+            .any(DestinationConfig::is_removed)
+            && self
+                .config
+                .destinations
+                .iter()
+                .any(|destination| config.destination_number(&destination.name).is_none());
+        // Otherwise renaming the destination of a held interface would start its deliveries.
+        let existing = || {
+            self.numbered_destinations()
+                .map(|(_, destination)| destination)
+        };
+        let are_all_held = existing().all(|destination| destination.operator_hold().is_some());
         let held = if are_all_held {
-            self.destinations.last()
+            existing().last()
         } else {
             None
         };
         let shared_holds =
             held.map_or(&[][..], |destination| &destination.extension.operator_holds);
-        let state_of = |name: &str| match self.config.destination_number(name) {
+        let state_of = |index: usize, name: &str| match self.config.destination_number(name) {
             Some(number) => {
                 let mut kept = self.destinations[usize::from(number.0)].clone();
                 if one_goes {
@@ -558,6 +568,9 @@ impl Interface {
                     turn: highest_turn,
                     ..Destination::default()
                 };
+                if name.is_empty() {
+                    return new.into_placeholder(&self.destinations[index]);
+                }
                 new.change_details(|details| {
                     details.since = self.watermark;
                     details.extension.operator_holds = shared_holds.to_vec();
@@ -570,7 +583,8 @@ impl Interface {
         self.destinations = config
             .destinations
             .iter()
-            .map(|destination| state_of(&destination.name))
+            .enumerate()
+            .map(|(index, destination)| state_of(index, &destination.name))
             .collect();
         let names = config
             .destinations

@@ -55,11 +55,11 @@ pub use command::{
     Edit, EndDeliveryHold, Entry, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished,
     ForgetIds, Grant, GrantEnd, GrantPrefix, HashState, Header, HoldDelivery, Ingest,
     InterfaceStart, LiftQuarantine, Loss, ManageRepair, MarkReceived, NewItem, NoteDelivery,
-    Operate, Outcome, ProbeStage, QuarantineInterface, RaiseLevel, ReceiverReply, RecordAction,
-    RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairBasis,
-    RepairChange, RepairCopy, RepairMessages, RepairPart, RepairRedrive, RepairStep, ReplyChanges,
-    Report, ReportSource, Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Restore,
-    ResumeDelivery, RunPosition, SetFirstSequence, SetForwarding, SetProducerSequence,
+    Operate, Outcome, PresentPosition, ProbeStage, QuarantineInterface, RaiseLevel, ReceiverReply,
+    RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces,
+    RepairBasis, RepairChange, RepairCopy, RepairMessages, RepairPart, RepairRedrive, RepairStep,
+    ReplyChanges, Report, ReportSource, Reprocess, Resend, ResendMessage, Resolve, ResolveKey,
+    Restore, ResumeDelivery, RunPosition, SetFirstSequence, SetForwarding, SetProducerSequence,
     SkipDelivery, TrackReplies, UpdateInterface,
 };
 pub use config::{

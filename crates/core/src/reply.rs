@@ -346,6 +346,10 @@ pub enum Refusal {
          or see `ordo repair show`"
     )]
     RepairUnfinished,
+    #[error(
+        "a destination cannot be removed while a repair is open; `ordo repair show` says how to end it"
+    )]
+    RepairOpen,
     #[error("the messages have changed since the repair was planned")]
     RepairOutdated,
     #[error("an operator has abandoned this repair; begin a new one with a dry run")]

@@ -272,6 +272,13 @@ impl State {
         names.filter_map(|(_, id)| self.interfaces.get(id))
     }
 
+    /// The interfaces in the order of their names, from this name on.
+    pub fn interfaces_from(&self, first: &str) -> impl Iterator<Item = &Interface> {
+        self.interface_named(first)
+            .into_iter()
+            .chain(self.interfaces_by_name(first))
+    }
+
     /// The sequence that a [`ForgetFinished`](crate::ForgetFinished) of an interface should name at this time, if there
     /// is anything to forget. Read from memory alone.
     #[must_use]

@@ -68,7 +68,7 @@ impl Interface {
     /// The last sequence whose stored id has expired. None does while senders may resend after a restore.
     #[must_use]
     pub fn ids_expired_through(&self, now: ClusterTime) -> Sequence {
-        if self.is_held() || self.awaits_resends(now).is_some() {
+        if self.is_newly_restored(now) {
             return Sequence::ZERO;
         }
         let kept_hours = self.config.keep_id_hours.into();

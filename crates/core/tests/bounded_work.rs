@@ -203,6 +203,8 @@ fn backlog(measured: &mut Measured) {
             "refused b 1",
             &format!("grant b position={}", messages()),
             &format!("restore 2; received b {}", messages()),
+            &format!("restore 2; present b {}", messages()),
+            &format!("present a 0 acknowledged={}", messages()),
             "end b lost=1",
             "skip b 1",
             "resolve 1/b skip",
@@ -516,7 +518,7 @@ kinds!(
     ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder
     AbandonOrder ExpireOrder DiscardDeadLetters Operate RecordAction RaiseLevel Continue ChangeAccess
     Restore ReleaseInterfaces MarkReceived HoldDelivery EndDeliveryHold SetFirstSequence SetForwarding Reprocess
-    DismissRejections RepairMessages GrantPrefix
+    DismissRejections RepairMessages GrantPrefix PresentPosition
 );
 
 #[test]

@@ -36,6 +36,7 @@ mod connection_limiter;
 mod identity;
 mod intake;
 mod key;
+mod known;
 mod numbers;
 mod replies;
 mod route;

@@ -2,8 +2,16 @@
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ordo_client::{CallError, Reason};
+use ordo_client::{Admin, CallError, Reason};
 use ordo_wire::status::Failure;
+
+/// The feature level from which `ChangeInterfaces` holds and resumes deliveries.
+const BATCH_LEVEL: u32 = 8;
+
+/// Returns true if there are several holds or resumptions, and the cluster is known to take them in batches.
+pub(crate) async fn go_in_batches(admin: &Admin, count: usize) -> bool {
+    count > 1 && matches!(admin.has_level(BATCH_LEVEL).await, Ok(true))
+}
 
 /// Makes the calls `0..count`, and passes each result to `record`. No call starts once that has returned true. Returns
 /// the number of calls that were not started.

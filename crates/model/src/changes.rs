@@ -312,7 +312,9 @@ impl ChangePlan {
         for (step, outcome) in self.steps.iter().zip(outcomes) {
             let action = match step.change {
                 Change::Create(_) => Action::Create,
-                Change::Update(_) | Change::Hold(_) | Change::EndHold(_) => Action::Update,
+                Change::Update(_) | Change::Hold(_) | Change::EndHold(_) | Change::Resume(_) => {
+                    Action::Update
+                }
                 Change::Delete(_) => Action::Delete,
             };
             match outcome {
@@ -383,6 +385,7 @@ impl ChangePlan {
                 held: start.held,
                 first_sequence: start.first_sequence,
                 first_sequence_pending: start.is_pending,
+                held_like: Default::default(),
             }),
         });
     }

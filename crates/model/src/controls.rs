@@ -1,6 +1,7 @@
 //! Operator holds and switches of many interfaces: first a plan that records what was read, then its execution.
 
 mod batches;
+mod newcomers;
 
 use std::collections::BTreeMap;
 
@@ -82,6 +83,9 @@ pub struct ControlPlan {
     /// Names of all selected interfaces, also of those that need no change.
     #[serde(skip)]
     pub selected: Names,
+    /// Those of them that have undelivered messages.
+    #[serde(skip)]
+    pub busy: Names,
 }
 
 /// An interface as it was read.
@@ -320,6 +324,13 @@ impl ControlPlan {
         Ok(Self {
             plan_id,
             selected: Names::default(),
+            busy: Names(
+                interfaces
+                    .iter()
+                    .filter(|interface| changes::undelivered(interface) > 0)
+                    .map(|interface| interface.name.clone())
+                    .collect(),
+            ),
             interfaces: planned,
             unchanged,
             held_otherwise,
@@ -353,23 +364,27 @@ impl ControlPlan {
     pub async fn run(&self, admin: &Admin) -> ControlOutcome {
         let [_, done] = self.control.verbs();
         let mut outcome = ControlOutcome {
-            selected: self.interfaces.len() as u64,
             unchanged: self.unchanged,
             held_otherwise: self.held_otherwise,
             done,
             ..ControlOutcome::default()
         };
+        self.run_into(admin, &mut outcome).await;
+        outcome
+    }
+
+    async fn run_into(&self, admin: &Admin, outcome: &mut ControlOutcome) {
+        outcome.selected += self.interfaces.len() as u64;
         let mut ordered: Vec<_> = self.interfaces.iter().collect();
         ordered.sort_by_key(|planned| !planned.has_messages);
         if self.goes_in_batches(admin).await {
-            self.run_batches(admin, &ordered, &mut outcome).await;
+            self.run_batches(admin, &ordered, outcome).await;
         } else {
             let change = |place: usize| self.change(admin, ordered[place]);
             let record = |place: usize, result| outcome.record(ordered[place], result);
             calls::run(ordered.len(), CALLS_MAX, change, record).await;
         }
         outcome.unfinished = outcome.selected - outcome.changed - outcome.failed;
-        outcome
     }
 
     async fn change(&self, admin: &Admin, planned: &PlannedControl) -> Result<(), CallError> {

@@ -105,6 +105,7 @@ impl FirstSequences {
             )
         });
         Ok(ControlPlan {
+            busy: Default::default(),
             plan_id: instance::plan_id(steps),
             unchanged: (interfaces.len() - planned.len()) as u64,
             held_otherwise: 0,

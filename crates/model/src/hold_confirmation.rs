@@ -1,8 +1,10 @@
 //! Waits for gateways to confirm an operator hold.
 
 use crate::names::Names;
+use crate::resume::CALLS_MAX;
+use futures_util::future::join_all;
 use ordo_client::proto::{DestinationState, HoldConfirmation, Interface};
-use ordo_client::{Admin, CallError};
+use ordo_client::{Admin, CallError, Reason};
 use serde::Serialize;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -67,9 +69,11 @@ impl NotStopped {
 /// If the interfaces cannot be read.
 pub async fn wait(admin: &Admin, mut names: Names) -> Result<Vec<NotStopped>, CallError> {
     let deadline = Instant::now() + CONFIRMED_WITHIN;
-    while let Some(first) = names.0.first() {
-        let mut interfaces = if names.0.len() == 1 {
-            vec![admin.get_interface(first).await?]
+    while !names.0.is_empty() {
+        let mut interfaces = if names.0.len() <= CALLS_MAX {
+            let mut found = join_all(names.0.iter().map(|name| admin.get_interface(name))).await;
+            found.retain(|result| !matches!(result, Err(error) if error.refusal().reason == Reason::UnknownInterface));
+            found.into_iter().collect::<Result<_, _>>()?
         } else {
             admin.all_interfaces(&names.prefix()).await?
         };

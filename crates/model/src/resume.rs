@@ -1,8 +1,10 @@
 //! Resuming many deliveries at once: first a plan that records their turns, then its execution.
 
+use ordo_client::proto::interface_change::Change;
 use ordo_client::proto::{self, ProblemKind};
 use ordo_client::{Admin, CallError, Reason};
 use ordo_format::Row;
+use ordo_wire::limits::INTERFACE_CHANGES_MAX;
 use ordo_wire::units::counted;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -260,8 +262,47 @@ impl ResumePlan {
     /// Resumes each delivery that is still at its turn. It goes on after a refusal, and stops if the cluster does not
     /// answer. Operator holds never end, and position holds only in a plan for them.
     pub async fn run(&self, admin: &Admin) -> ResumeOutcome {
-        self.run_with(|place| self.resume(admin, &self.deliveries[place]))
-            .await
+        let resumed = &self.resume_in_batches(admin).await;
+        // What a batch has not resumed gets a single call, which has its own error and outlasts an election.
+        self.run_with(|place| async move {
+            if resumed.get(place) == Some(&true) {
+                return Ok(0);
+            }
+            self.resume(admin, &self.deliveries[place]).await
+        })
+        .await
+    }
+
+    /// Returns whether each delivery was resumed, up to the first batch that has failed as a whole.
+    async fn resume_in_batches(&self, admin: &Admin) -> Vec<bool> {
+        let mut resumed = Vec::new();
+        if !calls::go_in_batches(admin, self.deliveries.len()).await {
+            return resumed;
+        }
+        for batch in self.deliveries.chunks(INTERFACE_CHANGES_MAX) {
+            let (changes, instances) = batch
+                .iter()
+                .map(|delivery| {
+                    let change = Change::Resume(proto::ResumeDeliveryRequest {
+                        interface: delivery.interface.clone(),
+                        destination: delivery.destination.clone(),
+                        turn: delivery.turn,
+                        even_if_ahead: self.ends_position_holds,
+                    });
+                    (
+                        proto::InterfaceChange {
+                            change: Some(change),
+                        },
+                        delivery.instance.clone(),
+                    )
+                })
+                .unzip();
+            let Ok(results) = admin.change_instances(changes, instances, false).await else {
+                break;
+            };
+            resumed.extend(results.iter().map(Result::is_ok));
+        }
+        resumed
     }
 
     async fn resume(&self, admin: &Admin, delivery: &BlockedDelivery) -> Result<u32, CallError> {

@@ -25,6 +25,7 @@ mod memory;
 mod now;
 mod offers;
 mod outages;
+mod position_checks;
 mod prefixes;
 mod probes;
 mod quarantine_log;
@@ -52,7 +53,7 @@ pub(crate) use client_view::WorkerState;
 pub use events::{Event, Question};
 pub use frames::{
     Assignment, ChainedStage, ClaimEvent, Content, DeliverPush, Delivery, Freed, HeldAssignment,
-    LastSeen, RunningStage, SubscribeEvent, WorkPush, WorkerHello, WorkerId,
+    LastSeen, RunningStage, StoredPosition, SubscribeEvent, WorkPush, WorkerHello, WorkerId,
 };
 pub use leader_view::{Assignee, LeaderView};
 pub use loops::{Loops, Timers};

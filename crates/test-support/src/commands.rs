@@ -36,6 +36,7 @@ pub fn grant(interface: InterfaceId) -> Command {
         name: "his".to_owned(),
         position: None,
         receiver: String::new(),
+        stores_positions: false,
     })
 }
 

@@ -249,6 +249,16 @@ pub fn interface_config_from_entry(
 /// Converts an interface's configuration to the protocol.
 #[must_use]
 pub fn interface_config_to_proto(config: &InterfaceConfig) -> v1::InterfaceConfig {
+    let mut proto = interface_config_to_row(config);
+    proto
+        .destinations
+        .retain(|destination| !destination.name.is_empty());
+    proto
+}
+
+/// Converts an interface's configuration for the store, with the placeholders of removed destinations.
+#[must_use]
+pub fn interface_config_to_row(config: &InterfaceConfig) -> v1::InterfaceConfig {
     let stages = config.stages.iter().map(|stage| v1::StageConfig {
         name: stage.name.clone(),
         max_attempts: stage.max_attempts,

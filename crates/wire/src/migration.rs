@@ -6,7 +6,7 @@ use crate::limits::{
 use crate::request::{check_bytes, name_of, uuid_of};
 use crate::status::Failure;
 use crate::v1::{self, Reason};
-use ordo_core::{Digest, InterfaceStart, MessageId, OperatorHold, Sequence, Turn};
+use ordo_core::{Digest, InterfaceId, InterfaceStart, MessageId, OperatorHold, Sequence, Turn};
 
 /// A checked question about one interface.
 #[derive(Clone, Debug)]
@@ -36,6 +36,9 @@ pub fn start_of(request: &v1::CreateInterfaceRequest) -> Result<InterfaceStart, 
     Ok(InterfaceStart {
         first_sequence_pending: request.first_sequence_pending,
         held: request.held,
+        held_like: (!request.held_like.is_empty())
+            .then(|| uuid_of("held_like", &request.held_like).map(InterfaceId))
+            .transpose()?,
         first_sequence: first_sequence_of(request.first_sequence.max(1))?,
     })
 }

@@ -507,22 +507,29 @@ pub fn subscription_of(subscribe: v1::Subscribe) -> Result<Subscription, Failure
     let destination = name_of("destination", subscribe.destination)?;
     let destination = destination_or_default(&destination).to_owned();
     let name = name_of("name", subscribe.name)?;
-    let position = subscribe.position.map(|position| -> Result<_, Failure> {
-        let interface = InterfaceId(uuid_of("position.interface_id", &position.interface_id)?);
-        Ok((
-            interface,
-            Incarnation(position.incarnation),
-            Sequence(position.sequence),
-        ))
-    });
     Ok(Subscription {
         receiver: name_of("receiver", subscribe.receiver)?,
         interface,
         destination,
         consumer,
         name,
-        position: position.transpose()?,
+        position: subscribe.position.as_ref().map(position_of).transpose()?,
     })
+}
+
+/// Checks a receiver's position.
+///
+/// # Errors
+/// If its interface id is no UUID.
+pub fn position_of(
+    position: &v1::Position,
+) -> Result<(InterfaceId, Incarnation, Sequence), Failure> {
+    let interface = InterfaceId(uuid_of("position.interface_id", &position.interface_id)?);
+    Ok((
+        interface,
+        Incarnation(position.incarnation),
+        Sequence(position.sequence),
+    ))
 }
 
 /// Checks a consumer's answer.

@@ -50,6 +50,7 @@ pub const fn reason_of(refusal: &Refusal) -> Reason {
         Refusal::DeferredTooLong { .. } => Reason::InvalidField,
         Refusal::OvertakesHeld(_)
         | Refusal::RepairUnfinished
+        | Refusal::RepairOpen
         | Refusal::RepairAbandoned
         | Refusal::ReleasesHeld(_)
         | Refusal::KeyIsHeld(_)

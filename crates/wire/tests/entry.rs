@@ -289,6 +289,7 @@ fn deliveries() -> impl Strategy<Value = Command> {
                 destination,
                 consumer: ConsumerId(consumer),
                 receiver: name.repeat(2),
+                stores_positions: name.len() % 2 == 1,
                 name,
                 position,
             })
@@ -343,7 +344,26 @@ fn deliveries() -> impl Strategy<Value = Command> {
         prop::option::of(owner),
     )
         .prop_map(|(key, owner)| Command::GrantPrefix(ordo_core::GrantPrefix { key, owner }));
-    prop_oneof![grant, end, answer, prefix]
+    let read_under = prop::option::of((any::<u64>().prop_map(Epoch), sequence()));
+    let present = (
+        interface(),
+        destination(),
+        any::<u32>().prop_map(Incarnation),
+        sequence(),
+        read_under,
+    )
+        .prop_map(
+            |(interface, destination, incarnation, sequence, read_under)| {
+                Command::PresentPosition(ordo_core::PresentPosition {
+                    interface,
+                    destination,
+                    incarnation,
+                    sequence,
+                    read_under,
+                })
+            },
+        );
+    prop_oneof![grant, end, answer, prefix, present]
 }
 
 fn changes() -> impl Strategy<Value = Command> {
@@ -896,6 +916,7 @@ fn migrations() -> impl Strategy<Value = Command> {
                 config: InterfaceConfig::default(),
                 start: InterfaceStart {
                     held,
+                    held_like: (first_sequence.0 % 2 == 0).then_some(interface),
                     first_sequence,
                     first_sequence_pending: Default::default(),
                 },

@@ -247,6 +247,7 @@ impl Node {
                 name: wanted.name,
                 position: wanted.position.map(position),
                 receiver: String::new(),
+                stores_positions: false,
             }));
         }
         for answer in request.answers {

@@ -47,7 +47,16 @@ impl Request<'_> {
             );
             bail!(no_such_hold(reason, &others));
         }
-        carry_out(admin, output, plan, self.plan, self.dry_run, |row| row).await
+        carry_out(
+            admin,
+            output,
+            plan,
+            (!self.plan.is_given()).then_some(&self.selection),
+            self.plan,
+            self.dry_run,
+            |row| row,
+        )
+        .await
     }
 }
 
@@ -64,6 +73,7 @@ pub async fn carry_out<T: Row>(
     admin: &Admin,
     output: Output,
     plan: ControlPlan,
+    selection: Option<&ControlSelection>,
     expected: &ExpectedPlan,
     dry_run: bool,
     row: fn(PlannedControl) -> T,
@@ -87,10 +97,12 @@ pub async fn carry_out<T: Row>(
         }
         return printed;
     }
-    let held = matches!(plan.control, Control::Hold { .. }).then(|| plan.selected.clone());
-    let outcome = plan.run(admin).await;
-    let not_stopped = match held {
-        Some(names) if outcome.error.is_none() => Some(await_gateways(admin, names).await?),
+    let (outcome, busy) = plan
+        .run_with_newcomers(admin, selection)
+        .await
+        .map_err(plan_error)?;
+    let not_stopped = match plan.control {
+        Control::Hold { .. } if outcome.error.is_none() => Some(await_gateways(admin, busy).await?),
         _ => None,
     };
     let lines = [outcome.sentence()]

@@ -258,6 +258,7 @@ async fn create(admin: &Admin, create: Create) -> Result<Interface> {
     }
     let is_implied = preferred != given;
     let request = |config| CreateInterfaceRequest {
+        held_like: Default::default(),
         name: create.name.clone(),
         config: Some(config),
         held: create.held,

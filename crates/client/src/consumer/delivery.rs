@@ -201,6 +201,14 @@ impl Delivery {
         self.received.wire.last_acknowledged
     }
 
+    /// Returns true if the receiver's [store](SubscribeTo::position_store) has had the position of
+    /// [`Delivery::last_acknowledged`]. A receiver that finds no position has then lost it, and gives sequence 0 to
+    /// [`Delivery::answer_if_behind`].
+    #[must_use]
+    pub fn expects_position(&self) -> bool {
+        self.received.grant.expects_position
+    }
+
     /// For a receiver that stores the position of every message, and of no skip marker: if `stored` shows that it has lost
     /// acknowledged messages, returns the answer to give in place of processing this one. The destination is then held,
     /// and the cluster's status names what is missing. It also returns an answer if the lost commits have come back

@@ -4,7 +4,7 @@ use super::subscription_state::SubscriptionState;
 use bytes::Bytes;
 use ordo_wire::lease::{BootClock, BootInstant};
 use ordo_wire::limits::FRAME_SUBSCRIPTIONS_MAX;
-use ordo_wire::v1::{DeliverRequest, Offer};
+use ordo_wire::v1::{DeliverRequest, Offer, StoredPosition};
 use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
@@ -36,6 +36,9 @@ pub(super) struct Outbox {
     subscribe: VecDeque<Arc<SubscriptionState>>,
     unsubscribe: Vec<u32>,
     pub(super) yields: Vec<Offer>,
+    pub(super) check_positions: bool,
+    /// The answer to the leader's queries.
+    pub(super) positions: Vec<StoredPosition>,
     /// Subscriptions with answers to send.
     answering: VecDeque<Arc<SubscriptionState>>,
     /// Time at which they stop waiting for more.
@@ -59,6 +62,8 @@ impl Outbox {
             subscribe: VecDeque::new(),
             unsubscribe: Vec::new(),
             yields: Vec::new(),
+            check_positions: false,
+            positions: Vec::new(),
             answering: VecDeque::new(),
             answer_at: None,
             answered: VecDeque::new(),
@@ -77,6 +82,7 @@ impl Outbox {
         self.subscribe = subscriptions.cloned().collect();
         self.unsubscribe.clear();
         self.yields.clear();
+        self.positions.clear();
         for subscription in self.answering.drain(..) {
             // Takes it off the list; without a grant it has no answers.
             subscription.answers(&mut Vec::new());
@@ -187,6 +193,8 @@ impl Outbox {
             || !self.subscribe.is_empty()
             || !self.unsubscribe.is_empty()
             || !self.yields.is_empty()
+            || self.check_positions
+            || !self.positions.is_empty()
             || (!self.answering.is_empty() && self.answer_at.is_none_or(|at| at <= now))
     }
 
@@ -213,6 +221,8 @@ impl Outbox {
         frame.yields = self
             .yields
             .split_off(self.yields.len().saturating_sub(FRAME_SUBSCRIPTIONS_MAX));
+        frame.check_positions = mem::take(&mut self.check_positions);
+        frame.positions = mem::take(&mut self.positions);
         let mut reply_bytes = 0;
         while frame.answers.len() + frame.reports.len() < FRAME_SUBSCRIPTIONS_MAX
             && reply_bytes < FRAME_REPLY_BYTES

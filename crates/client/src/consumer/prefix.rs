@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ordo_wire::v1::{self, Reason, ReceiverHabits};
 use std::fmt;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// A subscription to one destination of all interfaces under a prefix. Dropping it passes the prefix to the next
@@ -67,6 +67,10 @@ impl PrefixSubscription {
                 Some(ended) = running.next() => match ended {
                     Err(ConsumeError::Ended(refusal))
                         if matches!(refusal.reason, Reason::UnknownInterface | Reason::UnknownDestination) => {}
+                    // The store has the position of a deleted interface. The other interfaces go on, and this one is offered again.
+                    Err(ConsumeError::Ended(refusal)) if refusal.reason == Reason::Position => {
+                        tracing::warn!(text = refusal.text, "an interface waits until its stored position is corrected or deleted");
+                    }
                     ended => ended?,
                 },
                 else => return Ok(()),
@@ -89,12 +93,14 @@ impl Offer {
     }
 
     /// Subscribes with the options of the prefix, and the [position](SubscribeTo::position) that the receiver has stored.
+    /// With `None`, that comes from the prefix's [store](SubscribeTo::position_store), or else from the consumer's memory.
     /// The subscription ends without an error once it is [idle](SubscribeTo::idle_after).
     #[must_use = "dropping it gives the grant back"]
     pub fn accept(self, position: Option<Position>) -> Subscription {
         let remembered = self
             .shared
-            .recall(self.prefix.to.destination_name(), self.interface_id());
+            .idle()
+            .get(self.prefix.to.destination_name(), self.interface_id());
         let mut subscription = self.shared.subscribe_after(
             position.or(remembered),
             SubscribeTo {
@@ -113,36 +119,6 @@ impl Offer {
     pub fn decline(self) {
         self.shared.wanted().yields.push(self.wire.clone());
         self.shared.arrived.notify_one();
-    }
-}
-
-impl ConsumerShared {
-    pub(super) fn remember(&self, subscription: &SubscriptionState) {
-        let Some(position) = subscription
-            .state()
-            .position()
-            .filter(|position| position.sequence > 0)
-        else {
-            return;
-        };
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let positions = idle
-            .entry(subscription.to.destination_name().to_owned())
-            .or_default();
-        positions.insert(
-            position.interface_id,
-            (position.incarnation, position.sequence),
-        );
-    }
-
-    fn recall(&self, destination: &str, interface_id: Uuid) -> Option<Position> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let (incarnation, sequence) = idle.get_mut(destination)?.remove(&interface_id)?;
-        Some(Position {
-            interface_id,
-            incarnation,
-            sequence,
-        })
     }
 }
 

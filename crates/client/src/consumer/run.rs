@@ -4,7 +4,7 @@
 use super::outbox::Outbox;
 use super::subscription_state::prefix::Notice;
 use super::subscription_state::{Ended, FlushHint, SubscriptionState};
-use super::{CheckpointObserver, ConsumerBuilder, ConsumerShared};
+use super::{CheckpointObserver, ConsumerBuilder, ConsumerShared, positions};
 use crate::bytes_of;
 use crate::cluster::Cluster;
 use crate::error::Refusal;
@@ -20,6 +20,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Code;
 
@@ -207,6 +208,8 @@ impl ConsumerTask {
         // While closing: the time at which deliveries in hand are revoked, and the time by which handlers must have
         // dropped them.
         let mut close_by: Option<(Instant, Instant)> = None;
+        // Stores are read in a task of their own, which ends with this stream.
+        let mut queries: JoinSet<Vec<v1::StoredPosition>> = JoinSet::new();
         loop {
             let now = Instant::now();
             self.take_wanted(now);
@@ -254,10 +257,15 @@ impl ConsumerTask {
                     Ok(permit) => permit.send(self.outbox.next_frame(now)),
                     Err(_) => return Err(connection.incoming.reason_of_end().await),
                 },
+                Some(Ok(answers)) = queries.join_next(), if !queries.is_empty() => self.outbox.positions = answers,
                 response = connection.incoming.next() => {
-                    let response = response?;
+                    let mut response = response?;
+                    let asked = mem::take(&mut response.position_queries);
                     self.leader_finder.succeeded(&connection.address);
                     self.on_response(response)?;
+                    if !asked.is_empty() {
+                        queries.spawn(positions::answer(asked, &self.subscriptions, &self.shared));
+                    }
                 }
                 () = sleep_until(wake_at.unwrap_or(now)), if wake_at.is_some() => {}
             }
@@ -299,6 +307,10 @@ impl ConsumerTask {
             self.behind
                 .retain(|subscription| subscription.number != number);
         }
+        for (store, subscription) in wanted.unread {
+            tokio::spawn(store.subscribe(subscription, Arc::clone(&self.shared)));
+        }
+        self.outbox.check_positions |= wanted.check_positions;
         self.outbox.yields.extend(wanted.yields);
         self.lingering.extend(wanted.lingering);
         self.lingering
@@ -403,6 +415,11 @@ impl ConsumerTask {
                 "a subscription was refused for a limit; retrying"
             );
         }
+        // This comes before the end wakes the handler, which may accept the next offer at once.
+        if matches!(&state.state, Some(State::Ended(ended)) if ended.reason() == Reason::Unspecified)
+        {
+            self.shared.remember(subscription);
+        }
         match state.state {
             Some(State::Waiting(waiting)) => subscription.wait_for_grant(waiting.holder),
             Some(State::Owned(owned)) => {
@@ -410,6 +427,8 @@ impl ConsumerTask {
             }
             Some(State::Granted(granted)) => {
                 subscription.granted(&granted);
+                // Replaces a position from before a restore, which the cluster has now seen.
+                self.shared.remember(subscription);
                 self.checkpoints.tell(&subscription.to, granted.checkpoint);
             }
             // By a later one of this very consumer: they would take the grant from each other for ever.
@@ -424,10 +443,6 @@ impl ConsumerTask {
                 Ended::AskLater => {
                     let at = Instant::now() + ASK_PAUSE;
                     self.postponed.push_back((at, Arc::clone(subscription)));
-                }
-                Ended::Idle => {
-                    self.shared.remember(subscription);
-                    self.subscriptions.remove(&state.subscription);
                 }
                 Ended::ForGood => {
                     self.subscriptions.remove(&state.subscription);

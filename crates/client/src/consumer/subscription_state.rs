@@ -44,6 +44,7 @@ pub(super) struct Grant {
     pub(super) interface_id: Uuid,
     pub(super) incarnation: u32,
     pub(super) has_breaker: bool,
+    pub(super) expects_position: bool,
 }
 
 /// A delivery, with everything needed to answer it.
@@ -99,9 +100,7 @@ pub(super) enum Ended {
     AskAgain,
     /// Subscribe again after a pause.
     AskLater,
-    /// Remember the position for the next offer.
-    Idle,
-    /// Return the error to the handler.
+    /// The handler learns of the end, and of the error if there is one.
     ForGood,
 }
 
@@ -163,6 +162,7 @@ impl SubscriptionState {
             idle_ms: self.to.idle_after.map_or(0, |time| {
                 u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
             }),
+            stores_positions: self.to.store.is_some(),
             knows_habits: state.owns_prefix(),
             destination: self.to.destination.clone(),
             consumer_id: consumer_id.clone(),
@@ -202,6 +202,7 @@ impl SubscriptionState {
             interface_id: uuid_of(&granted.interface_id),
             incarnation: granted.incarnation,
             has_breaker: granted.has_breaker,
+            expects_position: granted.expects_position,
         };
         if state.grant.is_some_and(|held| held.epoch >= grant.epoch) {
             return;
@@ -511,12 +512,13 @@ impl SubscriptionState {
         if reason == Reason::Unspecified && self.to.idle_after.is_some() {
             state.grant_state = GrantState::Ended;
             self.changed.notify_one();
-            return Ended::Idle;
+            return Ended::ForGood;
         }
         // The position that this process remembers is void if the interface was created again. A position that the
         // receiver keeps with its own data is the receiver's business, so the error is returned.
         if reason == Reason::Position
             && self.to.position.is_none()
+            && self.to.store.is_none()
             && state.handled.take().is_some()
         {
             return Ended::AskAgain;

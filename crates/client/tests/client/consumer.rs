@@ -1,8 +1,8 @@
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use ordo_client::{
-    Answer, AnswerError, ConsumeError, Consumer, Delivery, GrantState, Position, Reason,
-    SkipReason, SubscribeTo, Subscription, Uuid,
+    Answer, AnswerError, ConsumeError, Consumer, Delivery, GrantState, Position, PositionStore,
+    Reason, SkipReason, SubscribeTo, Subscription, Uuid,
 };
 use ordo_test_support::scripted_node::{Deliver, Node, within};
 use ordo_test_support::waiting::until;
@@ -14,6 +14,7 @@ use ordo_wire::v1::{
     self, AnswerResult, DeliverRequest, DeliverResponse, DeliveredMessage, Deliveries, SkipMarker,
     SubscriptionEnded, SubscriptionGranted, SubscriptionState, SubscriptionWaiting,
 };
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -30,6 +31,7 @@ fn granted(subscription: u32, epoch: u64, checkpoint: u64) -> DeliverResponse {
             interface_id,
             incarnation: 1,
             has_breaker: false,
+            expects_position: false,
         }),
     )
 }
@@ -132,6 +134,7 @@ struct Side {
     answers: Vec<(u32, u64, u64, &'static str)>,
     unsubscribed: Vec<u32>,
     subscribed: Vec<v1::Subscribe>,
+    positions: Vec<v1::StoredPosition>,
     beaten: u64,
 }
 
@@ -146,6 +149,7 @@ impl Side {
                 answers: Vec::new(),
                 unsubscribed: Vec::new(),
                 subscribed: first.subscribe.clone(),
+                positions: Vec::new(),
                 beaten: first.heartbeat,
             },
             first,
@@ -187,6 +191,7 @@ impl Side {
         }
         self.unsubscribed.extend(request.unsubscribe);
         self.subscribed.extend(request.subscribe);
+        self.positions.extend(request.positions);
         self.beaten = self.beaten.max(request.heartbeat);
         self.stream.send(response);
     }
@@ -215,6 +220,32 @@ impl Side {
             self.step().await;
         }
         self.subscribed[count - 1].clone()
+    }
+
+    /// Asks for the positions of these subscriptions and interfaces.
+    fn query(&self, asked: &[(u32, &str)]) {
+        let queries = asked
+            .iter()
+            .map(|&(subscription, interface)| v1::PositionQuery {
+                subscription,
+                interface: interface.to_owned(),
+                interface_id: ID.to_vec().into(),
+            });
+        self.send(DeliverResponse {
+            position_queries: queries.collect(),
+            ..DeliverResponse::default()
+        });
+    }
+
+    /// Returns the sequences that answer a query: 0 for a missing position, and `None` for an unknown one.
+    async fn until_positions(&mut self) -> Vec<Option<u64>> {
+        while self.positions.is_empty() {
+            self.step().await;
+        }
+        self.positions
+            .drain(..)
+            .map(|it| (!it.is_unknown).then_some(it.position.map_or(0, |at| at.sequence)))
+            .collect()
     }
 
     async fn until_heartbeat(&mut self, number: u64) {
@@ -850,6 +881,8 @@ async fn an_idle_destination_presents_its_position_when_it_is_offered_again() {
         assert_eq!(side.until_subscribed(2).await.idle_ms, 60_000);
         side.grant(2, [message(1)]);
         side.until_answered(1).await;
+        side.query(&[(1, "in/a")]);
+        assert_eq!(side.until_positions().await, [Some(1)]);
         side.send(DeliverResponse {
             offers,
             ..ended(2, Reason::Unspecified, "")
@@ -865,4 +898,39 @@ async fn an_idle_destination_presents_its_position_when_it_is_offered_again() {
         .await
         .0
         .unwrap();
+}
+
+#[tokio::test]
+async fn a_query_reads_each_store_and_destination_once_while_deliveries_go_on() {
+    let (mut node, consumer) = start().await;
+    let reads = Arc::new(tokio::sync::Semaphore::new(0));
+    let allowed = Arc::clone(&reads);
+    let store = PositionStore::new(move |destination: String, _: Vec<String>| {
+        let allowed = Arc::clone(&allowed);
+        async move {
+            allowed.acquire().await.unwrap().forget();
+            if destination == "broken" {
+                return Err("no connection");
+            }
+            let position = Position {
+                interface_id: Uuid::from_bytes(ID),
+                incarnation: 1,
+                sequence: 7,
+            };
+            Ok(BTreeMap::from([("b/1".to_owned(), position)]))
+        }
+    });
+    let _prefixes = [("a/", "lab"), ("b/", "lab"), ("b/", "broken")].map(|(prefix, name)| {
+        let to = SubscribeTo::prefix(prefix).destination(name);
+        consumer.subscribe_prefix(to.position_store(store.clone()))
+    });
+    let mut named = consumer.subscribe("orders");
+    let (mut side, first) = Side::open(&mut node).await;
+    assert!(first.subscribe[0].stores_positions);
+    side.query(&[(1, "a/1"), (3, "b/1"), (9, "ended"), (2, "b/1")]);
+    side.grant(4, [message(1)]);
+    next(&mut named).await.ack();
+    side.until_answered(1).await;
+    reads.add_permits(2);
+    assert_eq!(side.until_positions().await, [Some(0), None, None, Some(7)]);
 }

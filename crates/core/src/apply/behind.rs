@@ -39,6 +39,7 @@ impl InterfaceContext<'_> {
             && let Some(last) = self.last_message_through(number, through, 2 * PASSED_AT_ONCE)
         {
             self.destination(number).last_acknowledged = last;
+            self.destination(number).is_acknowledged_before_restore = false;
             self.close_gap(number);
         }
     }
@@ -48,7 +49,7 @@ impl InterfaceContext<'_> {
         &mut self,
         number: DestinationNumber,
         incarnation: Incarnation,
-        mut stored: Sequence,
+        stored: Sequence,
     ) {
         let resent = self.destination(number).resent();
         let is_current = incarnation == self.interface.incarnation;
@@ -58,11 +59,7 @@ impl InterfaceContext<'_> {
         {
             return self.pass_regained(number, gap.from, stored);
         }
-        if !is_current {
-            let mut branches = self.interface.branches().iter();
-            let branch = branches.find(|branch| branch.incarnation == incarnation);
-            stored = stored.min(branch.map_or(Sequence::ZERO, |branch| branch.watermark));
-        }
+        let stored = self.interface.shared_through(incarnation, stored);
         let reason = format!("the receiver has stored only position {stored}");
         let last = self.destination(number).last_acknowledged;
         if stored >= last {
@@ -129,14 +126,20 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Keeps only a gap that awaits its repair, since positions of two incarnations cannot be compared.
-    pub(super) fn forget_positions(&mut self, number: DestinationNumber) {
+    /// Keeps only what still holds after a restore: a gap that awaits its repair, and for a position store the last
+    /// acknowledged message, if both histories have it.
+    pub(super) fn forget_positions(&mut self, number: DestinationNumber, shared_through: Sequence) {
         let gap = self
             .destination(number)
             .extension
             .gap
             .filter(|gap| gap.phase == GapPhase::Missing);
-        self.destination(number).last_acknowledged = Sequence::ZERO;
+        let destination = self.destination(number);
+        destination.is_acknowledged_before_restore =
+            destination.stores_positions && destination.last_acknowledged <= shared_through;
+        if !destination.is_acknowledged_before_restore && !destination.is_removed() {
+            destination.last_acknowledged = Sequence::ZERO;
+        }
         self.set_gap(
             number,
             gap.map(|gap| Gap {
@@ -157,7 +160,7 @@ impl InterfaceContext<'_> {
                     ..gap
                 }),
             );
-            self.deliver_again(number);
+            self.deliver_after_gap(number);
         }
     }
 
@@ -182,8 +185,17 @@ impl InterfaceContext<'_> {
     pub(super) fn end_behind_hold(&mut self, number: DestinationNumber) {
         if self.destination(number).missing().is_some() {
             self.forget_acknowledged(number);
-            self.deliver_again(number);
+            self.deliver_after_gap(number);
         }
+    }
+
+    fn deliver_after_gap(&mut self, number: DestinationNumber) {
+        if self.level >= FeatureLevel::V8 {
+            // The status would take the gap's report for an outage that goes on.
+            self.destination(number)
+                .change_details(|details| drop(details.tries.pop()));
+        }
+        self.deliver_again(number);
     }
 
     fn forget_acknowledged(&mut self, number: DestinationNumber) {

@@ -10,7 +10,7 @@ use crate::interface::{Decider, Saved, Slot, Status, Unlisted};
 use crate::invariants::UNFINISHED;
 use crate::level::FeatureLevel;
 use crate::limits::PASSED_AT_ONCE;
-use crate::mutation::{Key, Record, Row};
+use crate::mutation::{EventKind, Key, Record, Row};
 use crate::watch::{WatchEvent, WatchKind};
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
@@ -124,6 +124,10 @@ impl InterfaceContext<'_> {
 
     /// Moves a checkpoint over released sequences that are meant only for other destinations.
     pub(super) fn pass_over(&mut self, number: DestinationNumber) {
+        if self.destination(number).is_removed() {
+            self.destination(number).checkpoint = self.interface.watermark;
+            return self.destination_changed(number);
+        }
         let left = self.steps.left();
         let passed = self.pass_over_up_to(number, left);
         self.take_steps(passed);
@@ -217,10 +221,16 @@ impl InterfaceContext<'_> {
         if slot.saved != Saved::Never {
             self.delete(Key::Slot(id, sequence));
         }
+        let mut status = slot.status;
+        if self.interface.is_dropped(sequence, &slot) {
+            status = Status::Cancelled;
+            let reason = "its destinations were removed with their backlog".to_owned();
+            self.event(sequence, EventKind::Cancelled, String::new(), reason);
+        }
         let record = Record {
             message_id: slot.message_id,
             digest: slot.digest,
-            status: slot.status,
+            status,
             destinations: slot.destinations,
             rejected: slot.rejected,
             config_version: self.interface.config_version,

@@ -202,8 +202,10 @@ impl InterfaceContext<'_> {
             .details
             .as_ref()
             .map_or(0, |details| details.stage_list);
-        // It may start from its original on an interface that no longer has stages.
-        let is_ready = stage_list > 0 && dead_letter.stage == self.interface.end_of_stages();
+        // It may start from its original on an interface that no longer has stages, or have failed after its last stage
+        // because its destinations were removed.
+        let is_ready = (stage_list > 0 || self.level >= FeatureLevel::V8)
+            && dead_letter.stage == self.interface.end_of_stages();
         let outages = self.interface.outages_over(dead_letter.stage);
         self.interface.change_made(key.sequence, |slot| {
             slot.set_contents(dead_letter.contents());
@@ -243,7 +245,7 @@ impl InterfaceContext<'_> {
         self.decided_by_an_operator(key.sequence);
     }
 
-    /// Fails a PENDING message for good: it becomes a dead letter, and a skip marker once it is released.
+    /// Fails an unreleased message for good: it becomes a dead letter, and a skip marker once it is released.
     pub(super) fn fail(&mut self, sequence: Sequence, failure: Failure) {
         let time_ms = self.interface.time_ms(self.clock.cluster_time);
         let level = self.level;

@@ -7,7 +7,7 @@
 //! `GrantPrefix` only records to whom the leader gives the next grants under a prefix. It fences nothing itself.
 
 use super::{CommandContext, InterfaceContext};
-use crate::command::{Grant, GrantEnd, GrantPrefix};
+use crate::command::{Grant, GrantEnd, GrantPrefix, PresentPosition};
 use crate::ids::{DestinationNumber, Incarnation, Sequence, WallTime};
 use crate::interface::{Decider, Destination, FailCause, Holder, ReplyKind, TryKind};
 use crate::level::FeatureLevel;
@@ -34,6 +34,11 @@ impl CommandContext<'_> {
         }
         context.set_dependency(number, command.consumer, &command.receiver);
         let destination = &mut context.interface.destinations[usize::from(number.0)];
+        if command.stores_positions && !destination.stores_positions && command.position.is_none() {
+            // A receiver that begins to store positions has none for the messages before, and has not lost those.
+            destination.last_acknowledged = Sequence::ZERO;
+        }
+        destination.stores_positions = command.stores_positions;
         destination.epoch = context.rules.next_epoch(destination.epoch);
         destination.holder = Some(Holder {
             consumer: command.consumer,
@@ -48,6 +53,44 @@ impl CommandContext<'_> {
         };
         context.destination_changed(number);
         Ok(reply)
+    }
+
+    /// Holds the destination if the position shows that its receiver is behind, or ahead after a restore.
+    pub(super) fn present_position(&mut self, command: PresentPosition) -> Result<Reply, Refusal> {
+        self.check_level(FeatureLevel::V8, "presenting a position")?;
+        let PresentPosition {
+            destination: number,
+            incarnation,
+            sequence,
+            ..
+        } = command;
+        let mut context = self.interface(command.interface)?;
+        let destination = context.known_destination(number)?;
+        if command.read_under == Some((destination.epoch, destination.last_acknowledged))
+            && context
+                .interface
+                .is_behind(destination, incarnation, sequence)
+        {
+            context.hold_behind(number, incarnation, sequence);
+        } else if context.is_earlier(incarnation)
+            // After two restores, a standby's older position must not replace the one that an operator has decided about.
+            && destination.extension.receiver.ahead.is_none_or(|ahead| ahead.incarnation <= incarnation)
+        {
+            let before = (
+                destination.checkpoint,
+                destination.received_through(),
+                destination.turn,
+            );
+            context.present_earlier_position(number, incarnation, sequence);
+            let after = context.destination(number);
+            if after.holder.is_some()
+                && (after.checkpoint, after.received_through(), after.turn) != before
+            {
+                // The holder drops the deliveries that it has not begun.
+                context.begin_epoch(number);
+            }
+        }
+        Ok(Reply::Done)
     }
 
     pub(super) fn grant_prefix(

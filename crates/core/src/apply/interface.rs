@@ -8,7 +8,7 @@ use super::{CommandContext, InterfaceContext};
 use crate::command::{CreateInterface, DeleteInterface, UpdateInterface};
 use crate::config::InterfaceConfig;
 use crate::effect::Effect;
-use crate::ids::{Sequence, StageNumber};
+use crate::ids::{DestinationSet, Sequence, StageNumber};
 use crate::interface::{Interface, destination_number};
 use crate::level::FeatureLevel;
 use crate::limits::STEPS_PER_ENTRY;
@@ -47,6 +47,13 @@ impl CommandContext<'_> {
         for destination in &mut interface.destinations {
             destination.epoch = interface.incarnation.first_epoch();
         }
+        if let Some(template) = command
+            .start
+            .held_like
+            .and_then(|id| self.state.interface(id))
+        {
+            interface.copy_operator_holds(template);
+        }
         if interface.config.paused && self.level >= FeatureLevel::V2 {
             interface.clock.stop(self.state.clock.cluster_time.0);
         }
@@ -77,8 +84,16 @@ impl CommandContext<'_> {
         let level = context.level;
         let now = context.clock.cluster_time;
         context.interface.check_update(&command, level, now)?;
+        if let Some(numbered) = context
+            .interface
+            .config
+            .with_placeholders(&command.config, level)
+        {
+            command.config = numbered;
+        }
+        let removed = context.interface.removed_by(&command.config);
         if context.interface.discards_for(&command, level) {
-            let left = context.discard_dead_letters_of_removed()?;
+            let left = context.discard_dead_letters_of(removed)?;
             if left > 0 {
                 context.release();
                 return Ok(Reply::Discarding { left });
@@ -107,14 +122,19 @@ impl CommandContext<'_> {
         let keeps_payloads = |config: &InterfaceConfig| config.keep_payload_hours > 0;
         let ends_keeping =
             keeps_payloads(&context.interface.config) && !keeps_payloads(&command.config);
-        let renumbers = !context.keeps_destinations(&command.config);
+        let renumbers = !context.interface.keeps_destinations(&command.config);
         // Records name destinations by number, and below level 3 nothing says which one had a number before: what is
         // sent once more must not go to another one.
         if context.level < FeatureLevel::V3 && (ends_keeping || renumbers) {
             context.forget_bodies(context.interface.finished_through());
         }
-        if renumbers && !context.interface.redelivered.is_empty() {
-            context.interface.rare.redelivered.clear();
+        let drops_numbers = renumbers || removed != DestinationSet::NONE;
+        if drops_numbers && !context.interface.redelivered.is_empty() {
+            context
+                .interface
+                .rare
+                .redelivered
+                .retain(|entry| !renumbers && !removed.contains(entry.class));
         }
         let held_before = context.held_head();
         let numbers = (0..context.interface.destinations.len()).map(destination_number);
@@ -123,7 +143,7 @@ impl CommandContext<'_> {
             .collect();
         let was_expecting = context.interface.expects_messages();
         context.interface.configure(command.config, context.level);
-        if renumbers {
+        if drops_numbers {
             // The late rejections of a removed destination go with it.
             let rejected = context
                 .interface
@@ -206,13 +226,6 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// True if every destination keeps its number.
-    fn keeps_destinations(&self, config: &InterfaceConfig) -> bool {
-        let before = self.interface.config.destinations.iter();
-        let mut numbered = before.zip((0..).map(|number| config.destinations.get(number)));
-        numbered.all(|(before, now)| now.is_some_and(|now| now.name == before.name))
-    }
-
     /// Forgets the outages of stages that lose their numbers: nothing is in those.
     fn configure_stages(&mut self, config: &InterfaceConfig) {
         let id = self.interface.id;

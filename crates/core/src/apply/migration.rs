@@ -94,7 +94,9 @@ impl InterfaceContext<'_> {
         for number in (0..interface.destinations.len()).map(destination_number) {
             let destination = self.destination(number);
             destination.checkpoint = before;
-            destination.change_details(|details| details.since = Sequence::ZERO);
+            if !destination.is_removed() {
+                destination.change_details(|details| details.since = Sequence::ZERO);
+            }
             if destination.holder.is_some() {
                 // The consumer learns the checkpoint with the new epoch.
                 self.begin_epoch(number)

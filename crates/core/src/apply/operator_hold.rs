@@ -7,7 +7,7 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::{EndDeliveryHold, HoldDelivery};
 use crate::ids::DestinationNumber;
-use crate::interface::{OperatorHold, REPAIR_HOLD_REASON, destination_number};
+use crate::interface::{OperatorHold, REPAIR_HOLD_REASON};
 use crate::level::FeatureLevel;
 use crate::limits::{HOLD_REASON_BYTES_MAX, OPERATOR_HOLDS_MAX};
 use crate::reply::{Refusal, Reply};
@@ -118,7 +118,7 @@ impl InterfaceContext<'_> {
         &self,
         only: Option<DestinationNumber>,
     ) -> impl Iterator<Item = DestinationNumber> + use<> {
-        let numbers = (0..self.interface.destinations.len()).map(destination_number);
+        let numbers = self.interface.all_destinations().numbers();
         numbers.filter(move |number| only.is_none_or(|only| only == *number))
     }
 

@@ -10,10 +10,13 @@
 //! returns at once and leaves the work to that loop.
 
 use super::InterfaceContext;
+use super::dead_letter::Failure;
 use crate::effect::Effect;
 use crate::ids::Sequence;
-use crate::interface::{GivenUp, Status, destination_number};
+use crate::interface::{FailCause, GivenUp, Status, destination_number};
 use crate::level::FeatureLevel;
+
+const STRANDED: &str = "all destinations to which it was routed have been removed; discard it, or redrive it from its original";
 
 impl InterfaceContext<'_> {
     /// Moves the watermark over every final outcome, and checkpoints over messages that are meant for other
@@ -79,6 +82,14 @@ impl InterfaceContext<'_> {
             let Some(slot) = self.interface.slot(next) else {
                 break;
             };
+            if self.interface.is_stranded(slot) {
+                let failure = Failure {
+                    cause: FailCause::Rejected,
+                    reason: STRANDED.to_owned(),
+                };
+                self.fail(next, failure);
+                continue;
+            }
             let waits = self.interface.wait_of(slot).is_some();
             if !self.rules.releases(slot.status, waits) {
                 break;

@@ -4,16 +4,26 @@
 //! changes only once the command has been repeated for the rest.
 
 use super::InterfaceContext;
+use crate::ids::DestinationSet;
 use crate::limits::FORGOTTEN_AT_ONCE;
 use crate::reply::Refusal;
 
 impl InterfaceContext<'_> {
-    /// Discards as many dead letters as one command may, all of which belong to destinations that are being removed.
+    /// Discards as many dead letters of these destinations as one command may.
     /// Returns the number of those that are left.
-    pub(super) fn discard_dead_letters_of_removed(&mut self) -> Result<u64, Refusal> {
-        let dead_letters = self.interface.dead_letters.iter().take(FORGOTTEN_AT_ONCE);
+    pub(super) fn discard_dead_letters_of(
+        &mut self,
+        removed: DestinationSet,
+    ) -> Result<u64, Refusal> {
+        let count = FORGOTTEN_AT_ONCE.min(self.interface.dead_letters_at(removed) as usize);
+        let dead_letters = self.interface.dead_letters.iter();
         for at in dead_letters
             .map(|dead_letter| dead_letter.at())
+            .filter(|at| {
+                at.destination
+                    .is_some_and(|number| removed.contains(number))
+            })
+            .take(count)
             .collect::<Vec<_>>()
         {
             let dead_letter = self.dead_letter(at)?;
@@ -23,6 +33,6 @@ impl InterfaceContext<'_> {
                 self.end_empty_hold(at.destination, key);
             }
         }
-        Ok(self.interface.dead_letters.len() as u64)
+        Ok(self.interface.dead_letters_at(removed))
     }
 }

@@ -172,7 +172,7 @@ impl InterfaceContext<'_> {
             restored.received_before.clear();
         });
         for number in (0..self.interface.destinations.len()).map(destination_number) {
-            self.forget_positions(number);
+            self.forget_positions(number, branch.watermark);
             self.begin_epoch(number);
             let destination = self.destination(number);
             destination.epoch = destination.epoch.max(incarnation.first_epoch());

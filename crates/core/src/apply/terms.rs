@@ -9,7 +9,6 @@ use crate::config::InterfaceConfig;
 use crate::ids::{DestinationSet, MessageId, MessageKey, Sequence};
 use crate::interface::{Unlisted, destination_number};
 use crate::level::FeatureLevel;
-use crate::limits::DESTINATIONS_MAX;
 use crate::mutation::{Key, Mutation, Record, Row};
 use crate::terms::{BlockAbsence, INDEX_BLOCK, IndexKey};
 
@@ -96,12 +95,16 @@ impl InterfaceContext<'_> {
     fn note_in_block(&mut self, sequence: Sequence, record: &Record, terms: &mut Vec<IndexKey>) {
         let block = &mut self.interface.block;
         let destinations = &self.interface.destinations;
-        let numbers = || (0..destinations.len()).map(destination_number);
+        let numbers = || {
+            (0..destinations.len())
+                .filter(|index| !destinations[*index].is_removed())
+                .map(destination_number)
+        };
         // A message that was released before a destination got its number names the destinations by their old numbers.
         if sequence.0 % INDEX_BLOCK == 1
             && destinations
                 .iter()
-                .all(|destination| destination.since < sequence)
+                .all(|destination| destination.since < sequence || destination.is_removed())
         {
             block.none_delivered = numbers().collect();
             block.none_meant_for = block.none_delivered;
@@ -110,9 +113,8 @@ impl InterfaceContext<'_> {
             return;
         }
         // It finishes after the removal of a destination that it names, and that may have got it.
-        let mut removed = (destinations.len()..DESTINATIONS_MAX).map(destination_number);
         if record.destinations != DestinationSet::ALL
-            && removed.any(|number| record.destinations.contains(number))
+            && record.destinations.intersection(numbers().collect()) != record.destinations
         {
             *block = BlockAbsence::default();
             return;

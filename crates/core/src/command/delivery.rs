@@ -23,6 +23,8 @@ pub struct Grant {
     pub position: Option<(Incarnation, Sequence)>,
     /// The consumer's name for its receiver; empty for none. Since feature level 8.
     pub receiver: String,
+    /// The receiver stores the position of every message that it acknowledges. Since feature level 8.
+    pub stores_positions: bool,
 }
 
 /// Ends a grant: the consumer left, or was silent for too long.
@@ -48,6 +50,21 @@ pub struct GrantPrefix {
     pub key: PrefixKey,
     /// The owner from now on.
     pub owner: Option<Holder>,
+}
+
+/// A receiver's position, presented apart from a grant or a delivery. Since feature level 8.
+#[derive(Clone, Copy, Debug)]
+pub struct PresentPosition {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The destination.
+    pub destination: DestinationNumber,
+    /// The position's incarnation.
+    pub incarnation: Incarnation,
+    /// The position's sequence.
+    pub sequence: Sequence,
+    /// The epoch and the last acknowledged message when the holder was asked. Only with these does a low position prove a gap.
+    pub read_under: Option<(Epoch, Sequence)>,
 }
 
 /// A consumer's answer to a delivery.

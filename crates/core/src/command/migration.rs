@@ -14,12 +14,15 @@ pub struct InterfaceStart {
     pub first_sequence: Sequence,
     /// It accepts nothing until [`SetFirstSequence`]. Since feature level 5.
     pub first_sequence_pending: bool,
+    /// Each destination starts with the operator holds that it has on this interface. Since feature level 8.
+    pub held_like: Option<InterfaceId>,
 }
 
 impl Default for InterfaceStart {
     fn default() -> Self {
         Self {
             held: false,
+            held_like: None,
             first_sequence: Sequence::first(),
             first_sequence_pending: false,
         }

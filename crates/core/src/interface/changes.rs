@@ -2,13 +2,13 @@
 //!
 //! They are separate from apply so that a dry run makes exactly the same checks. Messages and dead letters refer to
 //! stages and destinations by number, so a change of those numbers needs a drained interface. A live change of
-//! stages keeps their numbers (`stage_lists.rs`).
+//! stages keeps their numbers (`stage_lists.rs`), and so does the removal of a destination (`removed.rs`).
 
-use super::{Interface, destination_number};
+use super::{Destination, Interface};
 use crate::command::{DeleteInterface, UpdateInterface};
 use crate::config::{InterfaceConfig, StageConfig};
 use crate::hours::retention_hour_ms;
-use crate::ids::{ClusterTime, WallTime};
+use crate::ids::{ClusterTime, DestinationNumber, DestinationSet, Sequence, WallTime};
 use crate::level::FeatureLevel;
 use crate::reply::Refusal;
 use serde::{Deserialize, Serialize};
@@ -69,14 +69,26 @@ impl Interface {
         if given != current {
             return Err(Refusal::ConfigVersion { given, current });
         }
-        if self.discards_for(command, level) {
+        let numbered = self.config.with_placeholders(&command.config, level);
+        if numbered.is_none() && self.discards_for(command, level) {
             return self.check_drained_but_for_removed(&command.config);
         }
-        self.check_drained_for(&command.config, command.live)?;
+        let config = numbered.as_ref().unwrap_or(&command.config);
+        if !command.live && !self.has_stages(&config.stages) {
+            self.check_drained("changing stages")?;
+        } else if !self.keeps_destinations(config) {
+            self.check_drained("removing or reordering destinations")?;
+        } else if self.repairs.current().is_some()
+            && self.removed_by(config) != DestinationSet::NONE
+        {
+            return Err(Refusal::RepairOpen);
+        } else if !self.discards_for(command, level) {
+            self.check_drained_at(self.removed_by(config))?;
+        }
         if self.keeps_stage_lists(command) {
             self.lists_with(&command.config.stages)?;
         }
-        match self.releases_held(&command.config, now) {
+        match self.releases_held(config, now) {
             Some(held) if !command.release_held => Err(Refusal::ReleasesHeld(held)),
             _ => Ok(()),
         }
@@ -97,13 +109,20 @@ impl Interface {
 
     /// True if an update may discard, removes destinations and keeps the stages, at a feature level that can do that.
     pub(crate) fn discards_for(&self, command: &UpdateInterface, level: FeatureLevel) -> bool {
-        let config = &command.config;
-        let mut destinations = self.config.destinations.iter();
         command.discard
             && level >= FeatureLevel::V3
-            && destinations
-                .any(|destination| config.destination_number(&destination.name).is_none())
-            && self.has_stages(&config.stages)
+            && self.removed_by(&command.config) != DestinationSet::NONE
+            && self.has_stages(&command.config.stages)
+    }
+
+    /// True if every destination keeps its number, or leaves a placeholder.
+    pub(crate) fn keeps_destinations(&self, config: &InterfaceConfig) -> bool {
+        let before = &self.config.destinations;
+        before.len() <= config.destinations.len()
+            && before
+                .iter()
+                .zip(&config.destinations)
+                .all(|(old, new)| new.is_removed() || new.name == old.name)
     }
 
     pub(super) fn has_stages(&self, stages: &[StageConfig]) -> bool {
@@ -116,53 +135,51 @@ impl Interface {
         quarantine.map_or(Ok(()), |quarantine| Err(quarantine.refusal()))
     }
 
-    /// Allows changes of stages, and the removal of destinations, only while nothing refers to them by number.
-    fn check_drained_for(&self, config: &InterfaceConfig, is_live: bool) -> Result<(), Refusal> {
-        let before = &self.config.destinations;
-        let first = config.destinations.iter().take(before.len());
-        let first = first.map(|destination| &destination.name);
-        if !is_live && !self.has_stages(&config.stages) {
-            self.check_drained("changing stages")
-        } else if !first.eq(before.iter().map(|destination| &destination.name)) {
-            self.check_drained("removing or reordering destinations")
-        } else {
-            Ok(())
-        }
+    pub(super) fn check_drained(&self, change: &str) -> Result<(), Refusal> {
+        check_nothing_left(change, self.undelivered(), self.dead_letters.len() as u64)
     }
 
-    pub(super) fn check_drained(&self, change: &str) -> Result<(), Refusal> {
-        let undelivered = self.undelivered();
-        let dead_letters = self.dead_letters.len() as u64;
-        match undelivered + dead_letters {
-            0 => Ok(()),
-            _ => Err(Refusal::NotDrained {
-                change: change.to_owned(),
-                undelivered,
-                dead_letters,
-            }),
-        }
+    /// Refuses to remove destinations that have released messages or dead letters.
+    fn check_drained_at(&self, removed: DestinationSet) -> Result<(), Refusal> {
+        let undelivered = self.watermark.0 - self.slowest_of(removed.numbers()).0;
+        check_nothing_left(
+            "removing destinations",
+            undelivered,
+            self.dead_letters_at(removed),
+        )
     }
 
     /// Refuses a configuration unless the interface is drained for the destinations that it keeps: their numbers may
     /// change, and messages and dead letters name them by number.
     fn check_drained_but_for_removed(&self, config: &InterfaceConfig) -> Result<(), Refusal> {
-        let mut slowest = self.watermark;
-        let mut dead_letters = self.dead_letters.len() as u64;
-        for (number, destination) in self.destinations.iter().enumerate() {
-            let number = destination_number(number);
-            match config.destination_number(self.destination_name(number)) {
-                Some(_) => slowest = slowest.min(destination.reported_through()),
-                None => dead_letters -= self.dead_letters.of_destination(number),
-            }
-        }
-        let undelivered = self.last_sequence.0 - slowest.0 + self.orders.len() as u64;
-        match undelivered + dead_letters {
-            0 => Ok(()),
-            _ => Err(Refusal::NotDrained {
-                change: "apart from what is discarded, removing destinations".to_owned(),
-                undelivered,
-                dead_letters,
-            }),
-        }
+        let removed = self.removed_by(config);
+        let kept = self
+            .all_destinations()
+            .numbers()
+            .filter(|number| !removed.contains(*number));
+        check_nothing_left(
+            "apart from what is discarded, removing destinations",
+            self.last_sequence.0 - self.slowest_of(kept).0 + self.orders.len() as u64,
+            self.dead_letters.len() as u64 - self.dead_letters_at(removed),
+        )
+    }
+
+    fn slowest_of(&self, numbers: impl Iterator<Item = DestinationNumber>) -> Sequence {
+        let destinations = numbers.filter_map(|number| self.destination(number));
+        destinations
+            .map(Destination::reported_through)
+            .min()
+            .unwrap_or(self.watermark)
+    }
+}
+
+fn check_nothing_left(change: &str, undelivered: u64, dead_letters: u64) -> Result<(), Refusal> {
+    match undelivered + dead_letters {
+        0 => Ok(()),
+        _ => Err(Refusal::NotDrained {
+            change: change.to_owned(),
+            undelivered,
+            dead_letters,
+        }),
     }
 }

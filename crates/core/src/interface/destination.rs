@@ -39,11 +39,19 @@ pub struct Destination {
     /// Raised by every answer but an ack and by every decision of an operator; never reset.
     pub turn: Turn,
     /// The last message that a consumer has acknowledged, or 0 if its receiver need not have any. Since feature level 7.
+    /// For a placeholder, it is the checkpoint at the removal.
     #[serde(skip)]
     pub last_acknowledged: Sequence,
     /// The receiver of its last grant. Since feature level 8.
     #[serde(skip)]
     pub dependency: DependencyId,
+    /// The receiver of its last grant stores positions. Since feature level 8.
+    #[serde(skip)]
+    pub stores_positions: bool,
+    /// True if `last_acknowledged` is from before the last restore. Deliveries do not name it then, because only the leader
+    /// can compare positions of two incarnations. Since feature level 8.
+    #[serde(skip)]
+    pub is_acknowledged_before_restore: bool,
     /// What most destinations have not. It is read without naming this field.
     #[serde(serialize_with = "put_details", deserialize_with = "read_details")]
     pub details: Option<Box<DestinationDetails>>,

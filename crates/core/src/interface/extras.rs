@@ -188,6 +188,7 @@ mod tests {
                 name: String::new(),
                 position: None,
                 receiver: String::new(),
+                stores_positions: false,
             }),
             Command::Ingest(Ingest {
                 interface,

@@ -33,6 +33,23 @@ impl Interface {
         destinations.any(|destination| destination.operator_hold().is_some())
     }
 
+    /// Gives each destination the operator holds of the template's destination with the same name.
+    pub(crate) fn copy_operator_holds(&mut self, template: &Self) {
+        for (number, original) in template.numbered_destinations() {
+            if let Some(own) = self
+                .config
+                .destination_number(template.destination_name(number))
+            {
+                self.destinations[usize::from(own.0)].change_details(|details| {
+                    details
+                        .extension
+                        .operator_holds
+                        .clone_from(&original.extension.operator_holds)
+                });
+            }
+        }
+    }
+
     /// True for the interface whose grant makes a route of the JMS bridge the active one.
     #[must_use]
     pub fn is_bridge_lock(&self) -> bool {

@@ -14,7 +14,7 @@ const LOOKED_AT_MAX: usize = 2 * SCREENED_AHEAD as usize;
 /// An entry of such an index, within one class of messages.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Reentered<C> {
-    class: C,
+    pub(crate) class: C,
     key: MessageKey,
     origin: Sequence,
     sequence: Sequence,

@@ -2,7 +2,7 @@
 
 use super::{Destination, GivenUp, Interface, OperatorHold, Status};
 use crate::command::RepairBasis;
-use crate::ids::{BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Sequence, WallTime};
+use crate::ids::{BodyId, DeadLetterKey, DestinationNumber, Sequence, WallTime};
 use crate::level::FeatureLevel;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -280,13 +280,5 @@ impl Interface {
                 WaitingPlace::Released,
             )
         })
-    }
-
-    /// The set of the destinations that it has.
-    #[must_use]
-    pub fn all_destinations(&self) -> DestinationSet {
-        (0..self.destinations.len())
-            .map(super::destination_number)
-            .collect()
     }
 }

@@ -125,6 +125,37 @@ impl Interface {
             .map_or(&[], |restored| &restored.branches)
     }
 
+    /// The last sequence of the current history that a position covers.
+    #[must_use]
+    pub fn shared_through(&self, incarnation: Incarnation, sequence: Sequence) -> Sequence {
+        if incarnation == self.incarnation {
+            return sequence;
+        }
+        let branch = self
+            .branches()
+            .iter()
+            .find(|branch| branch.incarnation == incarnation);
+        sequence.min(branch.map_or(Sequence::ZERO, |branch| branch.watermark))
+    }
+
+    /// True if a position lacks an acknowledged message, and the destination is not held for its position yet.
+    #[must_use]
+    pub fn is_behind(
+        &self,
+        destination: &Destination,
+        incarnation: Incarnation,
+        sequence: Sequence,
+    ) -> bool {
+        !destination.is_out_of_step()
+            && self.shared_through(incarnation, sequence) < destination.last_acknowledged
+    }
+
+    /// True from a restore until its holds have ended and its senders have had their time to resend.
+    #[must_use]
+    pub fn is_newly_restored(&self, now: ClusterTime) -> bool {
+        self.is_held() || self.awaits_resends(now).is_some()
+    }
+
     /// True if an earlier incarnation is known to have had several histories.
     pub(crate) fn has_forked(&self, incarnation: Incarnation) -> bool {
         let restored = self.restored.as_deref();

@@ -102,6 +102,7 @@ impl Interface {
             .enumerate()
             .filter_map(|(number, destination)| {
                 let number = destination_number(number);
+                config.destination_number(self.destination_name(number))?;
                 let refused = destination.refused?;
                 let holds = |config| {
                     let until_ms = self.held_until_ms_under(config, number, refused);

@@ -134,8 +134,21 @@ fn refusals_in_a_row_halt_a_destination() {
 }
 
 #[test]
-fn a_destination_is_removed_with_its_backlog_once_the_others_are_drained() {
-    run(&format!("{REFUSED}
+fn a_destination_is_removed_with_its_held_keys_while_another_has_a_backlog() {
+    run(&format!(
+        "{REFUSED}
+        update version=1 to=ris discard -> version 2
+        dead_letters                    ->
+        ack ris 4                       -> checkpoint 4
+        slot 4                          -> finished
+    "
+    ));
+}
+
+#[test]
+fn at_level_7_a_destination_is_removed_with_its_backlog_once_the_others_are_drained() {
+    let refused = REFUSED.replace("raise", "raise to=7");
+    run(&format!("{refused}
         update version=1 to=ris         -> refused: removing or reordering destinations needs a drained interface: 4 messages are not delivered and 3 dead letters not resolved
         update version=1 to=ris discard -> refused: apart from what is discarded, removing destinations needs a drained interface: 4 messages are not delivered and 0 dead letters not resolved
         ack ris 4                       -> checkpoint 4

@@ -118,7 +118,7 @@ fn a_payload_is_kept_from_its_last_delivery() {
 fn payloads_outlast_a_change_of_destinations() {
     let scenario = play(
         "
-        raise                           -> done
+        raise to=7                      -> done
         interface lab to=his,ris keep_payload=24 -> version 1
         ingest a                        -> 1
         grant his position=1            -> epoch 1 after 1

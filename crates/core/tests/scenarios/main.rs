@@ -17,5 +17,6 @@ mod live_stages;
 mod migration;
 mod outages;
 mod questions;
+mod removed_destinations;
 mod repair;
 mod restore;

@@ -6,9 +6,9 @@ use ordo_test_support::state_machine::scenario::{Scenario, id_of, play, play_on,
 
 /// The reason of each destination's operator hold.
 fn holds(scenario: &Scenario) -> Vec<Option<&str>> {
-    let destinations = scenario.interface().destinations.iter();
+    let destinations = scenario.interface().numbered_destinations();
     destinations
-        .map(|it| it.operator_hold().map(|hold| hold.reason.as_str()))
+        .map(|(_, it)| it.operator_hold().map(|hold| hold.reason.as_str()))
         .collect()
 }
 

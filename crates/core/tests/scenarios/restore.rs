@@ -423,7 +423,7 @@ fn a_mark_does_not_pass_a_message_whose_key_is_held_for_the_destination() {
 #[test]
 fn a_hold_and_an_epoch_stay_with_their_destination_when_it_is_renumbered() {
     run("
-        raise                       -> done
+        raise to=7                  -> done
         interface lab to=his,ris    -> version 1
         restore 2                   -> done
         grant ris position=1        -> epoch 33554433 after 0

@@ -9,12 +9,12 @@
 //! of its own. All interfaces of an address share one producer; the part of its queue that one interface may take is
 //! bounded, so that a paused interface does not hold up the others.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use ordo_client::proto::InterfaceConfig;
+use ordo_client::proto::{CreateInterfaceRequest, Interface};
 use ordo_client::{Admin, CallError, Reason};
 use ordo_hl7::ack::{ErrorCondition, Outcome, Refusal};
 use ordo_hl7::msh::Msh;
@@ -22,13 +22,11 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::intake::{Intake, Sink};
+use super::known::KnownInterfaces;
 use crate::config::Unknown;
 use crate::denials::Denials;
 use crate::template::Template;
 
-/// Most interfaces remembered; beyond it those without messages under way are forgotten, and looked up again when
-/// needed.
-const INTERFACES_MAX: usize = 50_000;
 /// Most lookups at the cluster at once.
 const ASKED_AT_ONCE: usize = 16;
 /// Pause before a lookup that found no leader is repeated.
@@ -51,14 +49,14 @@ pub(crate) enum InterfaceRouter<K> {
 }
 
 /// Creates the intake of an interface.
-type OpenIntake<K> = dyn Fn(&str) -> Intake<K> + Send + Sync;
+pub(super) type OpenIntake<K> = dyn Fn(&str) -> Intake<K> + Send + Sync;
 
 /// Interfaces that are found from the headers of messages.
 pub(crate) struct RoutedInterfaces<K> {
     route: Route,
     directory: Box<dyn Directory>,
     open: Box<OpenIntake<K>>,
-    known: Mutex<HashMap<String, Arc<Target<K>>>>,
+    known: Mutex<KnownInterfaces<K>>,
     asked: Semaphore,
 }
 
@@ -143,7 +141,7 @@ impl<K: Sink> InterfaceRouter<K> {
             route,
             directory: Box::new(directory),
             open: Box::new(open),
-            known: Mutex::default(),
+            known: Mutex::new(KnownInterfaces::new()),
             asked: Semaphore::new(ASKED_AT_ONCE),
         }))
     }
@@ -159,8 +157,8 @@ impl<K: Sink> InterfaceRouter<K> {
             Self::One(target) => Ok(Arc::clone(target)),
             Self::ByHeader(many) => {
                 let name = many.route.interface_of(msh).map_err(Outcome::Rejected)?;
-                if let Some(target) = many.known().get(&name) {
-                    return Ok(Arc::clone(target));
+                if let Some(target) = many.known().get(&name, &many.open) {
+                    return Ok(target);
                 }
                 many.find(name, denials).await
             }
@@ -179,7 +177,7 @@ impl<K: Sink> InterfaceRouter<K> {
     pub(super) fn forget(&self, interface: &str) -> bool {
         match self {
             Self::One(_) => false,
-            Self::ByHeader(many) => many.known().remove(interface).is_some(),
+            Self::ByHeader(many) => many.known().forget(interface),
         }
     }
 }
@@ -207,7 +205,7 @@ impl<K: Sink> RoutedInterfaces<K> {
             }
         };
         match found {
-            Found::There => Ok(self.open(name)),
+            Found::There => Ok(self.known().add(&name, &self.open)),
             Found::Missing => Err(Outcome::Rejected(self.route.unknown())),
             Found::Full { cap } => {
                 let fields = self.route.template.fields();
@@ -228,20 +226,7 @@ impl<K: Sink> RoutedInterfaces<K> {
         }
     }
 
-    fn open(&self, name: String) -> Arc<Target<K>> {
-        let mut known = self.known();
-        if known.len() >= INTERFACES_MAX {
-            known.retain(|_, target| Arc::strong_count(target) > 1 || !target.intake.is_idle());
-        }
-        let open = || {
-            let intake = (self.open)(&name);
-            let interface = name.clone();
-            Arc::new(Target { interface, intake })
-        };
-        Arc::clone(known.entry(name.clone()).or_insert_with(open))
-    }
-
-    fn known(&self) -> MutexGuard<'_, HashMap<String, Arc<Target<K>>>> {
+    fn known(&self) -> MutexGuard<'_, KnownInterfaces<K>> {
         // Nothing in there can be left half changed by a panic.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -271,9 +256,9 @@ impl ClusterDirectory {
         }
     }
 
-    async fn exists(&self, name: &str) -> Result<Option<InterfaceConfig>, CallError> {
+    async fn exists(&self, name: &str) -> Result<Option<Interface>, CallError> {
         match self.admin.get_interface(name).await {
-            Ok(interface) => Ok(Some(interface.config.unwrap_or_default())),
+            Ok(interface) => Ok(Some(interface)),
             Err(CallError::Refused(refusal)) if refusal.reason == Reason::UnknownInterface => {
                 Ok(None)
             }
@@ -301,16 +286,23 @@ impl ClusterDirectory {
             *counted = Some(now);
             return Ok(Found::Full { cap });
         }
-        let Some(mut config) = self.exists(template).await? else {
+        let Some(found) = self.exists(template).await? else {
             tracing::warn!(
                 template,
                 "the template interface (unknown.template) does not exist; create it"
             );
             return Ok(Found::NoTemplate);
         };
+        let mut config = found.config.unwrap_or_default();
         // An interface that only serves as a template is best kept paused.
         config.paused = false;
-        match self.admin.create_interface(name, config).await {
+        let request = CreateInterfaceRequest {
+            name: name.to_owned(),
+            config: Some(config),
+            held_like: found.interface_id,
+            ..CreateInterfaceRequest::default()
+        };
+        match self.admin.create_interface_with(request).await {
             Ok(_) => {
                 tracing::info!(
                     interface = name,

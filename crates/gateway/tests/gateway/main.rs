@@ -405,6 +405,7 @@ impl Side {
             interface_id: vec![5; 16].into(),
             incarnation: 1,
             has_breaker: false,
+            expects_position: false,
         }));
         let delivery = |(content, sequence)| Delivery {
             sequence,

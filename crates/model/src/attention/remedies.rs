@@ -232,6 +232,7 @@ impl Commands<'_> {
                     command,
                 )]
             }
+            ProblemKind::DeliveryStuck if self.problem.waiting == 0 => vec![consumers()],
             ProblemKind::NoConsumer | ProblemKind::DeliveryStuck => {
                 [consumers()].into_iter().chain(self.skip_head()).collect()
             }

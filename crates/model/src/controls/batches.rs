@@ -9,16 +9,13 @@ use super::{Control, ControlOutcome, ControlPlan, PlannedControl};
 use crate::calls;
 use crate::resume::CALLS_MAX;
 
-/// The feature level from which `ChangeInterfaces` takes holds.
-const LEVEL: u32 = 8;
 const BATCHES_AT_ONCE: usize = 2;
 
 impl ControlPlan {
     /// Returns true if the plan is about holds, and the cluster is known to take them in batches.
     pub(super) async fn goes_in_batches(&self, admin: &Admin) -> bool {
         matches!(self.control, Control::Hold { .. } | Control::EndHold { .. })
-            && self.interfaces.len() > 1
-            && matches!(admin.has_level(LEVEL).await, Ok(true))
+            && calls::go_in_batches(admin, self.interfaces.len()).await
     }
 
     pub(super) async fn run_batches(
@@ -29,7 +26,10 @@ impl ControlPlan {
     ) {
         let most = ordered
             .iter()
-            .map(|planned| self.changes_of(planned).len())
+            .map(|planned| match self.control {
+                Control::Hold { .. } => 1,
+                _ => planned.destinations.len(),
+            })
             .fold(1, usize::max);
         let batches: Vec<_> = ordered.chunks(INTERFACE_CHANGES_MAX / most).collect();
         let call = |place: usize| self.run_batch(admin, batches[place]);

@@ -142,6 +142,12 @@ impl LeaderView<'_> {
         self.loops?.1.prefixes.owner_of(interface, number)
     }
 
+    /// For how many milliseconds the consumer of a destination has been unable to read its position.
+    pub(crate) fn position_unreadable_ms(&self, key: DestinationKey) -> Option<u64> {
+        let (_, since) = self.loops?.1.positions.unreadable.get(&key)?;
+        Some(self.cluster_time().0.saturating_sub(since.0))
+    }
+
     /// What may keep a connected consumer from a destination that has no holder.
     pub(crate) fn why_unserved(
         &self,

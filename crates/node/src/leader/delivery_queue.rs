@@ -76,6 +76,7 @@ pub(crate) struct Subscriber {
     pub(super) credits: u32,
     credit_bytes: u32,
     pub(super) is_relay: bool,
+    pub(super) stores_positions: bool,
     pub(super) idle_after: Option<Duration>,
     pub(super) position: Option<(Incarnation, Sequence)>,
     pub(super) last_seen: Arc<LastSeen>,
@@ -150,6 +151,12 @@ impl DeliveryQueue {
         self.subscribers
             .iter()
             .position(|subscriber| subscriber.key == key)
+    }
+
+    /// The subscriber that gets the deliveries.
+    pub(super) fn served(&self) -> Option<&Subscriber> {
+        self.subscribers
+            .get(self.at(self.active.as_ref()?.subscription)?)
     }
 
     /// Adds a subscriber at the end of the line.
@@ -258,6 +265,7 @@ impl DeliveryQueue {
             destination: self.key.destination,
             incarnation: interface.incarnation,
             has_breaker: interface.has_breaker(),
+            expects_position: destination.stores_positions,
         };
         // A send error can be ignored: a stream that has ended notifies the releaser itself.
         let _ = subscriber.push.send(granted);
@@ -437,6 +445,7 @@ impl Subscriber {
             credits: event.credits,
             credit_bytes: event.credit_bytes,
             is_relay: event.is_relay,
+            stores_positions: event.stores_positions,
             idle_after: event.idle_after,
             position: event
                 .position
@@ -544,7 +553,11 @@ fn delivery(
         sequence,
         attempts,
         repeats,
-        last_acknowledged: last_sent.max(destination.last_acknowledged),
+        last_acknowledged: if destination.is_acknowledged_before_restore {
+            last_sent
+        } else {
+            last_sent.max(destination.last_acknowledged)
+        },
         resent: destination.resent().map(Box::new),
         message_id: slot.message_id,
         content,
@@ -579,6 +592,7 @@ mod tests {
             credits: 0,
             credit_bytes: 0,
             is_relay: false,
+            stores_positions: false,
             position: None,
             last_seen: LastSeen::now(),
             push,

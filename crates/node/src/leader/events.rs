@@ -3,7 +3,9 @@
 //! The machine thread runs events and apply batches in order of arrival. An event therefore sees the state at one
 //! applied index, and needs no lock.
 
-use super::frames::{ClaimEvent, Freed, HeldAssignment, SubscribeEvent, WorkerHello};
+use super::frames::{
+    ClaimEvent, Freed, HeldAssignment, StoredPosition, SubscribeEvent, WorkerHello,
+};
 use super::leader_view::LeaderView;
 use crate::ids::{SessionId, SubscriptionKey};
 use crate::proposer::{Proposed, Tag};
@@ -79,6 +81,10 @@ pub enum Event {
     Unsubscribe(SubscriptionKey),
     /// A relay says what it is doing under its grant.
     RelayReport(crate::ids::DestinationKey, ordo_wire::v1::RelayReport),
+    /// A consumer's receiver may have lost messages.
+    CheckPositions(SessionId),
+    /// A consumer answers its stream's queries for positions.
+    Positions(SessionId, Vec<StoredPosition>),
     /// A consumer's stream ended.
     ConsumerLeft {
         /// Its stream.
@@ -114,6 +120,8 @@ impl fmt::Debug for Event {
             Self::Unsubscribe(_) => "Unsubscribe",
             Self::RelayReport(..) => "RelayReport",
             Self::ConsumerLeft { .. } => "ConsumerLeft",
+            Self::CheckPositions(_) => "CheckPositions",
+            Self::Positions(..) => "Positions",
             Self::Ask(_) => "Ask",
         })
     }

@@ -216,6 +216,19 @@ pub struct SubscribeEvent {
     pub receiver: String,
     /// For a subscription that follows an offer: the time without a delivery after which it ends.
     pub idle_after: Option<Duration>,
+    /// Its receiver stores positions: see `position_checks.rs`.
+    pub stores_positions: bool,
+}
+
+/// A consumer's answer to a query for a position.
+#[derive(Clone, Copy, Debug)]
+pub enum StoredPosition {
+    /// The receiver has this position.
+    At(InterfaceId, Incarnation, Sequence),
+    /// The receiver has none.
+    Absent,
+    /// The store could not be read.
+    Unknown,
 }
 
 /// A consumer's request for a prefix and a destination.
@@ -255,7 +268,11 @@ pub enum DeliverPush {
         incarnation: Incarnation,
         /// True if the interface has the circuit breaker on.
         has_breaker: bool,
+        /// True if the receiver must have a position for the last acknowledged message.
+        expects_position: bool,
     },
+    /// A batch of queries for the receiver's positions.
+    PositionQueries(Vec<ordo_wire::v1::PositionQuery>),
     /// The consumer owns the prefix.
     Owned {
         /// The subscription's number.

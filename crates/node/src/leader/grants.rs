@@ -5,7 +5,7 @@ use super::now::Now;
 use super::releaser::{RETRY, Releaser, find};
 use crate::ids::DestinationKey;
 use crate::proposer::Tag;
-use ordo_core::{Command, Destination, FeatureLevel, Grant, GrantEnd, Interface, State};
+use ordo_core::{Command, Destination, FeatureLevel, Grant, GrantEnd, Holder, State};
 use ordo_wire::lease::SILENCE_MAX;
 use ordo_wire::v1::Reason;
 
@@ -35,13 +35,26 @@ impl Releaser {
             return;
         }
         queue.count(destination, &mut self.acknowledged, now.instant);
+        let before = queue.served().map(|holder| holder.key);
         queue.follow(interface, destination);
         queue.update_relay(state.level(), interface, destination);
         queue.list(&mut self.changed);
+        if queue.served().map(|holder| holder.key) != before {
+            self.check_new_holder(state, key, now);
+        }
         self.watch_holder(state, destination, key, now);
         self.dismiss_standbys(state, key);
-        self.grant_next(state.level(), interface, destination, key);
-        self.tell_waiting(interface, destination, key);
+        let entitled = destination
+            .holder
+            .as_ref()
+            .or_else(|| self.prefixes.owner_of(interface, key.destination));
+        if let Some(queue) = self.queues.get_mut(&key) {
+            self.proposals
+                .extend(queue.grant_next(state.level(), destination, entitled));
+            if let Some(holder) = entitled {
+                queue.tell_waiting(holder);
+            }
+        }
         let idle = |queue: &&DeliveryQueue| queue.subscribers.is_empty() && !queue.proposing;
         if destination.holder.is_none()
             && let Some(queue) = self.queues.get(&key).filter(idle)
@@ -133,40 +146,30 @@ impl Releaser {
         self.proposals
             .push((vec![Command::GrantEnd(end)], Tag::GrantEnd(key)));
     }
+}
 
-    /// Grants to a holder that has come back or, when nobody holds the grant, to the owner of the prefix. Without
-    /// either, it grants to the first consumer that waits.
+impl DeliveryQueue {
+    /// Grants to the `entitled` consumer: a holder that has come back, or else the owner of the prefix. Without one, it
+    /// grants to the first consumer that waits.
     fn grant_next(
         &mut self,
         level: FeatureLevel,
-        interface: &Interface,
         destination: &Destination,
-        key: DestinationKey,
-    ) {
-        let Some(queue) = self.queues.get_mut(&key).filter(|queue| !queue.proposing) else {
-            return;
-        };
-        let next = match destination
-            .holder
-            .as_ref()
-            .or_else(|| self.prefixes.owner_of(interface, key.destination))
+        entitled: Option<&Holder>,
+    ) -> Option<(Vec<Command>, Tag)> {
+        let next = entitled.map_or(Some(0), |holder| self.of_consumer(holder.consumer))?;
+        let subscriber = self.subscribers.get_mut(next)?;
+        if self.proposing || subscriber.phase != GrantPhase::Waiting && destination.holder.is_some()
         {
-            Some(holder) => queue.of_consumer(holder.consumer),
-            None => (!queue.subscribers.is_empty()).then_some(0),
-        };
-        let Some(subscriber) = next.and_then(|at| queue.subscribers.get_mut(at)) else {
-            return;
-        };
-        if subscriber.phase != GrantPhase::Waiting && destination.holder.is_some() {
-            return;
+            return None;
         }
         subscriber.phase = GrantPhase::Granted {
             above: destination.epoch,
         };
-        queue.proposing = true;
+        self.proposing = true;
         let grant = Grant {
-            interface: key.interface,
-            destination: key.destination,
+            interface: self.key.interface,
+            destination: self.key.destination,
             consumer: subscriber.consumer,
             name: subscriber.name.clone(),
             position: subscriber.position,
@@ -175,25 +178,16 @@ impl Releaser {
             } else {
                 String::new()
             },
+            stores_positions: subscriber.stores_positions,
         };
-        let tag = Tag::Grant(key, subscriber.key);
-        self.proposals.push((vec![Command::Grant(grant)], tag));
+        Some((
+            vec![Command::Grant(grant)],
+            Tag::Grant(self.key, subscriber.key),
+        ))
     }
 
-    fn tell_waiting(
-        &mut self,
-        interface: &Interface,
-        destination: &Destination,
-        key: DestinationKey,
-    ) {
-        let holder = destination
-            .holder
-            .as_ref()
-            .or_else(|| self.prefixes.owner_of(interface, key.destination));
-        let Some((queue, holder)) = self.queues.get_mut(&key).zip(holder) else {
-            return;
-        };
-        for subscriber in &mut queue.subscribers {
+    fn tell_waiting(&mut self, holder: &Holder) {
+        for subscriber in &mut self.subscribers {
             if subscriber.phase == GrantPhase::Waiting && subscriber.consumer != holder.consumer {
                 subscriber.tell_waiting(&holder.name);
             }

@@ -424,7 +424,7 @@ impl Observer for Loops {
                 leading.releaser.subscribe(state, subscribe, now);
             }
             (Event::Claim(claim), Some(leading)) => {
-                leading.releaser.prefixes.claim(state, *claim, now.instant);
+                leading.releaser.claim(state, *claim, now.instant);
             }
             (Event::ExtendClaim(claim, keys), Some(leading)) => {
                 leading
@@ -436,6 +436,14 @@ impl Observer for Loops {
                 leading
                     .releaser
                     .yield_interface(state, claim, &interface, now);
+            }
+            (Event::CheckPositions(session), Some(leading)) => {
+                leading.releaser.positions.begin_pass(session, now.instant);
+            }
+            (Event::Positions(session, positions), Some(leading)) => {
+                leading
+                    .releaser
+                    .take_positions(state, session, &positions, now);
             }
             (Event::RelayReport(key, report), Some(leading)) => {
                 leading.releaser.take_report(key, report);

@@ -3,8 +3,8 @@
 //! The owner answers an offer with an ordinary subscription by name, so grants, epochs and positions work as they do
 //! without a prefix. An offer is only a hint: it is repeated until the destination has a holder.
 //!
-//! A destination with nothing to deliver is offered for a short *visit* in two cases. After a restore, the consumer has to
-//! present its position. After a switch back, it has to free the receiver for the other system.
+//! A destination with nothing to deliver is offered for a short *visit* in two cases. If its position is doubted, the consumer
+//! has to read that under the grant. After a switch back, it has to free the receiver for the other system.
 
 use super::deadlines::Deadlines;
 use super::delivery_queue::{GrantPhase, Subscriber};
@@ -40,6 +40,8 @@ pub(super) struct Offers {
     visits: usize,
     /// The destinations whose consumer knows that they are switched back.
     switched_back: BTreeSet<DestinationKey>,
+    /// The destinations whose receiver seems to be behind: see `position_checks.rs`.
+    pub(super) doubted: BTreeSet<DestinationKey>,
     /// When to check whether a destination has become idle.
     pub(super) idle: Deadlines<Instant, DestinationKey>,
 }
@@ -53,8 +55,7 @@ impl Offers {
         destination: &Destination,
     ) -> bool {
         has_deliveries(interface, destination)
-            || (destination.epoch == interface.incarnation.first_epoch()
-                && !interface.branches().is_empty())
+            || self.doubted.contains(&key)
             || (interface.forwarding && !self.switched_back.contains(&key))
     }
 
@@ -229,7 +230,11 @@ impl Releaser {
         for subscriber in &queue.subscribers {
             let idle_at = match (subscriber.idle_after, queue.used_at) {
                 (None, _) => continue,
-                _ if queue.proposing => now.instant + VISIT,
+                _ if queue.proposing
+                    || subscriber.stores_positions && self.offers.doubted.contains(&key) =>
+                {
+                    now.instant + VISIT
+                }
                 (Some(after), Some(used_at)) => used_at + after,
                 (Some(_), None) => now.instant,
             };

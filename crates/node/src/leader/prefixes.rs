@@ -44,7 +44,7 @@ pub(super) struct Claim {
     pub(super) subscriber: Subscriber,
     /// The prefix before it was narrowed.
     pub(super) requested: String,
-    keys: Vec<PrefixKey>,
+    pub(super) keys: Vec<PrefixKey>,
     pub(super) yielded: BTreeSet<InterfaceId>,
     wants_habits: bool,
     /// True if the consumer was last told that it is an owner.
@@ -166,7 +166,7 @@ impl Prefixes {
     }
 
     /// Puts a claim in its lines. It replaces the same claim on an earlier stream.
-    pub(super) fn claim(&mut self, state: &State, event: ClaimEvent, now: Instant) {
+    fn claim(&mut self, state: &State, event: ClaimEvent, now: Instant) {
         let claim = Claim {
             requested: event.subscribe.interface.clone(),
             subscriber: Subscriber::new(event.subscribe),
@@ -335,6 +335,12 @@ impl Prefixes {
 }
 
 impl Releaser {
+    /// Adds a subscription to a prefix.
+    pub(crate) fn claim(&mut self, state: &State, event: ClaimEvent, now: Instant) {
+        self.positions.begin_pass(event.subscribe.key.session, now);
+        self.prefixes.claim(state, event, now);
+    }
+
     /// Examines the lines that have changed, or in which a consumer may have fallen silent.
     pub(super) fn settle_prefixes(&mut self, state: &State, now: Instant) {
         for _ in 0..LINES_AT_ONCE {
@@ -347,7 +353,15 @@ impl Releaser {
             let responsible = |line: &Line| (line.owner.is_some(), line.serving);
             let before = responsible(&self.prefixes.lines[&key]);
             self.settle_line(state, &key, now);
-            if self.prefixes.lines.get(&key).map(responsible) != Some(before) {
+            let after = self.prefixes.lines.get(&key).map(responsible);
+            if after != Some(before) {
+                if let Some(owner) = key
+                    .covering()
+                    .find_map(|key| self.prefixes.lines.get(key))
+                    .and_then(|line| line.serving)
+                {
+                    self.positions.begin_pass(owner.session, now);
+                }
                 self.offers.review_from(now);
             }
         }
@@ -405,11 +419,8 @@ fn habits_under(state: &State, keys: &[PrefixKey]) -> ReceiverHabits {
         .iter()
         .map(PrefixKey::parts)
         .flat_map(|(name, prefix)| {
-            let from_prefix = state
-                .interface_named(prefix)
-                .into_iter()
-                .chain(state.interfaces_by_name(prefix));
-            from_prefix
+            state
+                .interfaces_from(prefix)
                 .take_while(move |interface| interface.name.starts_with(prefix))
                 .filter_map(move |interface| {
                     interface.destination(interface.config.destination_number(name)?)

@@ -12,6 +12,7 @@ use super::holds::Holds;
 use super::memory::READ_AHEAD;
 use super::now::Now;
 use super::offers::Offers;
+use super::position_checks::{PositionChecks, earlier_position};
 use super::prefixes::Prefixes;
 use super::probes::Probes;
 use super::reply_index::ReplyIndex;
@@ -47,6 +48,7 @@ pub(crate) struct Releaser {
     pub(super) probes: Probes<DestinationKey>,
     pub(super) prefixes: Prefixes,
     pub(super) offers: Offers,
+    pub(super) positions: PositionChecks,
     pub(super) queues: FixedMap<DestinationKey, DeliveryQueue>,
     pub(super) subscriptions: Subscriptions,
     /// The last sequence that may have been sent to a destination that has no queue now, if not everything up to there
@@ -85,8 +87,7 @@ impl Releaser {
             for order in interface.orders.keys() {
                 releaser.order(state, interface.id, *order);
             }
-            for (number, destination) in (0u8..).zip(&interface.destinations) {
-                let number = DestinationNumber(number);
+            for (number, destination) in interface.numbered_destinations() {
                 let key = DestinationKey {
                     interface: interface.id,
                     destination: number,
@@ -158,10 +159,10 @@ impl Releaser {
             return;
         };
         self.continuations.follow(interface);
-        for (number, destination) in (0u8..).zip(&interface.destinations) {
+        for (number, destination) in interface.numbered_destinations() {
             let key = DestinationKey {
                 interface: id,
-                destination: DestinationNumber(number),
+                destination: number,
             };
             if destination.holder.is_some() {
                 self.note_change(key);
@@ -257,6 +258,7 @@ impl Releaser {
         }
         self.subscriptions
             .insert(subscription, key, &subscriber.last_seen);
+        let position = subscriber.position;
         let may_idle = subscriber.idle_after.is_some();
         let queue = self.queue(interface, key, now);
         if queue.given_back == Some(subscriber.consumer) {
@@ -285,6 +287,18 @@ impl Releaser {
         }
         if may_idle {
             self.watch_idleness(state, key, now);
+        }
+        // It may have to stand by, although it alone knows what the receiver got before a restore.
+        if let Some(command) =
+            position.and_then(|position| earlier_position(state, key, position, now))
+        {
+            self.proposals.push((
+                vec![command],
+                Tag::Positions {
+                    session: subscription.session,
+                    has_gap: false,
+                },
+            ));
         }
         self.settle(state, key, now);
     }
@@ -316,6 +330,7 @@ impl Releaser {
     /// Handles the end of a consumer's stream: its grants stay for as long as it may be silent, so that it can come
     /// back.
     pub(crate) fn leave(&mut self, state: &State, session: SessionId, numbers: &[u32], now: Now) {
+        self.positions.forget(session);
         for number in numbers.iter().copied() {
             let subscription = SubscriptionKey { session, number };
             self.prefixes.remove(subscription, now.instant);
@@ -355,6 +370,11 @@ impl Releaser {
                 return self
                     .continuations
                     .replied(state, result.is_ok(), now.cluster);
+            }
+            Tag::Positions { session, has_gap } => {
+                return self
+                    .positions
+                    .proposed(*session, *has_gap, result.is_ok(), now.instant);
             }
             Tag::Losses(_) | Tag::Stages => return,
         };
@@ -442,6 +462,7 @@ impl Releaser {
     pub(crate) fn pump(&mut self, state: &State, now: Now, has_quorum: bool) {
         self.settle_prefixes(state, now.instant);
         self.review_offers(state, now);
+        self.query_positions(state, now);
         if !has_quorum {
             return;
         }
@@ -458,6 +479,7 @@ impl Releaser {
                 queue.is_changed = false;
                 if let Some((interface, destination)) = found
                     && !waits
+                    && !self.offers.doubted.contains(key)
                     && interface.sends_to(destination, now.cluster)
                     && interface.quarantined().is_none()
                 {
@@ -475,6 +497,7 @@ impl Releaser {
             self.deadlines.next(),
             streams,
             self.prefixes.due.next(),
+            self.positions.due.next(),
             self.offers.next(now.instant),
         ];
         let silent = due.into_iter().flatten().min();
@@ -515,6 +538,7 @@ impl Releaser {
             };
             if find(state, key).is_none() {
                 self.sent.remove(&key);
+                self.offers.doubted.remove(&key);
             }
             // The number may stand for another destination now.
             self.replies.forget(key);

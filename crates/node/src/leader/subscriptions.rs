@@ -37,6 +37,26 @@ impl Subscriptions {
         stream.is_some_and(|stream| stream.queues.contains_key(&key.number))
     }
 
+    pub(super) fn of_stream(
+        &self,
+        session: SessionId,
+    ) -> impl Iterator<Item = (SubscriptionKey, DestinationKey)> {
+        let queues = self
+            .streams
+            .get(&session)
+            .into_iter()
+            .flat_map(|stream| &stream.queues);
+        queues.map(move |(number, queue)| {
+            (
+                SubscriptionKey {
+                    session,
+                    number: *number,
+                },
+                *queue,
+            )
+        })
+    }
+
     pub(super) fn insert(
         &mut self,
         key: SubscriptionKey,

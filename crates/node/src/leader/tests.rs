@@ -525,6 +525,7 @@ fn subscription(
         last_seen: Arc::clone(&last_seen),
         push,
         receiver: String::new(),
+        stores_positions: false,
         idle_after: None,
     };
     (

@@ -19,6 +19,8 @@ const GRACE_MS: u64 = 5_000;
 const CLIENT_GRACE_MS: u64 = 20_000;
 /// Time in which a standby bridge has taken a lock.
 const LOCK_VACANT_MS: u64 = 15_000;
+/// Time for which a position store may be unreadable, as during a restart of its database.
+const UNREADABLE_MS: u64 = 20_000;
 /// Orders that are examined for the time of the oldest one.
 const EXAMINED_MAX: usize = 100;
 
@@ -130,9 +132,7 @@ impl Examination<'_> {
         self.add_repairs(&mut found);
         found.extend(self.suspect_messages());
         found.extend(self.suspended_stages());
-        let destinations = (0..=u8::MAX).map(DestinationNumber);
-        let destinations = destinations.zip(&interface.destinations);
-        for (number, destination) in destinations {
+        for (number, destination) in interface.numbered_destinations() {
             found.extend(self.operator_holds(number, destination));
             found.extend(self.destination(number, destination));
             found.extend(self.late_rejections(number, destination));
@@ -405,7 +405,7 @@ impl Examination<'_> {
         } else if let Some(missing) = missing_text(interface, destination) {
             Finding::new(ProblemKind::ReceiverBehind, last_try_ms, waiting).because(&missing)
         } else if waiting == 0 {
-            return None;
+            self.unreadable_position(number)?
         } else if destination.is_held() {
             Finding::new(ProblemKind::DestinationHeld, last_try_ms, waiting)
                 .because(&destination.reason)
@@ -420,6 +420,20 @@ impl Examination<'_> {
             head: (destination.checkpoint.next(), destination.turn.0),
             ..finding
         })
+    }
+
+    /// A quiet destination about which nobody knows whether its receiver has lost messages.
+    fn unreadable_position(&self, number: DestinationNumber) -> Option<Finding> {
+        let key = DestinationKey {
+            interface: self.interface.id,
+            destination: number,
+        };
+        let lasted_ms = self
+            .view
+            .position_unreadable_ms(key)
+            .filter(|ms| *ms >= UNREADABLE_MS)?;
+        let since_ms = self.view.wall_time.0.saturating_sub(lasted_ms);
+        Some(Finding::new(ProblemKind::DeliveryStuck, since_ms, 0).because("its position store cannot be read, so lost messages would go unnoticed; check the receiver's database"))
     }
 
     fn late_rejections(

@@ -86,7 +86,7 @@ impl Head {
     pub(super) fn due_ms(self, interface: &Interface, view: &LeaderView<'_>) -> Option<u64> {
         let mut due_ms = view.time_ms(interface.slot(self.sequence)?.last_progress());
         if matches!(self.place, DeadLetterPlace::Destination(_))
-            && interface.destinations.len() == 1
+            && interface.numbered_destinations().count() == 1
         {
             due_ms = due_ms.max(view.time_ms(interface.activity.delivered_at));
         }

@@ -34,6 +34,7 @@ fn create_consumed(cluster: &mut TestState, name: &str, config: InterfaceConfig)
         name: "gateway".to_owned(),
         position: None,
         receiver: String::new(),
+        stores_positions: false,
     }));
 }
 

@@ -1,6 +1,6 @@
 //! Tags by which the leader's loops recognize the results of their proposals.
 
-use crate::ids::{DestinationKey, MessageRef, SubscriptionKey};
+use crate::ids::{DestinationKey, MessageRef, SessionId, SubscriptionKey};
 use ordo_core::{DestinationNumber, InterfaceId, MessageId, PrefixKey, StageNumber, Turn};
 
 /// Identifies a proposal made by the loops.
@@ -16,6 +16,13 @@ pub enum Tag {
     GrantEnd(DestinationKey),
     /// A change of the owner of a prefix.
     GrantPrefix(PrefixKey),
+    /// Positions that a consumer's stream has presented.
+    Positions {
+        /// The stream.
+        session: SessionId,
+        /// True if one of them confirms a gap.
+        has_gap: bool,
+    },
     /// The end of the time for which an interface, or one of its destinations, was held.
     TimeUp(InterfaceId, Period),
     /// Work that earlier entries have left.

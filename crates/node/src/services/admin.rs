@@ -5,7 +5,7 @@
 //! through a [`Disclosure`]. Actions use queries, and both use `convert` and the small modules beside it.
 
 mod actions;
-mod arguments;
+pub(super) mod arguments;
 mod audit;
 mod backup;
 mod change;

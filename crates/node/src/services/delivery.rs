@@ -3,6 +3,7 @@
 mod answer;
 mod audit;
 mod heartbeats;
+mod positions;
 mod subscribe;
 
 use super::bounds::{EVENTS_AHEAD, FRAME_ITEMS, ITEM_BYTES, RESULTS};
@@ -77,6 +78,7 @@ impl Deliver {
             heartbeats: Heartbeats::default(),
             subscriptions: BTreeMap::new(),
             claims: Claims::default(),
+            open_queries: None,
             out: VecDeque::new(),
             delivering: BTreeSet::new(),
             pending: Outstanding::new(ANSWER_FRAMES),
@@ -99,6 +101,8 @@ struct Pump {
     /// Grant and progress of each subscription; `None` until it is granted.
     subscriptions: BTreeMap<u32, Option<Granted>>,
     claims: Claims,
+    /// The number of queries for positions that were sent and are not answered, and when they were sent.
+    open_queries: Option<(usize, tokio::time::Instant)>,
     /// Pushes from the releaser that are not written yet.
     out: VecDeque<DeliverPush>,
     /// Subscriptions with deliveries in `out`, and some that had any there since it was last empty.
@@ -132,8 +136,10 @@ impl Pump {
             end(&responses, &failure).await;
         }
         let numbers: Vec<u32> = self.subscriptions.keys().copied().collect();
+        // Open queries can outlast the last subscription.
+        let none = numbers.is_empty().then_some(&[][..]);
         // There may be one for each interface: the machine has to get to something else in between.
-        for numbers in numbers.chunks(EVENTS_AHEAD) {
+        for numbers in numbers.chunks(EVENTS_AHEAD).chain(none) {
             let left = Event::ConsumerLeft {
                 session: self.stream.session,
                 numbers: numbers.to_vec(),
@@ -231,6 +237,7 @@ impl Pump {
         if frame.heartbeat != 0 {
             self.follow_roles().await?;
         }
+        self.take_positions(&frame).await?;
         for subscribe in frame.subscribe {
             self.subscribe(subscribe).await?;
         }
@@ -323,6 +330,7 @@ impl Pump {
             deliveries: Vec::new(),
             updates: Vec::new(),
             offers: Vec::new(),
+            position_queries: Vec::new(),
         };
         let mut items = 0;
         while !size.is_full() && items < FRAME_ITEMS {
@@ -383,6 +391,11 @@ impl Pump {
                     };
                     size.add(&offer);
                     response.offers.push(offer);
+                }
+                DeliverPush::PositionQueries(queries) => {
+                    queries.iter().for_each(|query| size.add(query));
+                    self.open_queries = Some((queries.len(), tokio::time::Instant::now()));
+                    response.position_queries = queries;
                 }
                 state => {
                     let state = self.state_of(state);
@@ -459,6 +472,7 @@ impl Pump {
                 destination,
                 incarnation,
                 has_breaker,
+                expects_position,
             } => {
                 let granted = Granted {
                     interface,
@@ -476,6 +490,7 @@ impl Pump {
                     interface_id: bytes_of(interface.0),
                     incarnation: incarnation.0,
                     has_breaker,
+                    expects_position,
                 };
                 (number, State::Granted(granted))
             }
@@ -496,7 +511,10 @@ impl Pump {
                     }),
                 )
             }
-            DeliverPush::Deliveries { .. } | DeliverPush::Update(_) | DeliverPush::Offer { .. } => {
+            DeliverPush::Deliveries { .. }
+            | DeliverPush::Update(_)
+            | DeliverPush::Offer { .. }
+            | DeliverPush::PositionQueries(_) => {
                 unreachable!("these are no states")
             }
         };

@@ -115,6 +115,7 @@ pub async fn rogue_consume(
             receiver: String::new(),
             idle_ms: 0,
             knows_habits: false,
+            stores_positions: false,
             prefix: None,
         };
         let first = DeliverRequest {

@@ -1,6 +1,9 @@
 //! A receiver that stores the position of each message with it.
 
-use ordo_client::{Cluster, Delivery, Position, SubscribeTo};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+
+use ordo_client::{Cluster, Delivery, Position, PositionStore, SubscribeTo};
 use tokio::sync::watch;
 
 use super::RETRY_PAUSE;
@@ -15,14 +18,16 @@ pub(super) async fn receive(
     interface: Name,
     mut restarts: Option<watch::Receiver<()>>,
 ) {
-    let mut position = None;
+    let (position, stored) = watch::channel(None::<Position>);
+    let positions = PositionStore::new(move |_, interfaces: Vec<String>| {
+        let last = *stored.borrow();
+        let found: BTreeMap<_, _> = interfaces.into_iter().zip(last).collect();
+        std::future::ready(Ok::<_, Infallible>(found))
+    });
     loop {
         let consumer = cluster.consumer().name("drill").start();
         let consumer = consumer.expect("the name is short enough");
-        let mut to = SubscribeTo::interface(&*interface);
-        if let Some(position) = position {
-            to = to.position(position);
-        }
+        let to = SubscribeTo::interface(&*interface).position_store(positions.clone());
         let mut subscription = consumer.subscribe(to);
         loop {
             let next = tokio::select! {
@@ -31,7 +36,7 @@ pub(super) async fn receive(
                 next = subscription.next() => next,
             };
             let Some(Ok(delivery)) = next else { break };
-            journal.record(&interface, store(&delivery, &mut position));
+            position.send_modify(|last| journal.record(&interface, store(&delivery, last)));
             delivery.ack();
         }
         drop(subscription);

@@ -21,7 +21,7 @@ use ordo_core::{
     Producer, Receiver, Record, Repairs, Restored, Row, Sequence, Settlement, Slot, StageState,
     TimeOrder, Unlisted, Variant, WallTime,
 };
-use ordo_wire::convert::{interface_config_from_entry, interface_config_to_proto};
+use ordo_wire::convert::{interface_config_from_entry, interface_config_to_row};
 use ordo_wire::v1;
 use prost::Message as _;
 use serde::de::DeserializeOwned;
@@ -323,7 +323,7 @@ pub(crate) fn payload_of(mut bytes: Vec<u8>) -> PayloadRow {
 
 /// Stores a configuration as the protocol has it: that form grows without a version of its own.
 fn encode_config(row: &ConfigRow, out: &mut Vec<u8>) {
-    let config = interface_config_to_proto(&row.config).encode_to_vec();
+    let config = interface_config_to_row(&row.config).encode_to_vec();
     let fields = (&row.name, row.incarnation, row.config_version, config);
     let migration = (row.first_sequence, row.forwarding);
     if row.first_sequence_pending {

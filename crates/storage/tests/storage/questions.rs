@@ -60,6 +60,7 @@ fn commands(index: u64, messages: u64) -> Vec<Command> {
             name: "consumer".to_owned(),
             position: None,
             receiver: String::new(),
+            stores_positions: false,
         };
         return vec![Command::Operate(create), Command::Grant(grant)];
     }

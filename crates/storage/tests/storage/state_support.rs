@@ -216,6 +216,7 @@ impl Script {
                 name: "consumer".to_owned(),
                 position: None,
                 receiver: String::new(),
+                stores_positions: false,
             }));
         }
         let waiting = interface.watermark.0 - there.checkpoint.0;

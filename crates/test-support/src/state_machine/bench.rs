@@ -125,6 +125,13 @@ impl Bench {
                     .released
                     .entry((interface.id, sequence))
                     .or_insert(outcome);
+                // Removing a message's last destination with its backlog cancels it. The model says exactly when.
+                let is_unwanted = interface
+                    .numbered_destinations()
+                    .all(|(number, it)| it.since >= sequence || !first.2.contains(number));
+                if is_unwanted && (first.1, outcome.1) == (Status::Ready, Status::Cancelled) {
+                    first.1 = Status::Cancelled;
+                }
                 assert_eq!(
                     *first, outcome,
                     "the outcome of released {sequence} changed"

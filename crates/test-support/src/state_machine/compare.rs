@@ -325,6 +325,9 @@ fn slots(interface: &Interface, modelled: &InterfaceModel) {
             let destination = DestinationNumber(u8::try_from(number).expect("small"));
             let is_for = slot.destinations.contains(destination);
             assert_eq!(is_for, message.is_for(number), "{}", at("destinations"));
+            if modelled.is_removed(number) {
+                continue;
+            }
             let rejected = message.ends[number] == Some(model::End::Rejected);
             assert_eq!(
                 slot.rejected.contains(destination),
@@ -345,6 +348,12 @@ fn destinations(interface: &Interface, modelled: &InterfaceModel) {
     for (number, expected) in modelled.destinations.iter().enumerate() {
         let there = &interface.destinations[number];
         let at = |what: &str| format!("{what} of destination {number}");
+        assert_eq!(
+            there.is_removed(),
+            modelled.is_removed(number),
+            "{}",
+            at("removal")
+        );
         assert_eq!(
             there.checkpoint.0,
             modelled.checkpoint(number),

@@ -131,7 +131,11 @@ fn history(store: &Store, modelled: &InterfaceModel) {
         if let Some(record) = record {
             assert_eq!(record.message_id, message.id, "recorded id of {sequence}");
             assert!(
-                same_status(record.status, message.status),
+                if modelled.dropped.contains(&sequence) {
+                    record.status == ordo_core::Status::Cancelled
+                } else {
+                    same_status(record.status, message.status)
+                },
                 "recorded status of {sequence}"
             );
             let of = record.corrects.map(|s| s.0);

@@ -80,6 +80,7 @@ fn granted(interface: InterfaceId, destination: u8) -> Command {
         name: "consumer".into(),
         position: None,
         receiver: String::new(),
+        stores_positions: false,
     })
 }
 

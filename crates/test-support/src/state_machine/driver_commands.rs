@@ -103,6 +103,7 @@ impl Driver {
                     name: "consumer".into(),
                     position: position.map(|sequence| (Incarnation(*incarnation), sequence)),
                     receiver: String::new(),
+                    stores_positions: false,
                 })
             }
             Op::GrantEnd {
@@ -537,11 +538,21 @@ fn order(
     }
 }
 
-/// Mostly a destination that exists; 3 stands for itself.
+/// Mostly a destination that exists; 3 stands for a removed one, or else for itself.
 fn destination_of(there: Option<&Interface>, number: u8) -> DestinationNumber {
-    let there = there.map_or(1, |interface| interface.destinations.len());
-    let there = u8::try_from(there).expect("there are few");
-    DestinationNumber(if number == 3 { 3 } else { number % there })
+    let existing: Vec<u8> = there.map_or(vec![0], |it| {
+        it.all_destinations().numbers().map(|d| d.0).collect()
+    });
+    let removed = there.and_then(|it| {
+        it.destinations
+            .iter()
+            .position(ordo_core::Destination::is_removed)
+    });
+    DestinationNumber(if number == 3 {
+        u8::try_from(removed.unwrap_or(3)).expect("there are few")
+    } else {
+        existing[usize::from(number) % existing.len()]
+    })
 }
 
 fn shifted(number: u64, by: i8) -> u64 {
@@ -658,6 +669,7 @@ fn dead_letter_turn(there: &Interface, key: DeadLetterKey, which: u16) -> Option
 fn changed(there: &Interface, change: Change) -> InterfaceConfig {
     let mut config = (*there.config).clone();
     config.numbered_stages.clear();
+    config.destinations.retain(|it| !it.is_removed());
     match change {
         Change::Same => {}
         Change::Caps(count, bytes) => {
@@ -670,7 +682,17 @@ fn changed(there: &Interface, change: Change) -> InterfaceConfig {
             config.destinations.truncate(4);
         }
         Change::DropDestination => {
-            config.destinations.remove(0);
+            let varying = (there.config_version + there.last_sequence.0) as usize;
+            config
+                .destinations
+                .remove(varying % config.destinations.len());
+            if varying.is_multiple_of(4) {
+                // A new destination in front renumbers the others at every feature level.
+                let name = format!("new{}", there.config_version);
+                config
+                    .destinations
+                    .insert(0, DestinationConfig::named(&name));
+            }
             if config.destinations.is_empty() {
                 config.destinations.push(DestinationConfig::named("only"));
             }

@@ -316,8 +316,8 @@ impl KeyOrder {
             Command::ForgetFinished(ForgetFinished { interface, through }),
             Replica::Restarts,
         );
-        let destinations = self.interface().expect("it is there").destinations.len();
-        for destination in (0..).map(DestinationNumber).take(destinations) {
+        let destinations = self.interface().expect("it is there").all_destinations();
+        for destination in destinations.numbers() {
             let dismiss = ordo_core::DismissRejections {
                 interface,
                 destination,
@@ -373,7 +373,8 @@ fn holding(config: &InterfaceConfig) -> InterfaceConfig {
     config
 }
 
-fn update(there: &Interface, config: InterfaceConfig) -> Command {
+fn update(there: &Interface, mut config: InterfaceConfig) -> Command {
+    config.destinations.retain(|it| !it.is_removed());
     Command::UpdateInterface(Box::new(UpdateInterface {
         interface: there.id,
         config_version: there.config_version,
@@ -397,7 +398,16 @@ fn next_to_do(there: &Interface) -> Option<Command> {
             key: key.clone(),
             destination,
             generation: held.generation,
-            decision: Decision::Retry,
+            // A message whose destinations were all removed would fail again after every retry.
+            decision: if there
+                .destinations
+                .iter()
+                .any(ordo_core::Destination::is_removed)
+            {
+                Decision::Skip
+            } else {
+                Decision::Retry
+            },
         }));
     }
     if there.window() > 0 {
@@ -421,6 +431,7 @@ fn next_to_do(there: &Interface) -> Option<Command> {
                 name: String::new(),
                 position: None,
                 receiver: String::new(),
+                stores_positions: false,
             }),
             Some(_) => Command::Answer(Answer {
                 interface,
@@ -444,15 +455,15 @@ fn next_to_do(there: &Interface) -> Option<Command> {
 /// Operator holds, the first sequence and the forwarding mark change only by their own commands. A new destination is
 /// held if all earlier ones were.
 fn migration_is_kept(before: &Interface, after: &Interface, command: &Command) {
-    let mut earlier = before.destinations.iter();
-    let were_all_held = earlier.all(|there| there.operator_hold().is_some());
+    let mut earlier = before.numbered_destinations();
+    let were_all_held = earlier.all(|(_, there)| there.operator_hold().is_some());
     let kept = after.config.destinations.iter().zip(&after.destinations);
     for (config, now) in kept {
         let was = before.config.destination_number(&config.name);
         let is_new = was.is_none();
         let was = was.and_then(|number| before.destination(number)?.operator_hold());
         let is_allowed = match (was, now.operator_hold()) {
-            (_, now) if is_new => now.is_some() == were_all_held,
+            (_, now) if is_new => now.is_some() == (were_all_held && !config.is_removed()),
             (None, Some(_)) => matches!(
                 command,
                 Command::HoldDelivery(_) | Command::SetForwarding(_)

@@ -94,6 +94,8 @@ pub struct InterfaceModel {
     pub payloads_gone: u64,
     /// What the current command reported of messages.
     pub watch_events: Vec<ExpectedEvent>,
+    /// The messages that have finished without a destination.
+    pub dropped: BTreeSet<u64>,
 }
 
 /// A stage of an interface.
@@ -185,6 +187,8 @@ pub enum End {
     Skipped,
     Rejected,
     Passed,
+    /// The destination was removed before it got the message.
+    Dropped,
 }
 
 #[derive(Clone, Debug)]
@@ -307,6 +311,15 @@ pub enum Sight {
 }
 
 impl Message {
+    /// True if it was for removed destinations only, and none of them got it.
+    pub fn is_dropped(&self) -> bool {
+        self.status == Status::Ready
+            && self.ends.contains(&Some(End::Dropped))
+            && self.ends.iter().enumerate().all(|(number, end)| {
+                !self.is_for(number) || matches!(end, Some(End::Passed | End::Dropped))
+            })
+    }
+
     pub fn is_for(&self, destination: usize) -> bool {
         match &self.named {
             None => true,
@@ -357,6 +370,20 @@ impl InterfaceModel {
 
     pub fn message_mut(&mut self, sequence: u64) -> &mut Message {
         &mut self.messages[usize::try_from(sequence - 1).expect("small")]
+    }
+
+    /// The destination with a number, unless it was removed.
+    pub fn destination(&self, number: usize) -> Option<&Destination> {
+        let destination = self.destinations.get(number)?;
+        (!self.is_removed(number)).then_some(destination)
+    }
+
+    /// True if a number belongs to the placeholder of a removed destination.
+    pub fn is_removed(&self, number: usize) -> bool {
+        self.config
+            .destinations
+            .get(number)
+            .is_some_and(|it| it.name.is_empty())
     }
 
     pub fn last(&self) -> u64 {

@@ -4,11 +4,12 @@ use super::model::{
     Body, Destination, End, InterfaceModel, Message, Model, Producer, Stage, Status, Waits, size_of,
 };
 use bytes::Bytes;
-use ordo_core::limits::CLOCK_TOLERANCE_MS;
+use ordo_core::limits::{CLOCK_TOLERANCE_MS, DESTINATIONS_MAX};
 use ordo_core::{
-    Command, CreateInterface, DeleteInterface, Entry, Epoch, EventKind, FeatureLevel, Grant,
-    GrantEnd, Ingest, InterfaceConfig, Lookup, MessageId, Refusal, RefuseIngest, Reply, Sequence,
-    SetProducerSequence, StageConfig, UpdateInterface, merge_headers,
+    Command, CreateInterface, DeleteInterface, DestinationConfig, Entry, Epoch, EventKind,
+    FeatureLevel, Grant, GrantEnd, Ingest, InterfaceConfig, Lookup, MessageId, Refusal,
+    RefuseIngest, Reply, Sequence, SetProducerSequence, StageConfig, UpdateInterface,
+    merge_headers,
 };
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -153,6 +154,7 @@ impl Model {
             | Command::RaiseLevel(_)
             | Command::RecordAction(_) => unreachable!("answered above"),
             Command::GrantPrefix(_)
+            | Command::PresentPosition(_)
             | Command::ChangeAccess(_)
             | Command::SetFirstSequence(_)
             | Command::SetForwarding(_)
@@ -242,12 +244,8 @@ impl Model {
         let orders = modelled.orders.len() as u64;
         let undelivered = modelled.last() - modelled.finished() + orders;
         let dead_letters = modelled.dead_letters.len() as u64;
-        if !c.discard && undelivered + dead_letters > 0 {
-            return Err(Refusal::NotDrained {
-                change: "deleting it".to_owned(),
-                undelivered,
-                dead_letters,
-            });
+        if !c.discard {
+            check_drained("deleting it", undelivered, dead_letters)?;
         }
         self.interfaces.remove(at);
         Ok(Reply::Done)
@@ -276,6 +274,7 @@ impl Model {
             config: c.config.clone(),
             messages: Vec::new(),
             destinations: vec![Destination::default(); c.config.destinations.len()],
+            dropped: BTreeSet::new(),
             dead_letters: Vec::new(),
             producers: Vec::new(),
             stored_ids: Default::default(),
@@ -541,7 +540,7 @@ impl InterfaceModel {
 
     fn grant(&mut self, c: &Grant, now: u64) -> Result<Reply, Refusal> {
         let number = usize::from(c.destination.0);
-        if number >= self.destinations.len() {
+        if self.destination(number).is_none() {
             return Err(Refusal::UnknownDestination(c.destination.0));
         }
         if let Some((incarnation, sequence)) = c.position {
@@ -572,8 +571,8 @@ impl InterfaceModel {
     }
 
     fn grant_end(&mut self, c: &GrantEnd, times: (u64, u64)) -> Result<Reply, Refusal> {
-        let destination = self.destinations.get_mut(usize::from(c.destination.0));
-        let destination = destination.ok_or(Refusal::UnknownDestination(c.destination.0))?;
+        let number = self.number_of(c.destination)?;
+        let destination = &mut self.destinations[number];
         if destination.epoch == c.epoch.0
             && let Some((_, name)) = destination.holder.take()
             && self.level >= FeatureLevel::V3
@@ -634,52 +633,78 @@ impl InterfaceModel {
                 .collect::<Vec<_>>()
         };
         let old = names(&self.config);
-        let new = names(&c.config);
+        let numbered = self.with_placeholders(&c.config);
+        let keeps_numbers = numbered.is_some();
+        let config = numbered.unwrap_or_else(|| c.config.clone());
+        let new = names(&config);
         let change = if !c.live && stages(&c.config) != stages(&self.config) {
             Some("changing stages")
-        } else if new.len() < old.len() || new[..old.len()] != old[..] {
+        } else if !keeps_numbers && !new.starts_with(&old) {
             Some("removing or reordering destinations")
         } else {
             None
         };
         let undelivered = self.last() - self.finished() + self.orders.len() as u64;
         let dead_letters = self.dead_letters.len() as u64;
-        let stay: Vec<bool> = old.iter().map(|name| new.contains(name)).collect();
-        let may_discard = c.discard && self.level >= FeatureLevel::V3;
-        if may_discard && stay.contains(&false) && stages(&c.config) == stages(&self.config) {
-            self.discard_for_removed(&stay, now)?;
-        } else if let Some(change) = change
-            && (undelivered > 0 || dead_letters > 0)
-        {
-            return Err(Refusal::NotDrained {
-                change: change.to_owned(),
-                undelivered,
-                dead_letters,
-            });
-        } else if !c.release_held {
-            self.check_held(&c.config)?;
+        let (stay, go): (Vec<usize>, Vec<usize>) = (0..old.len())
+            .filter(|n| !self.is_removed(*n))
+            .partition(|n| new.contains(&old[*n]));
+        let goes = |scope: Option<u8>| scope.is_some_and(|n| go.contains(&usize::from(n)));
+        let theirs: BTreeSet<_> = self
+            .dead_letters
+            .iter()
+            .map(|l| l.key)
+            .filter(|at| goes(at.1))
+            .collect();
+        let discards = c.discard
+            && self.level >= FeatureLevel::V3
+            && !go.is_empty()
+            && stages(&c.config) == stages(&self.config);
+        if discards && !keeps_numbers {
+            check_drained(
+                "apart from what is discarded, removing destinations",
+                self.last() - self.slowest(&stay) + self.orders.len() as u64,
+                dead_letters - theirs.len() as u64,
+            )?;
+        } else {
+            if let Some(change) = change {
+                check_drained(change, undelivered, dead_letters)?;
+            } else if !discards {
+                check_drained(
+                    "removing destinations",
+                    self.watermark() - self.slowest(&go),
+                    theirs.len() as u64,
+                )?;
+            }
+            if !c.release_held {
+                self.check_held(&config)?;
+            }
         }
+        for at in theirs {
+            self.discard_one(at, now);
+        }
+        self.held.retain(|held| !goes(held.scope));
         self.set_stages(
             &c.config.stages,
             c.live && stages(&c.config) != stages(&self.config),
         );
-        let place = |name: &String| old.iter().position(|there| there == name);
+        let place = |name: &String| {
+            old.iter()
+                .position(|there| there == name && !name.is_empty())
+        };
         let places: Vec<Option<usize>> = new.iter().map(place).collect();
         // The epoch and turn of a name never decrease, even if the destination is gone for a while.
         let highest = self.destinations.iter().map(|d| d.epoch).max();
         let turn = self.destinations.iter().map(|d| d.turn).max();
-        let some_go = places.iter().flatten().count() < old.len();
+        let some_go = !keeps_numbers && places.iter().flatten().count() < old.len();
         if self.level < FeatureLevel::V3 && !new.starts_with(&old) {
             // Nothing is sent once more to a destination that has another's number now.
             self.payloads_gone = self.finished();
         }
         let mut added = Destination::default();
-        if self
-            .destinations
-            .iter()
-            .all(|d| !d.operator_holds.is_empty())
-        {
-            added.operator_holds = self.destinations[old.len() - 1].operator_holds.clone();
+        let existing: Vec<_> = (0..old.len()).filter_map(|n| self.destination(n)).collect();
+        if existing.iter().all(|d| !d.operator_holds.is_empty()) {
+            added.operator_holds = existing[existing.len() - 1].operator_holds.clone();
         }
         let kept = |at: &Option<usize>| {
             let mut there = at.map_or(&added, |at| &self.destinations[at]).clone();
@@ -690,13 +715,27 @@ impl InterfaceModel {
             there
         };
         self.destinations = places.iter().map(kept).collect();
+        for (destination, name) in self.destinations.iter_mut().zip(&new) {
+            if name.is_empty() {
+                destination.operator_holds.clear();
+            }
+        }
         for message in &mut self.messages {
             // A new destination begins at the watermark.
             let start = message.released.then_some(End::Passed);
             let end = |at: &Option<usize>| at.map_or(start, |at| message.ends[at]);
-            message.ends = places.iter().map(end).collect();
+            let mut ends: Vec<_> = places.iter().map(end).collect();
+            for number in (0..new.len()).filter(|number| new[*number].is_empty()) {
+                let rest = if message.is_for(number) {
+                    End::Dropped
+                } else {
+                    End::Passed
+                };
+                ends[number] = message.ends[number].or(message.released.then_some(rest));
+            }
+            message.ends = ends;
         }
-        self.config = c.config.clone();
+        self.config = config;
         self.version += 1;
         Ok(Reply::Configured {
             interface: self.id,
@@ -704,28 +743,35 @@ impl InterfaceModel {
         })
     }
 
-    /// Discards the dead letters of the destinations that go, if nothing is left for those that stay.
-    fn discard_for_removed(&mut self, stay: &[bool], now: u64) -> Result<(), Refusal> {
-        let checkpoints = (0..stay.len())
-            .filter(|n| stay[*n])
-            .map(|n| self.checkpoint(n));
-        let done = checkpoints.min().unwrap_or(self.watermark());
-        let undelivered = self.last() - done + self.orders.len() as u64;
-        let keys: BTreeSet<_> = self.dead_letters.iter().map(|l| l.key).collect();
-        let left = keys
+    /// From level 8 on, removed destinations leave placeholders, if those that stay come first and keep their order.
+    fn with_placeholders(&self, wanted: &InterfaceConfig) -> Option<InterfaceConfig> {
+        let successor = |old: &DestinationConfig| {
+            wanted
+                .destinations
+                .iter()
+                .find(|new| new.name == old.name)
+                .cloned()
+        };
+        let old = &self.config.destinations;
+        let kept: Vec<_> = old.iter().filter_map(successor).collect();
+        let added = wanted.destinations.strip_prefix(kept.as_slice())?;
+        let mut config = wanted.clone();
+        config.destinations = old
             .iter()
-            .filter(|at| at.1.is_none_or(|n| stay[usize::from(n)]));
-        let dead_letters = left.count() as u64;
-        if undelivered + dead_letters > 0 {
-            return Err(Refusal::NotDrained {
-                change: "apart from what is discarded, removing destinations".to_owned(),
-                undelivered,
-                dead_letters,
-            });
-        }
-        keys.into_iter().for_each(|at| self.discard_one(at, now));
-        self.held.clear();
-        Ok(())
+            .map(|it| successor(it).unwrap_or_else(|| DestinationConfig::named("")))
+            .collect();
+        config.destinations.extend_from_slice(added);
+        (self.level >= FeatureLevel::V8 && config.destinations.len() <= DESTINATIONS_MAX)
+            .then_some(config)
+    }
+
+    /// The lowest checkpoint of these destinations.
+    fn slowest(&self, numbers: &[usize]) -> u64 {
+        numbers
+            .iter()
+            .map(|n| self.checkpoint(*n))
+            .min()
+            .unwrap_or(self.watermark())
     }
 
     /// Refuses a configuration under which what is held now would not be held any more.
@@ -742,6 +788,13 @@ impl InterfaceModel {
             return Err(Refusal::ReleasesHeld(Sequence(next)));
         }
         for (number, there) in self.destinations.iter().enumerate() {
+            if config
+                .destinations
+                .get(number)
+                .is_none_or(DestinationConfig::is_removed)
+            {
+                continue;
+            }
             let Some((_, refused_at)) = there.refused else {
                 continue;
             };
@@ -756,4 +809,15 @@ impl InterfaceModel {
         }
         Ok(())
     }
+}
+
+fn check_drained(change: &str, undelivered: u64, dead_letters: u64) -> Result<(), Refusal> {
+    if undelivered + dead_letters == 0 {
+        return Ok(());
+    }
+    Err(Refusal::NotDrained {
+        change: change.to_owned(),
+        undelivered,
+        dead_letters,
+    })
 }

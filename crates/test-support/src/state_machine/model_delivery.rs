@@ -13,7 +13,7 @@ const GIVEN_UP: &str = "given up for this destination by a person";
 impl InterfaceModel {
     pub fn answer(&mut self, c: &Answer, (now, wall): (u64, u64)) -> Result<Reply, Refusal> {
         let number = usize::from(c.destination.0);
-        let destination = self.destinations.get(number);
+        let destination = self.destination(number);
         let destination = destination.ok_or(Refusal::UnknownDestination(c.destination.0))?;
         if destination.holder.is_none() || destination.epoch != c.epoch.0 {
             return Err(Refusal::WrongEpoch {
@@ -227,7 +227,7 @@ impl InterfaceModel {
     ) -> Result<Reply, Refusal> {
         let number = usize::from(destination.0);
         let sequence = c.sequence.0;
-        let there = self.destinations.get(number);
+        let there = self.destination(number);
         let there = there.ok_or(Refusal::UnknownDestination(destination.0))?;
         self.check_turn(destination, c.turn.unwrap_or(Turn(there.turn)))?;
         self.check_head(number, c.sequence)?;
@@ -286,7 +286,7 @@ impl InterfaceModel {
         now: u64,
     ) -> Result<Reply, Refusal> {
         let number = usize::from(destination.0);
-        if number >= self.destinations.len() {
+        if self.destination(number).is_none() {
             return Err(Refusal::UnknownDestination(destination.0));
         }
         let watermark = Sequence(self.watermark());
@@ -313,7 +313,7 @@ impl InterfaceModel {
     }
 
     pub fn resume_delivery(&mut self, c: &ResumeDelivery, now: u64) -> Result<Reply, Refusal> {
-        let there = self.destinations.get(usize::from(c.destination.0));
+        let there = self.destination(usize::from(c.destination.0));
         let there = there.ok_or(Refusal::UnknownDestination(c.destination.0))?;
         self.check_turn(c.destination, c.turn.unwrap_or(Turn(there.turn)))?;
         let number = usize::from(c.destination.0);
@@ -327,7 +327,7 @@ impl InterfaceModel {
 
     pub fn note_delivery(&mut self, c: &NoteDelivery) -> Result<Reply, Refusal> {
         let number = usize::from(c.destination.0);
-        let there = self.destinations.get(number);
+        let there = self.destination(number);
         let there = there.ok_or(Refusal::UnknownDestination(c.destination.0))?;
         if c.epoch.0 > there.epoch {
             return Err(Refusal::WrongEpoch {
@@ -409,12 +409,12 @@ impl InterfaceModel {
     }
 
     pub fn number_of(&self, destination: DestinationNumber) -> Result<usize, Refusal> {
-        let number = Some(usize::from(destination.0)).filter(|n| *n < self.destinations.len());
+        let number = Some(usize::from(destination.0)).filter(|n| self.destination(*n).is_some());
         number.ok_or(Refusal::UnknownDestination(destination.0))
     }
 
     pub fn check_turn(&self, destination: DestinationNumber, given: Turn) -> Result<(), Refusal> {
-        let there = self.destinations.get(usize::from(destination.0));
+        let there = self.destination(usize::from(destination.0));
         let there = there.ok_or(Refusal::UnknownDestination(destination.0))?;
         let current = Turn(there.turn);
         if given == current {

@@ -5,7 +5,6 @@ use ordo_core::{
     DestinationNumber, EndDeliveryHold, EventKind, FailCause, FeatureLevel, GivenUp, HoldDelivery,
     MessageKey, OnFailure, Refusal, Reply,
 };
-use std::ops::Range;
 
 /// Reason in the dead letter of a parked message.
 pub const PARKED: &str = "an earlier message of its key failed";
@@ -145,10 +144,12 @@ impl InterfaceModel {
         true
     }
 
-    fn one_or_all(&self, only: Option<DestinationNumber>) -> Result<Range<usize>, Refusal> {
+    fn one_or_all(&self, only: Option<DestinationNumber>) -> Result<Vec<usize>, Refusal> {
         match only {
-            Some(only) => self.number_of(only).map(|number| number..number + 1),
-            None => Ok(0..self.destinations.len()),
+            Some(only) => self.number_of(only).map(|number| vec![number]),
+            None => Ok((0..self.destinations.len())
+                .filter(|number| !self.is_removed(*number))
+                .collect()),
         }
     }
 

@@ -32,6 +32,21 @@ impl InterfaceModel {
         let Some(message) = self.message(next) else {
             return false;
         };
+        let named = message.named.as_deref().unwrap_or_default();
+        if message.status == Status::Ready
+            && !named.is_empty()
+            && message.only_for.is_none()
+            && message.resend_of.is_none()
+            && message.redrive_of.is_none_or(|(_, at)| at.is_none())
+            && named
+                .iter()
+                .all(|number| self.is_removed(usize::from(*number)))
+        {
+            // The text is core's own.
+            let reason = "all destinations to which it was routed have been removed; discard it, or redrive it from its original";
+            self.fail(next, FailCause::Rejected, reason);
+            return true;
+        }
         if self.waits(message).is_some() {
             return false;
         }
@@ -143,9 +158,14 @@ impl InterfaceModel {
 
     fn pass_over_one(&mut self) -> bool {
         for number in 0..self.destinations.len() {
+            let is_removed = self.is_removed(number);
             let next = self.messages.iter_mut().find(|m| m.ends[number].is_none());
-            if let Some(next) = next.filter(|m| m.released && !m.is_for(number)) {
-                next.ends[number] = Some(End::Passed);
+            if let Some(next) = next.filter(|m| m.released && (is_removed || !m.is_for(number))) {
+                next.ends[number] = Some(if next.is_for(number) {
+                    End::Dropped
+                } else {
+                    End::Passed
+                });
                 return true;
             }
         }
@@ -159,6 +179,10 @@ impl InterfaceModel {
         };
         let message = &mut self.messages[at];
         message.finished_at = Some(now);
+        if message.is_dropped() {
+            self.dropped.insert(at as u64 + 1);
+            message.events.push(ordo_core::EventKind::Cancelled);
+        }
         message.keeps_root = self.level >= FeatureLevel::V3 && message.status == Status::Ready;
         self.let_go();
         let sequence = Some(at as u64 + 1);

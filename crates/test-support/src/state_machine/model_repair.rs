@@ -124,7 +124,10 @@ impl InterfaceModel {
         dead_letter.redriven_as = Some(sequence);
         let failed = dead_letter.message.clone();
         self.decided(sequence);
-        let outages = self.stages[failed.stage].outages;
+        let outages = self
+            .stages
+            .get(failed.stage)
+            .map_or(0, |stage| stage.outages);
         let message = self.message_mut(sequence);
         if (failed.stage, failed.stages_passed()) != (message.stage, message.stages_passed()) {
             message.outages_before = outages;

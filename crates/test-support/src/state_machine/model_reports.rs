@@ -329,7 +329,7 @@ impl InterfaceModel {
         true
     }
 
-    fn fail(&mut self, sequence: u64, cause: FailCause, reason: &str) {
+    pub fn fail(&mut self, sequence: u64, cause: FailCause, reason: &str) {
         let clock = self.clock;
         let message = self.message_mut(sequence);
         message.status = Status::Failed(cause);

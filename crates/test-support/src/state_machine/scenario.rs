@@ -36,6 +36,7 @@
 //! repair ID abandon|postpone
 //! interface .. breaker= | resolve .. bypass | grant .. receiver= | waiting | casualties      for level 8, like
 //!                                               REPORT .. prefix=, ANSWER .. reply=CODE|absent
+//! present DESTINATION SEQUENCE [incarnation=..] [acknowledged=SEQUENCE] [epoch=..]      at level 8
 //! mark | complete|ack .. since_mark             the try began at the mark, and not just before its report
 //! use INTERFACE                                 for the next lines, in place of the one that was created last
 //! headers SEQUENCE | kept SEQUENCE
@@ -368,6 +369,7 @@ impl Scenario {
                     config: config(words),
                     start: ordo_core::InterfaceStart {
                         held: words.has("held"),
+                        held_like: None,
                         first_sequence_pending: words.has("pending"),
                         first_sequence: Sequence(words.value_number("first").unwrap_or(1)),
                     },
@@ -412,10 +414,20 @@ impl Scenario {
                 consumer: ConsumerId(id_of(words.value("as").unwrap_or("consumer"))),
                 name: words.value("as").unwrap_or("consumer").to_owned(),
                 receiver: words.value("receiver").unwrap_or("").to_owned(),
+                stores_positions: words.has("stores"),
                 position: words.value_number("position").map(|sequence| {
                     let incarnation = words.value_number("incarnation").unwrap_or(1);
                     (Incarnation(incarnation), Sequence(sequence))
                 }),
+            }),
+            "present" => Command::PresentPosition(ordo_core::PresentPosition {
+                interface: self.id(words),
+                destination: self.destination(words.at(1)),
+                incarnation: Incarnation(words.value_number("incarnation").unwrap_or(1)),
+                sequence: Sequence(words.number(2)),
+                read_under: words
+                    .value_number("acknowledged")
+                    .map(|last| (self.epoch(words), Sequence(last))),
             }),
             "end" => Command::GrantEnd(GrantEnd {
                 interface: self.id(words),

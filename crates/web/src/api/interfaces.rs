@@ -144,6 +144,7 @@ async fn create_interface(
         held: body.held,
         first_sequence: body.first_sequence,
         first_sequence_pending: body.first_sequence_pending,
+        held_like: Default::default(),
     };
     let created = caller.admin().create_interface_with(request).await?;
     Ok((StatusCode::CREATED, Json(created.into())))

@@ -294,7 +294,10 @@ async fn control_all(caller: Caller, body: ControlInterfaces) -> BulkAnswer<Inte
     let outcome = if body.dry_run {
         None
     } else {
-        Some(unless_all_failed(plan.run(&admin).await)?)
+        let (outcome, _) = plan
+            .run_with_newcomers(&admin, body.plan_id.is_none().then_some(&selection))
+            .await?;
+        Some(unless_all_failed(outcome)?)
     };
     let has_failures = outcome
         .as_ref()

@@ -14,12 +14,12 @@ use ordo_core::{
     ExpireDeadline, ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished, ForgetIds, Grant,
     GrantEnd, GrantPrefix, HashState, Header, HoldDelivery, Holder, Incarnation, Ingest,
     InterfaceId, InterfaceStart, LiftQuarantine, Lookup, Loss, MarkReceived, MessageId, MessageKey,
-    NewItem, NoteDelivery, Operate, Outcome, PrefixKey, ProbeStage, ProducerSession,
-    QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter, RedriveDeadLetters,
-    RefuseIngest, ReleaseInterfaces, Report, ReportSource, Reprocess, Resend, ResendMessage,
-    Resolve, ResolveKey, Restore, ResumeDelivery, Sequence, SetFirstSequence, SetForwarding,
-    SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageNumber, StoredId,
-    TrackReplies, Turn, UpdateInterface, WallTime,
+    NewItem, NoteDelivery, Operate, Outcome, PrefixKey, PresentPosition, ProbeStage,
+    ProducerSession, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
+    RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, Report, ReportSource, Reprocess, Resend,
+    ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, Sequence, SetFirstSequence,
+    SetForwarding, SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageNumber,
+    StoredId, TrackReplies, Turn, UpdateInterface, WallTime,
 };
 use std::num::NonZeroU64;
 use uuid::Uuid;
@@ -55,6 +55,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 destination: destination(c.destination)?,
                 consumer: ConsumerId(uuid(&c.consumer_id, "consumer_id")?),
                 receiver: c.receiver,
+                stores_positions: c.stores_positions,
                 name: c.name,
                 position: c
                     .has_position
@@ -66,6 +67,15 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 epoch: Epoch(c.epoch),
                 lost: (c.lost != 0).then_some(Sequence(c.lost)),
                 excused: c.excused,
+            }),
+            From::PresentPosition(c) => Command::PresentPosition(PresentPosition {
+                interface: interface(&c.interface_id)?,
+                destination: destination(c.destination)?,
+                incarnation: Incarnation(c.incarnation),
+                sequence: Sequence(c.sequence),
+                read_under: c
+                    .epoch
+                    .map(|epoch| (Epoch(epoch), Sequence(c.last_acknowledged))),
             }),
             From::GrantPrefix(c) => Command::GrantPrefix(GrantPrefix {
                 key: PrefixKey(c.key),
@@ -85,6 +95,9 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 config: interface_config_from_entry(c.config.ok_or(DecodeError::Field("config"))?)?,
                 start: InterfaceStart {
                     held: c.held,
+                    held_like: (!c.held_like.is_empty())
+                        .then(|| interface(&c.held_like))
+                        .transpose()?,
                     first_sequence_pending: c.first_sequence_pending,
                     first_sequence: first_sequence(c.first_sequence.max(1))?,
                 },

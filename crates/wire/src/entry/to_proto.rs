@@ -40,6 +40,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             consumer_id: id(c.consumer.0),
             name: c.name.clone(),
             receiver: c.receiver.clone(),
+            stores_positions: c.stores_positions,
             has_position: c.position.is_some(),
             incarnation: c.position.map_or(0, |(incarnation, _)| incarnation.0),
             sequence: c.position.map_or(0, |(_, sequence)| sequence.0),
@@ -50,6 +51,14 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             epoch: c.epoch.0,
             lost: c.lost.map_or(0, |sequence| sequence.0),
             excused: c.excused,
+        }),
+        Command::PresentPosition(c) => To::PresentPosition(proto::PresentPosition {
+            interface_id: id(c.interface.0),
+            destination: c.destination.0.into(),
+            incarnation: c.incarnation.0,
+            sequence: c.sequence.0,
+            epoch: c.read_under.map(|(epoch, _)| epoch.0),
+            last_acknowledged: c.read_under.map_or(0, |(_, last)| last.0),
         }),
         Command::GrantPrefix(c) => {
             let owner = c
@@ -69,6 +78,11 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             name: c.name.clone(),
             config: Some(interface_config_to_proto(&c.config)),
             held: c.start.held,
+            held_like: c
+                .start
+                .held_like
+                .map(|template| id(template.0))
+                .unwrap_or_default(),
             first_sequence_pending: c.start.first_sequence_pending,
             // Absent by default, so that the entry is that of earlier feature levels.
             first_sequence: match c.start.first_sequence.0 {

@@ -51,17 +51,52 @@ async fn settings_that_are_not_named_stay_and_removals_are_printed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_destination_with_a_backlog_is_removed_only_with_discard() {
+async fn a_laboratory_is_retired_with_discard_while_the_others_have_messages_and_dead_letters() {
     let shell = Shell::new().await;
+    for ward in ["in/a", "in/b"] {
+        shell.ok(&format!("ordo interface create {ward} --destination his --destination old --destination lab --keep-payload 1d &&
+            seq 3 | ordo produce {ward}")).await;
+    }
     shell
-        .ok("ordo interface create I --destination old --destination lab && seq 5 | ordo produce I")
+        .ok("ordo consume in/a --destination lab --count 1 --exec 'grep -q 1 && exit 65; exit 0'")
         .await;
-    shell.ok("ordo consume I --destination lab --count 5").await;
-    let remove = "ordo interface update I --remove-destination old";
-    shell.says(remove, 4, "--discard").await;
+    let _connected = shell.start("ordo consume in/b --destination lab --exec 'xargs >>got'");
+    shell.until("grep -q 3 got").await;
+
     shell
-        .says(&format!("{remove} --discard"), 0, "removed destination old")
+        .says(
+            "ordo interface update in/a --remove-destination old",
+            4,
+            "--discard",
+        )
         .await;
-    let next = "echo next | ordo produce I >&2 && ordo consume I --destination lab --count 1";
-    assert_eq!(shell.ok(next).await, "next\n");
+    shell
+        .ok("ordo interface update --prefix in/ --remove-destination old --discard")
+        .await;
+    let shown = shell.json("ordo interface show in/a").await;
+    let destinations = shown["destinations"].as_array().unwrap().iter();
+    let names: Vec<_> = destinations
+        .map(|it| it["name"].as_str().unwrap())
+        .collect();
+    assert_eq!(names, ["his", "lab"]);
+
+    shell
+        .ok("ordo dlq redrive in/a 1 && ordo resend in/a 2 --destination lab")
+        .await;
+    shell
+        .ok("echo next | ordo produce in/a && echo next | ordo produce in/b")
+        .await;
+    for (destination, expected) in [("his", "1\n2\n3\nnext\n"), ("lab", "3\n1\n2\nnext\n")] {
+        let consume = format!("ordo consume in/a --destination {destination} --count 4");
+        assert_eq!(shell.ok(&consume).await, expected, "{destination}");
+    }
+    shell.until("grep -q next got").await;
+    assert_eq!(shell.read("got"), "1\n2\n3\nnext\n");
+    shell
+        .says(
+            "ordo interface update in/b --remove-destination his --discard",
+            0,
+            "removed destination his",
+        )
+        .await;
 }

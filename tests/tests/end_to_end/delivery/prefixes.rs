@@ -1,9 +1,11 @@
-//! Consumers of a prefix, over three processes.
+//! Consumers and holds of a prefix.
 
-use ordo_client::{Answer, Consumer, Delivery, SubscribeTo};
+use ordo_client::{Answer, Consumer, Delivery, Position, PositionStore, SubscribeTo, Uuid};
+use ordo_model::controls::{self, Control, ControlSelection};
 use ordo_tests::clients::{create, message};
 use ordo_tests::{Nodes, until};
-use std::sync::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -13,6 +15,17 @@ async fn a_prefix_is_served_in_order_across_new_and_deleted_interfaces_an_electi
     let cluster = nodes.cluster().unwrap();
     let consumers = [(); 2].map(|()| cluster.consumer().start().unwrap());
     let arrived = Mutex::new(Vec::new());
+    // The store still has the position of an earlier interface called in/again.
+    let stale = Position {
+        interface_id: Uuid::max(),
+        incarnation: 1,
+        sequence: 7,
+    };
+    let positions = Arc::new(Mutex::new(BTreeMap::from([("in/again".to_owned(), stale)])));
+    let stored = Arc::clone(&positions);
+    let store = PositionStore::new(move |_, _| {
+        std::future::ready(Ok::<_, String>(stored.lock().unwrap().clone()))
+    });
     let serve = async |consumer: &Consumer| {
         let handle = async |delivery: &Delivery| {
             arrived.lock().unwrap().push(format!(
@@ -20,9 +33,15 @@ async fn a_prefix_is_served_in_order_across_new_and_deleted_interfaces_an_electi
                 delivery.interface(),
                 delivery.sequence()
             ));
+            positions
+                .lock()
+                .unwrap()
+                .insert(delivery.interface().to_owned(), delivery.position());
             Answer::Ack
         };
-        let to = SubscribeTo::prefix("in/").idle_after(Duration::from_secs(1));
+        let to = SubscribeTo::prefix("in/")
+            .idle_after(Duration::from_secs(1))
+            .position_store(store.clone());
         consumer.run([to], handle).await.unwrap();
     };
     let producer = cluster.producer().start().unwrap();
@@ -39,8 +58,10 @@ async fn a_prefix_is_served_in_order_across_new_and_deleted_interfaces_an_electi
         serve(&consumers[1]).await;
     };
     let site = async {
-        create(&cluster, "out/a", &[]).await;
-        producer.send("out/a", message("out/a", 1)).await.unwrap();
+        for name in ["out/a", "in/again"] {
+            create(&cluster, name, &[]).await;
+            producer.send(name, message(name, 1)).await.unwrap();
+        }
         for name in ["in/a", "in/b"] {
             create(&cluster, name, &[]).await;
             deliver(name, 1).await;
@@ -62,4 +83,60 @@ async fn a_prefix_is_served_in_order_across_new_and_deleted_interfaces_an_electi
         *arrived.lock().unwrap(),
         ["in/a#1", "in/b#1", "in/a#2", "in/a#3"]
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hold_and_its_end_cover_interfaces_that_come_after_the_plan_and_name_those_that_have_gone()
+ {
+    let nodes = Nodes::running(1, "").await.unwrap();
+    let cluster = nodes.cluster().unwrap();
+    let admin = cluster.admin();
+    let selection = ControlSelection {
+        prefix: "in/".to_owned(),
+        ..Default::default()
+    };
+    for name in ["in/a", "in/like"] {
+        create(&cluster, name, &[]).await;
+    }
+    let template = admin.get_interface("in/like").await.unwrap().interface_id;
+    for (control, gone, new, holds) in [
+        (
+            Control::Hold {
+                reason: String::new(),
+            },
+            "in/a",
+            "in/b",
+            1,
+        ),
+        (Control::EndHold { reason: None }, "in/b", "in/c", 0),
+    ] {
+        let plan = controls::plan(&admin, control, &selection).await.unwrap();
+        admin.delete_interface(gone, true).await.unwrap();
+        let request = ordo_client::proto::CreateInterfaceRequest {
+            name: new.to_owned(),
+            held_like: template.clone(),
+            ..Default::default()
+        };
+        admin.create_interface_with(request).await.unwrap();
+        let (outcome, _) = plan
+            .run_with_newcomers(&admin, Some(&selection))
+            .await
+            .unwrap();
+        assert_eq!(
+            (
+                outcome.changed,
+                outcome.failed,
+                &*outcome.failures[0].interface
+            ),
+            (2, 1, gone)
+        );
+        for interface in admin.all_interfaces("in/").await.unwrap() {
+            assert_eq!(
+                interface.destinations[0].operator_holds.len(),
+                holds,
+                "{}",
+                interface.name
+            );
+        }
+    }
 }

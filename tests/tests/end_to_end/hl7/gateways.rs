@@ -225,21 +225,34 @@ async fn one_address_takes_messages_for_many_interfaces_and_one_receiver_gets_th
     let mut nodes = Nodes::running(1, "").await.unwrap();
     let admin = nodes.cluster().unwrap().admin();
     let modes = [
-        ("each/", Connections::Each, 3..=3),
-        ("shared/", Connections::Shared, 1..=1),
-        // A pool grows only if orders of two interfaces meet.
-        ("pool/", Connections::Pool(2), 1..=2),
+        ("each/", Connections::Each, 3),
+        ("shared/", Connections::Shared, 1),
+        ("pool/", Connections::Pool(2), 2),
     ];
     let mut gateways = Vec::new();
     for (prefix, connections, expected) in modes {
         let like = format!("{prefix}like");
         let lab = Lab::start(LabConfig::default()).await.unwrap();
+        if matches!(connections, Connections::Pool(_)) {
+            // A pool grows only if orders of two interfaces meet, so the first reply waits for a second order.
+            let arrived = AtomicUsize::new(0);
+            lab.answer_with(move |_| {
+                arrived.fetch_add(1, Ordering::Relaxed);
+                let second = until("a second order", || arrived.load(Ordering::Relaxed) >= 2);
+                tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(second));
+                LabAnswer::Accept
+            });
+        }
         let gateway = many(&nodes, prefix, &lab, connections).await;
         let mut sender = Sender::connect(gateway.listening()[0]).await.unwrap();
         let (code, text) = sender.send(&order("A", 1)).await.unwrap();
         assert_eq!(code, "AE", "there is nothing to make it like yet");
         assert!(text.contains("does not exist"), "{text}");
         admin.create_interface(&like, staged(&[])).await.unwrap();
+        admin
+            .hold_delivery(&like, "default", "wrong orders")
+            .await
+            .unwrap();
         for n in 1..=5 {
             for site in ["A", "B", "C"] {
                 let (code, text) = sender.send(&order(site, n)).await.unwrap();
@@ -253,13 +266,28 @@ async fn one_address_takes_messages_for_many_interfaces_and_one_receiver_gets_th
         assert_eq!(code, "AR");
         assert!(text.starts_with("MSH-4 can't name"), "{text}");
 
+        // The new interfaces have their template's hold.
+        for site in ["A", "B", "C"] {
+            let interface = format!("{prefix}{site}.LAB");
+            let found = admin.get_interface(&interface).await.unwrap();
+            assert_eq!(
+                found.destinations[0].operator_holds[0].reason,
+                "wrong orders"
+            );
+            assert!(lab.filed(site).is_empty(), "{interface}");
+            admin
+                .end_delivery_hold(&interface, "default", None)
+                .await
+                .unwrap();
+        }
+
         for site in ["A", "B", "C"] {
             let interface = format!("{prefix}{site}.LAB");
             let found = admin.get_interface(&interface).await.unwrap();
             assert_eq!(found.last_sequence, 5);
             until(&interface, || filed(&lab, site, site) == [1, 2, 3, 4, 5]).await;
         }
-        assert!(expected.contains(&lab.summary().connections), "{prefix}");
+        assert_eq!(lab.summary().connections, expected, "{prefix}");
         gateways.push((prefix, gateway, lab));
     }
 

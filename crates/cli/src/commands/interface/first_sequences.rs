@@ -50,7 +50,7 @@ impl SetFirstSequences {
         let plan = file.plan(admin, &interfaces).await.map_err(plan_error)?;
         // A dry run with refusals lists them, and fails.
         let dry_run = self.dry_run || plan.refused() > 0;
-        carry_out(admin, output, plan, &self.plan, dry_run, Planned).await
+        carry_out(admin, output, plan, None, &self.plan, dry_run, Planned).await
     }
 }
 

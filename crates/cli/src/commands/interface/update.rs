@@ -280,9 +280,8 @@ impl Update {
         let destinations = parts::missing(&before.destinations, &after.destinations).join(", ");
         let hint = match error.refusal().reason {
             Reason::NotDrained if !destinations.is_empty() && !self.discard => format!(
-                "this would remove destination {destinations}: first let all destinations receive their messages, and resolve the \
-                 dead letters; `ordo why {name}` shows what is left. If that is only at {destinations}, add --discard to remove it \
-                 with its backlog and dead letters"
+                "this would remove destination {destinations}: first deliver the waiting messages, and resolve the dead letters; \
+                 `ordo why {name}` shows what is left. Or add --discard to remove {destinations} with its backlog and dead letters"
             ),
             Reason::NotDrained if self.live => return error.into(),
             Reason::NotDrained if !stages.is_empty() => {

@@ -5,6 +5,7 @@ const FIRST: Grant = Grant {
     interface_id: Uuid::from_bytes([5; 16]),
     incarnation: 1,
     has_breaker: false,
+    expects_position: false,
 };
 
 fn reply(sequence: u64) -> AnswerAck {
@@ -21,6 +22,7 @@ fn grant(subscription: &SubscriptionState, epoch: u64, checkpoint: u64) {
         interface_id: vec![5; 16].into(),
         incarnation: 1,
         has_breaker: false,
+        expects_position: false,
     });
 }
 
@@ -157,6 +159,7 @@ fn nothing_from_before_a_restore_counts_for_the_same_sequence_after_it() {
         interface_id: vec![5; 16].into(),
         incarnation: 77,
         has_breaker: false,
+        expects_position: false,
     });
     assert!(subscription.is_revoked(1) && !subscription.is_revoked(epoch));
     assert_eq!(subscription.stands(FIRST, 7), Stands::Gone);

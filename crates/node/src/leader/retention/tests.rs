@@ -46,6 +46,7 @@ fn create(interface: u64) -> [Command; 2] {
         name: String::new(),
         position: None,
         receiver: String::new(),
+        stores_positions: false,
     };
     [
         Command::CreateInterface(Box::new(create)),

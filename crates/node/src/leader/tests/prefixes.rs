@@ -1,13 +1,14 @@
 //! Owners of prefixes, their offers, and idle destinations.
 
 use super::*;
-use crate::leader::ClaimEvent;
-use ordo_core::PrefixKey;
+use crate::leader::{ClaimEvent, StoredPosition};
+use ordo_core::{Incarnation, PrefixKey};
 
 /// Interfaces `a` and `b` without stages, and the subscriptions so far, whose consumers send heartbeats.
 struct Site {
     world: World,
     subscriptions: Vec<TestConsumer>,
+    stores_positions: bool,
 }
 
 impl Site {
@@ -19,6 +20,7 @@ impl Site {
         Self {
             world,
             subscriptions: Vec::new(),
+            stores_positions: false,
         }
     }
 
@@ -29,6 +31,7 @@ impl Site {
             name: "gateway".to_owned(),
             is_relay: true,
             credits: 1,
+            stores_positions: self.stores_positions,
             idle_after: to.starts_with('+').then_some(Duration::from_secs(60)),
             ..event
         };
@@ -40,7 +43,7 @@ impl Site {
         } = &mut self.world;
         if to.ends_with('*') {
             let keys = vec![PrefixKey::new("default", &event.interface)];
-            releaser.prefixes.claim(
+            releaser.claim(
                 state,
                 ClaimEvent {
                     subscribe: event,
@@ -76,6 +79,34 @@ impl Site {
         })]);
     }
 
+    fn answer(&mut self, place: usize, positions: &[StoredPosition]) {
+        let world = &mut self.world;
+        world.releaser.take_positions(
+            &world.state,
+            self.subscriptions[place].key.session,
+            positions,
+            world.now,
+        );
+        world.round();
+    }
+
+    /// An owner that stores positions is asked about `a`, which has been idle since it acknowledged 2.
+    async fn with_query(stored_before: bool) -> Self {
+        let mut site = Self::new();
+        site.stores_positions = stored_before;
+        site.subscribe(1, "a");
+        site.pass(3).await;
+        site.world.ingest_many(2);
+        site.ack(2);
+        site.give_back(0);
+        site.subscriptions.clear();
+        site.stores_positions = true;
+        site.subscribe(2, "*");
+        site.pass(3).await;
+        assert_eq!(site.told(), "0:owns 0:a?");
+        site
+    }
+
     async fn pass(&mut self, seconds: u64) {
         for _ in 0..seconds {
             tokio::time::advance(Duration::from_secs(1)).await;
@@ -98,6 +129,10 @@ impl Site {
                     DeliverPush::Granted { .. } => "granted",
                     DeliverPush::Deliveries { .. } => "message",
                     DeliverPush::Ended { .. } => "ended",
+                    DeliverPush::PositionQueries(queries) => &queries
+                        .iter()
+                        .map(|query| query.interface.clone() + "?")
+                        .collect::<String>(),
                     DeliverPush::Update(_) => continue,
                 };
                 words.push(format!("{place}:{word}"));
@@ -271,17 +306,110 @@ async fn an_interface_that_is_switched_back_is_visited_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_restore_the_earlier_owner_visits_every_destination_once() {
+async fn after_a_restore_the_position_of_a_standby_holds_the_destination() {
     let mut site = Site::new();
-    site.subscribe(1, "*");
-    site.subscriptions.clear();
     super::restore::restore(&mut site.world);
-    for (consumer, to) in [(2, "*"), (1, "*"), (1, "+a"), (1, "+b")] {
-        site.subscribe(consumer, to);
-    }
-    site.pass(20).await;
+    site.subscribe(1, "*");
+    site.subscribe(2, "*");
+    site.pass(3).await;
+    assert_eq!(site.told(), "0:a?b? 0:owns 1:waits 1:a?b?");
+    site.answer(0, &[StoredPosition::Absent; 2]);
+    assert!(site.world.destination().ahead().is_none());
+    site.answer(1, &[at(3), StoredPosition::Absent]);
     assert_eq!(
-        site.told(),
-        "0:waits 1:owns 1:a 1:b 2:granted 2:ended 3:granted 3:ended"
+        site.world
+            .destination()
+            .ahead()
+            .map(|ahead| ahead.sequence.0),
+        Some(3)
+    );
+}
+
+fn at(sequence: u64) -> StoredPosition {
+    StoredPosition::At(interface_id(1), Incarnation(1), Sequence(sequence))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_low_position_of_an_idle_destination_counts_when_the_holder_confirms_it() {
+    for (confirmed, missing) in [
+        (at(1), Some(2..=2)),
+        (StoredPosition::Absent, Some(1..=2)),
+        (at(2), None),
+    ] {
+        let mut site = Site::with_query(true).await;
+        site.answer(0, &[at(1)]);
+        site.subscribe(2, "+a");
+        site.pass(20).await;
+        let told = site.told();
+        assert!(
+            told.starts_with("0:a ") && told.ends_with("1:granted 1:a?"),
+            "{told}"
+        );
+        assert_eq!(site.world.destination().missing(), None);
+        site.answer(1, &[confirmed]);
+        site.pass(5).await;
+        assert_eq!(site.world.destination().missing(), missing);
+        assert!(site.told().ends_with("1:ended"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_is_behind_the_restored_cluster_is_held() {
+    for (stored, missing) in [(1, Some(2..=2)), (2, None)] {
+        let mut site = Site::with_query(true).await;
+        site.subscriptions.clear();
+        super::restore::restore(&mut site.world);
+        site.subscribe(2, "a");
+        site.pass(1).await;
+        assert_eq!(site.told(), "0:granted 0:a?");
+        site.answer(0, &[at(stored)]);
+        assert_eq!(site.world.destination().missing(), missing);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unreadable_store_is_asked_again_and_a_new_store_has_lost_nothing() {
+    let mut site = Site::with_query(false).await;
+    site.answer(0, &[StoredPosition::Unknown]);
+    site.pass(4).await;
+    assert_eq!(site.told(), "");
+    assert_eq!(site.world.releaser.positions.unreadable.len(), 1);
+    site.pass(1).await;
+    site.answer(0, &[StoredPosition::Absent]);
+    site.pass(10).await;
+    assert_eq!(site.told(), "0:a?");
+    assert!(site.world.releaser.positions.unreadable.is_empty());
+    site.subscribe(2, "+a");
+    assert_eq!(site.world.destination().last_acknowledged, Sequence::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_doubted_destination_gets_nothing_and_a_position_from_before_an_acknowledgment_is_no_gap()
+{
+    let mut site = Site::with_query(true).await;
+    site.world.ingest_many(1);
+    site.subscribe(2, "+a");
+    site.pass(1).await;
+    assert_eq!(site.told(), "0:a 1:granted 1:a?");
+    site.answer(1, &[at(2)]);
+    assert_eq!(site.told(), "1:message");
+    site.world
+        .releaser
+        .positions
+        .begin_pass(site.subscriptions[1].key.session, site.world.now.instant);
+    site.pass(1).await;
+    assert_eq!(site.told(), "1:a?");
+    site.ack(3);
+    site.answer(1, &[at(2)]);
+    assert_eq!(site.world.destination().missing(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_beyond_the_limit_of_its_line_is_refused() {
+    let mut site = Site::new();
+    (0..=256).for_each(|consumer| site.subscribe(consumer, "*"));
+    let pushes = site.subscriptions[256].pushes();
+    assert!(
+        matches!(&pushes[..], [DeliverPush::Ended { text, .. }] if text.contains("256 consumers"))
     );
 }

@@ -243,6 +243,7 @@ async fn the_grants_of_a_stream_are_visited_again_only_when_it_falls_silent() {
             push: push.clone(),
             receiver: String::new(),
             idle_after: None,
+            stores_positions: false,
         };
         world.releaser.subscribe(&world.state, event, world.now);
     }

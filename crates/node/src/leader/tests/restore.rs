@@ -126,6 +126,7 @@ fn a_receiver_that_is_ahead_gets_nothing_until_an_operator_decides() {
         name: "consumer-1".to_owned(),
         position: Some((Incarnation::FIRST, Sequence(5))),
         receiver: String::new(),
+        stores_positions: false,
     })]);
     let problems = [ProblemKind::ReceiverAhead, ProblemKind::RestoreHold];
     assert_eq!(world.problems(), problems);

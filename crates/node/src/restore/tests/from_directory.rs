@@ -175,6 +175,7 @@ async fn a_position_in_the_tail_counts_only_up_to_the_branch_point() {
         name: "his".to_owned(),
         position: Some((Incarnation::FIRST, Sequence(1))),
         receiver: String::new(),
+        stores_positions: false,
     }));
     *data = ordo_wire::entry::encode(&tail).into();
     let disk = FileDisk::open(root.path().join("log")).unwrap();

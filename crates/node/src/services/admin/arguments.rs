@@ -66,7 +66,7 @@ pub(super) fn sequences_of(given: &[u64], least: usize) -> Result<Vec<Sequence>,
 }
 
 /// Refuses a feature if the cluster's `level` is below the one that it needs.
-pub(super) fn check_level(
+pub(in crate::services) fn check_level(
     level: FeatureLevel,
     needed: FeatureLevel,
     feature: &str,

@@ -3,9 +3,10 @@
 use super::Pump;
 use crate::access::Caller;
 use crate::leader::{ClaimEvent, Event, SubscribeEvent, SubscriptionKey};
+use crate::services::admin::arguments::check_level;
 use ordo_core::access::{Role, RoleGrant};
 use ordo_core::limits::{INTERFACE_NAME_BYTES_MAX, NAME_BYTES_MAX};
-use ordo_core::{ConsumerId, FeatureLevel, PrefixKey, Refusal, validate_name};
+use ordo_core::{ConsumerId, FeatureLevel, PrefixKey, validate_name};
 use ordo_wire::request::subscription_of;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, subscription_state};
@@ -95,6 +96,7 @@ impl Pump {
             credit_bytes,
             is_relay,
             idle_ms,
+            stores_positions,
             ..
         } = subscribe;
         if (1..IDLE_MS_MIN).contains(&idle_ms) {
@@ -114,6 +116,8 @@ impl Pump {
             is_relay,
             idle_after: (idle_ms > 0).then(|| Duration::from_millis(idle_ms.into())),
             position: wanted.position,
+            stores_positions: stores_positions
+                && self.stream.context.peers.levels.cluster.get() >= FeatureLevel::V8,
             last_seen: Arc::clone(&self.last_seen),
             push: self.push.clone(),
         })
@@ -148,13 +152,7 @@ impl Pump {
 }
 
 fn check_claim(event: &SubscribeEvent, prefix: &str, level: FeatureLevel) -> Result<(), Failure> {
-    if level < FeatureLevel::V8 {
-        return Err(Failure::from(&Refusal::FeatureLevel {
-            feature: "subscribing to a prefix".to_owned(),
-            needed: FeatureLevel::V8,
-            level,
-        }));
-    }
+    check_level(level, FeatureLevel::V8, "subscribing to a prefix")?;
     if !event.interface.is_empty() || event.position.is_some() {
         return Err(Failure::field(
             "prefix",

@@ -25,6 +25,7 @@ fn creation(name: &str, held: bool, first_sequence: u64) -> v1::CreateInterfaceR
         held,
         first_sequence,
         first_sequence_pending: Default::default(),
+        held_like: Default::default(),
     }
 }
 

@@ -12,7 +12,12 @@ pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
         Row::Stage(stage) => prepend_fields(WITH_LEVEL_8, &stage.standing, out),
         Row::Slot(slot) => prepend_fields(WITH_LEVEL_8, &slot.last_waiter(), out),
         Row::Destination(destination) => {
-            let fields = (destination.dependency, &destination.extension.standing);
+            let fields = (
+                destination.dependency,
+                &destination.extension.standing,
+                destination.stores_positions,
+                destination.is_acknowledged_before_restore,
+            );
             prepend_fields(WITH_LEVEL_8, &fields, out);
         }
         _ => {}
@@ -25,6 +30,8 @@ fn has_any(row: &Row) -> bool {
         Row::Slot(slot) => slot.last_waiter().is_some(),
         Row::Destination(destination) => {
             destination.dependency != DependencyId::default()
+                || destination.stores_positions
+                || destination.is_acknowledged_before_restore
                 || destination.extension.standing != Standing::default()
         }
         _ => false,
@@ -35,11 +42,18 @@ fn has_any(row: &Row) -> bool {
 pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
     let mut dependency = DependencyId::default();
     let mut standing = Standing::default();
+    let mut stores_positions = false;
+    let mut is_before_restore = false;
     let rest;
     match key {
         Key::Stage(..) => (standing, rest) = postcard::take_from_bytes(bytes).ok()?,
         Key::Slot(..) => (standing.waiter, rest) = postcard::take_from_bytes(bytes).ok()?,
-        _ => ((dependency, standing), rest) = postcard::take_from_bytes(bytes).ok()?,
+        _ => {
+            (
+                (dependency, standing, stores_positions, is_before_restore),
+                rest,
+            ) = postcard::take_from_bytes(bytes).ok()?
+        }
     }
     let mut row = decode_below_level_8(key, rest).ok()?;
     match &mut row {
@@ -50,6 +64,8 @@ pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
             details.extension.standing = standing;
             destination.details = details.boxed();
             destination.dependency = dependency;
+            destination.stores_positions = stores_positions;
+            destination.is_acknowledged_before_restore = is_before_restore;
         }
         _ => {}
     }

@@ -396,6 +396,8 @@ fn destination() -> impl Strategy<Value = (Key, Row)> {
                     }
                     .boxed(),
                     dependency: Default::default(),
+                    stores_positions: false,
+                    is_acknowledged_before_restore: false,
                 };
                 (
                     Key::Destination(ID, DestinationNumber(0)),
@@ -687,6 +689,16 @@ proptest! {
         // Rows don't implement equality. Headers and keys print only their lengths, so the bytes are compared as well.
         prop_assert_eq!(format!("{:?}", read), format!("{:?}", row));
         prop_assert_eq!(bytes_of(&read), bytes);
+    }
+
+    #[test]
+    fn a_destination_remembers_that_its_receiver_stores_positions((key, mut row) in destination()) {
+        if let Row::Destination(destination) = &mut row {
+            destination.stores_positions = true;
+            destination.is_acknowledged_before_restore = true;
+        }
+        let read = decode(&key, &bytes_of(&row)).unwrap();
+        prop_assert_eq!(format!("{:?}", read), format!("{:?}", row));
     }
 
     #[test]
@@ -1143,6 +1155,8 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                 }
                 .boxed(),
                 dependency: Default::default(),
+                stores_positions: false,
+                is_acknowledged_before_restore: false,
             })),
         ),
         (

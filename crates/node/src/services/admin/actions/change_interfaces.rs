@@ -29,6 +29,7 @@ enum Prepared {
     Delete(DeleteInterface),
     Hold(HoldDelivery),
     EndHold(EndDeliveryHold),
+    Resume(v1::ResumeDeliveryRequest),
 }
 
 impl Operator {
@@ -87,7 +88,7 @@ impl Operator {
         for (number, item) in given.iter().enumerate() {
             let Some(change) = &item.change else {
                 let text = format!(
-                    "changes[{number}] is empty; allowed: create, update, delete, hold or end_hold"
+                    "changes[{number}] is empty; allowed: create, update, delete, hold, end_hold or resume"
                 );
                 return Err(Failure::field("changes", text));
             };
@@ -96,7 +97,10 @@ impl Operator {
             if matches!(change, Change::Delete(_)) {
                 self.caller.require(Role::Admin, name, "")?;
             }
-            let is_hold = matches!(change, Change::Hold(_) | Change::EndHold(_));
+            let is_hold = matches!(
+                change,
+                Change::Hold(_) | Change::EndHold(_) | Change::Resume(_)
+            );
             if names
                 .insert(name, is_hold)
                 .is_some_and(|was_hold| !(was_hold && is_hold))
@@ -147,6 +151,10 @@ impl Operator {
                 turn: hold_turn_of(&request)?,
                 reason: request.reason.map(hold_reason_of).transpose()?,
             })),
+            (Change::Resume(request), Some(_)) => {
+                check_level(level, FeatureLevel::V8, "resuming in batches")?;
+                Ok(Prepared::Resume(request))
+            }
             (change, None) => Err(unknown_interface(name_of(&change))),
         }
     }
@@ -161,6 +169,7 @@ impl Operator {
             Prepared::Update(update) => self.propose_update(update).await?,
             Prepared::Hold(hold) => self.change(Command::HoldDelivery(hold)).await?,
             Prepared::EndHold(end) => self.change(Command::EndDeliveryHold(end)).await?,
+            Prepared::Resume(request) => return Box::pin(self.resume(request)).await.map(|_| 0),
             Prepared::Delete(delete) => self.change(Command::DeleteInterface(delete)).await?,
         };
         Ok(match reply {
@@ -203,7 +212,7 @@ impl Prepared {
             Self::Update(Update { command, .. }) => find(command.interface).and_then(|interface| {
                 interface.check_update(command, state.level(), view.cluster_time())
             }),
-            Self::Hold(_) | Self::EndHold(_) => {
+            Self::Hold(_) | Self::EndHold(_) | Self::Resume(_) => {
                 return Err(Failure::field(
                     "dry_run",
                     "dry_run is true; allowed for a hold: false",
@@ -257,6 +266,7 @@ fn name_of(change: &Change) -> &str {
         Change::Delete(request) => &request.name,
         Change::Hold(request) => &request.interface,
         Change::EndHold(request) => &request.interface,
+        Change::Resume(request) => &request.interface,
     }
 }
 

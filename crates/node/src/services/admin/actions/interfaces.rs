@@ -34,7 +34,10 @@ impl Operator {
         level: FeatureLevel,
     ) -> Result<CreateInterface, Failure> {
         validate_interface_name(&request.name)?;
-        let start = start_of(&request)?;
+        let mut start = start_of(&request)?;
+        if level < FeatureLevel::V8 {
+            start.held_like = None;
+        }
         let config = interface_config_from_proto(request.config.unwrap_or_default())?;
         for (needed, setting) in start.needed_levels().chain(config.needed_levels()) {
             check_level(level, needed, setting)?;

@@ -33,6 +33,8 @@ pub(super) struct Update {
     pub(super) command: UpdateInterface,
     removes_destinations: bool,
     changes_stages: bool,
+    /// True if it needs new numbers for the destinations, although the feature level could keep them.
+    renumbers: bool,
 }
 
 impl Update {
@@ -67,13 +69,15 @@ impl Update {
         let [before, after] =
             [&*current.config, &config].map(|config| config.stages.iter().map(|stage| &stage.name));
         let changes_stages = before.ne(after);
-        let mut destinations = current.config.destinations.iter();
+        let mut destinations = current.config.named_destinations();
         let removes_destinations =
             destinations.any(|destination| config.destination_number(&destination.name).is_none());
         let discard = request.discard && removes_destinations;
         if discard {
             check_level_3(level, "removing a destination with its backlog")?;
         }
+        let renumbers =
+            level >= FeatureLevel::V8 && current.config.with_placeholders(&config, level).is_none();
         let command = UpdateInterface {
             interface: current.id,
             config_version: request.config_version,
@@ -86,6 +90,7 @@ impl Update {
             command,
             removes_destinations,
             changes_stages,
+            renumbers,
         })
     }
 
@@ -99,6 +104,12 @@ impl Update {
         if failure.reason == Reason::NotDrained && self.changes_stages && !self.command.live {
             failure.text.push_str(
                 "; with `--live`, these keep their stages and only new messages get the new ones",
+            );
+        }
+        if failure.reason == Reason::NotDrained && self.renumbers {
+            failure.text.push_str(
+                "; the other destinations need not be drained if they keep their order, new ones come last, and there are at \
+                 most 16 with the removed ones",
             );
         }
         if failure.reason == Reason::NotDrained

@@ -19,7 +19,7 @@ pub(crate) fn instance_of(interface: &Interface) -> String {
 
 /// Converts an interface to its form in the protocol.
 pub(crate) fn interface_to_proto(interface: &Interface, view: &LeaderView<'_>) -> v1::Interface {
-    let destinations = (0u8..).zip(&interface.destinations);
+    let destinations = interface.numbered_destinations();
     v1::Interface {
         interface_id: bytes_of(interface.id.0),
         name: interface.name.to_string(),
@@ -29,9 +29,7 @@ pub(crate) fn interface_to_proto(interface: &Interface, view: &LeaderView<'_>) -
         last_sequence: interface.last_sequence.0,
         watermark: interface.watermark.0,
         destinations: destinations
-            .map(|(number, destination)| {
-                destination_to_proto(interface, DestinationNumber(number), destination, view)
-            })
+            .map(|(number, destination)| destination_to_proto(interface, number, destination, view))
             .collect(),
         dead_letters: interface.dead_letters.len() as u64,
         failed: interface.failed,

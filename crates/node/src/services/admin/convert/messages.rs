@@ -67,18 +67,24 @@ pub(crate) fn unfinished(
         instance: instance_of(interface),
         ..v1::Message::default()
     };
-    message.set_status(status_of(status_for_all(interface, slot)));
+    message.set_status(status_of(status_for_all(interface, sequence, slot)));
     describe_origin(&mut message, slot.body, slot.details.as_deref());
     message
 }
 
 /// A message's status for all its destinations together: it may have been cancelled for one after the other.
-fn status_for_all(interface: &Interface, slot: &Slot) -> Status {
+fn status_for_all(interface: &Interface, sequence: Sequence, slot: &Slot) -> Status {
     let numbers = (0u8..).map(DestinationNumber);
-    let mut numbers = numbers.take(interface.destinations.len());
+    // A removed destination counts for the messages that it has got.
+    let mut numbers = numbers
+        .zip(&interface.destinations)
+        .filter(|(_, destination)| {
+            !destination.is_removed() || sequence <= destination.last_acknowledged
+        })
+        .map(|(number, _)| number);
     let is_left =
         |number| slot.destinations.contains(number) && slot.status_for(number) != Status::Cancelled;
-    if numbers.any(is_left) {
+    if sequence > interface.watermark || slot.status != Status::Ready || numbers.any(is_left) {
         slot.status
     } else {
         Status::Cancelled

@@ -59,11 +59,7 @@ impl Recipient {
                     || late.any(|(at, _)| *at == sequence),
             })
         };
-        let numbers = (0..=u8::MAX).map(DestinationNumber);
-        numbers
-            .zip(&interface.destinations)
-            .filter_map(of)
-            .collect()
+        interface.numbered_destinations().filter_map(of).collect()
     }
 
     /// False if a message with these events cannot have a stored reply from it.

@@ -154,8 +154,7 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
     response.sentences.extend(closed(interface));
     response.sentences.extend(silence(interface, view));
     response.sentences.extend(restore_holds(interface));
-    for (number, destination) in (0u8..).zip(&interface.destinations) {
-        let number = DestinationNumber(number);
+    for (number, destination) in interface.numbered_destinations() {
         let hold = operator_hold(interface, number, destination, view);
         if hold.is_none() || destination.is_held() || destination.received_through().is_some() {
             let sentence = destination_sentence(interface, number, destination, view);

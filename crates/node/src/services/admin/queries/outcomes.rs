@@ -165,25 +165,26 @@ fn families(
 }
 
 fn seen(interface: &Interface, sequence: Sequence) -> Seen {
-    let all = (0..=u8::MAX).map(DestinationNumber);
-    let places = all.zip(&interface.destinations).filter_map(|(now, state)| {
-        let is_parked = [None, Some(now)].into_iter().any(|destination| {
-            let at = DeadLetterKey {
-                sequence,
-                destination,
+    let places = interface
+        .numbered_destinations()
+        .filter_map(|(now, state)| {
+            let is_parked = [None, Some(now)].into_iter().any(|destination| {
+                let at = DeadLetterKey {
+                    sequence,
+                    destination,
+                };
+                interface
+                    .dead_letters
+                    .get(at)
+                    .is_some_and(|dead_letter| dead_letter.parked)
+            });
+            let place = Place {
+                name: interface.destination_name(now).to_owned(),
+                number_then: state.number_at(sequence, now)?,
+                is_parked,
             };
-            interface
-                .dead_letters
-                .get(at)
-                .is_some_and(|dead_letter| dead_letter.parked)
+            Some((place, state))
         });
-        let place = Place {
-            name: interface.destination_name(now).to_owned(),
-            number_then: state.number_at(sequence, now)?,
-            is_parked,
-        };
-        Some((place, state))
-    });
     let Some(slot) = interface.slot(sequence) else {
         return Seen::Finished(places.map(|(place, _)| place).collect());
     };

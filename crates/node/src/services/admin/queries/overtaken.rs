@@ -141,7 +141,7 @@ impl Reader {
             (
                 slots.collect::<Vec<_>>(),
                 finished,
-                interface.destinations.len(),
+                interface.all_destinations(),
             )
         };
         let name = interface.to_string();
@@ -154,10 +154,7 @@ impl Reader {
             }
             // Sets name destinations that do not exist, which nobody has refused anything for.
             for (_, message) in &mut messages {
-                let existing = numbers().take(destinations);
-                message.destinations = existing
-                    .filter(|number| message.destinations.contains(*number))
-                    .collect();
+                message.destinations = message.destinations.intersection(destinations);
             }
             Ok(messages)
         };

@@ -89,28 +89,24 @@ pub(super) struct Families {
 
 impl Snapshot {
     pub(super) fn of(interface: &Interface, view: &LeaderView<'_>) -> Self {
-        let targets = interface
-            .all_destinations()
-            .numbers()
-            .zip(&interface.destinations)
-            .map(|(number, state)| {
-                let key = DestinationKey {
-                    interface: interface.id,
-                    destination: number,
-                };
-                Target {
-                    number,
-                    name: interface.destination_name(number).to_owned(),
-                    state: state.clone(),
-                    sent_through: view.sent_through(key),
-                    has_deliveries_in_flight: view.in_flight(key) > 0,
-                    all_dismissed_at: interface
-                        .repairs
-                        .all_dismissed_at
-                        .get(interface.destination_name(number))
-                        .copied(),
-                }
-            });
+        let targets = interface.numbered_destinations().map(|(number, state)| {
+            let key = DestinationKey {
+                interface: interface.id,
+                destination: number,
+            };
+            Target {
+                number,
+                name: interface.destination_name(number).to_owned(),
+                state: state.clone(),
+                sent_through: view.sent_through(key),
+                has_deliveries_in_flight: view.in_flight(key) > 0,
+                all_dismissed_at: interface
+                    .repairs
+                    .all_dismissed_at
+                    .get(interface.destination_name(number))
+                    .copied(),
+            }
+        });
         Self {
             name: Arc::clone(&interface.name),
             id: interface.id,

@@ -78,7 +78,7 @@ impl InterfaceRepairPlan {
             request,
             named: named_destinations(snapshot, request),
             dead_letters: selected_dead_letters(snapshot, request),
-            affected: vec![Affected::default(); snapshot.targets.len()],
+            affected: vec![Affected::default(); snapshot.config.destinations.len()],
             digest: Sha256::new(),
             plan: Self::default(),
         };
@@ -218,7 +218,8 @@ impl Planner<'_> {
         if keys.is_empty() && !concerns_all && !has_open_key {
             return false;
         }
-        for (affected, target) in self.affected.iter_mut().zip(&self.snapshot.targets) {
+        for target in &self.snapshot.targets {
+            let affected = &mut self.affected[usize::from(target.number.0)];
             if destinations.contains(target.number) {
                 affected.keys.extend(keys.iter().cloned());
                 affected.has_keyless |= concerns_all;
@@ -332,7 +333,8 @@ impl Planner<'_> {
             let only = DestinationSet::of(number);
             let is_sent = to_tail.union(in_place).contains(number);
             let has_key = self.shares_key(standing);
-            let is_later = has_key || self.affected[index].has_keyless;
+            let is_later =
+                has_key || self.affected[usize::from(standing.target.number.0)].has_keyless;
             let replaces = is_sent && !matches!(kind, RepairKind::Resend | RepairKind::Redrive);
             let leaving: Vec<_> = standing
                 .waiting

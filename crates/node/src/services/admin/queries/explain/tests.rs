@@ -182,6 +182,7 @@ fn a_refusal_that_holds_a_destination_is_reported_as_such() {
         name: "gateway".into(),
         position: None,
         receiver: String::new(),
+        stores_positions: false,
     }));
     state.done(Command::Answer(Answer {
         interface,

@@ -5,7 +5,9 @@ use crate::leader::LeaderView;
 use crate::services::admin::convert::messages::was_delivered_to;
 use crate::services::admin::queries::Reader;
 use crate::services::response_size::ResponseSize;
-use ordo_core::{DestinationNumber, Interface, InterfaceId, Record, Sequence, Slot, Status};
+use ordo_core::{
+    DestinationNumber, DestinationSet, Interface, InterfaceId, Record, Sequence, Slot, Status,
+};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, DestinationAccount};
@@ -24,6 +26,8 @@ struct Part {
     interface: InterfaceId,
     /// Through this sequence messages are finished, and have records.
     finished: Sequence,
+    /// The destinations of the account.
+    numbers: DestinationSet,
     /// The account of those that are not finished.
     account: v1::AccountForMessagesResponse,
 }
@@ -140,9 +144,7 @@ impl Part {
         for sequence in (part.from_sequence..=self.finished.0).map(Sequence) {
             match store.record(self.interface, sequence)? {
                 Some(record) => {
-                    for (number, account) in
-                        (0..).map(DestinationNumber).zip(&mut part.destinations)
-                    {
+                    for (number, account) in self.numbers.numbers().zip(&mut part.destinations) {
                         count_record(account, (sequence, number), &record);
                     }
                 }
@@ -165,7 +167,7 @@ impl Part {
         let through = Sequence(from.0.saturating_add(ACCOUNTED_AT_ONCE - 1)).min(last);
         let finished = interface.finished_through().min(through);
         let mut destinations = Vec::new();
-        for (number, destination) in (0..).map(DestinationNumber).zip(&interface.destinations) {
+        for (number, destination) in interface.numbered_destinations() {
             let mut account = DestinationAccount {
                 destination: interface.destination_name(number).to_owned(),
                 since_sequence: destination.since.0,
@@ -182,6 +184,7 @@ impl Part {
         Self {
             interface: interface.id,
             finished,
+            numbers: interface.all_destinations(),
             account: v1::AccountForMessagesResponse {
                 from_sequence: from.0,
                 through_sequence: through.0,

@@ -1,0 +1,188 @@
+//! A receiver's stored positions: read before a subscription, and whenever the leader asks.
+
+use super::subscription_state::SubscriptionState;
+use super::{ConsumerShared, Position};
+use crate::uuid_of;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use ordo_wire::v1::{PositionQuery, StoredPosition};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+
+const READ_WITHIN: Duration = Duration::from_secs(30);
+/// Reads of one store at once for new subscriptions, of which thousands can start together.
+const READS_MAX: usize = 16;
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
+const FAILURE_LOGGED_EVERY: Duration = Duration::from_secs(60);
+
+type Positions = BTreeMap<String, Position>;
+type Reading = BoxFuture<'static, Result<Positions, String>>;
+
+/// Reads the positions that a receiver stores with its own data, for
+/// [`SubscribeTo::position_store`](super::SubscribeTo::position_store). Clones are one store.
+#[derive(Clone)]
+pub struct PositionStore(Arc<Store>);
+
+struct Store {
+    read: Box<dyn Fn(String, Vec<String>) -> Reading + Send + Sync>,
+    turns: Semaphore,
+    logged_at: Mutex<Option<Instant>>,
+}
+
+impl PositionStore {
+    /// `read` gets a destination and up to 500 interfaces. It returns their committed positions by interface, and leaves out
+    /// those that have none. It must not use a cache or a replica, whose lag would look like a loss. If it fails or takes
+    /// more than 30 s, the error is logged and it is called again later.
+    #[must_use]
+    pub fn new<F, E>(read: impl Fn(String, Vec<String>) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<BTreeMap<String, Position>, E>> + Send + 'static,
+        E: fmt::Display + 'static,
+    {
+        let read = move |destination: String, interfaces: Vec<String>| -> Reading {
+            let reading = read(destination, interfaces);
+            Box::pin(reading.map(|result| result.map_err(|error| error.to_string())))
+        };
+        Self(Arc::new(Store {
+            read: Box::new(read),
+            turns: Semaphore::new(READS_MAX),
+            logged_at: Mutex::default(),
+        }))
+    }
+
+    /// Returns `None` if the store cannot be read.
+    async fn read(&self, destination: &str, interfaces: Vec<String>) -> Option<Positions> {
+        let reading = async { (self.0.read)(destination.to_owned(), interfaces).await };
+        let error = match timeout(READ_WITHIN, AssertUnwindSafe(reading).catch_unwind()).await {
+            Ok(Ok(Ok(positions))) => return Some(positions),
+            Ok(Ok(Err(error))) => error,
+            Ok(Err(_)) => "the store panicked".to_owned(),
+            Err(_) => format!("no result within {READ_WITHIN:?}"),
+        };
+        let mut logged_at = self
+            .0
+            .logged_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if logged_at.is_none_or(|at| at.elapsed() >= FAILURE_LOGGED_EVERY) {
+            *logged_at = Some(Instant::now());
+            tracing::warn!(destination, error, "cannot read stored positions; retrying");
+        }
+        None
+    }
+
+    /// Reads a new subscription's position, and then passes the subscription to the consumer's task.
+    pub(super) async fn subscribe(
+        self,
+        subscription: Arc<SubscriptionState>,
+        shared: Arc<ConsumerShared>,
+    ) {
+        let to = &subscription.to;
+        let mut pause = RETRY_PAUSE_MIN;
+        let positions = loop {
+            let turn = self.0.turns.acquire().await;
+            if shared.is_closing() || subscription.state().dropped {
+                return;
+            }
+            let interfaces = vec![to.interface.clone()];
+            if let Some(positions) = self.read(to.destination_name(), interfaces).await {
+                break positions;
+            }
+            drop(turn);
+            sleep(pause).await;
+            pause = RETRY_PAUSE_MAX.min(2 * pause);
+        };
+        subscription.state().handled = positions.get(&to.interface).copied();
+        shared.wanted().subscribe.push(subscription);
+        shared.arrived.notify_one();
+    }
+}
+
+impl fmt::Debug for PositionStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PositionStore").finish_non_exhaustive()
+    }
+}
+
+/// The queries that one read answers.
+struct Batch {
+    store: PositionStore,
+    destination: String,
+    /// The index and the interface of each query.
+    queries: Vec<(usize, String)>,
+}
+
+impl Batch {
+    /// Returns the index and the answer of each query, or nothing if the store cannot be read.
+    async fn read(self) -> Vec<(usize, StoredPosition)> {
+        let interfaces: Vec<_> = self.queries.iter().map(|query| query.1.clone()).collect();
+        let Some(positions) = self.store.read(&self.destination, interfaces).await else {
+            return Vec::new();
+        };
+        self.queries
+            .into_iter()
+            .map(|(index, interface)| (index, known(positions.get(&interface).copied())))
+            .collect()
+    }
+}
+
+fn known(position: Option<Position>) -> StoredPosition {
+    StoredPosition {
+        position: position.map(Position::to_wire),
+        is_unknown: false,
+    }
+}
+
+/// Answers the leader's queries in their order: from the subscription's store, or else from what the consumer remembers.
+pub(super) fn answer(
+    queries: Vec<PositionQuery>,
+    subscriptions: &BTreeMap<u32, Arc<SubscriptionState>>,
+    shared: &ConsumerShared,
+) -> BoxFuture<'static, Vec<StoredPosition>> {
+    let unknown = StoredPosition {
+        position: None,
+        is_unknown: true,
+    };
+    let mut answers = vec![unknown; queries.len()];
+    let mut batches: Vec<Batch> = Vec::new();
+    let mut is_memory_current = false;
+    for (index, query) in queries.into_iter().enumerate() {
+        let Some(subscription) = subscriptions.get(&query.subscription) else {
+            continue;
+        };
+        let destination = subscription.to.destination_name();
+        let Some(store) = &subscription.to.store else {
+            if !std::mem::replace(&mut is_memory_current, true) {
+                subscriptions
+                    .values()
+                    .for_each(|live| shared.remember(live));
+            }
+            answers[index] = known(shared.idle().get(destination, uuid_of(&query.interface_id)));
+            continue;
+        };
+        let fits = |batch: &Batch| {
+            Arc::ptr_eq(&batch.store.0, &store.0) && batch.destination == destination
+        };
+        match batches.iter().position(fits) {
+            Some(batch) => batches[batch].queries.push((index, query.interface)),
+            None => batches.push(Batch {
+                store: store.clone(),
+                destination: destination.to_owned(),
+                queries: vec![(index, query.interface)],
+            }),
+        }
+    }
+    let reads = join_all(batches.into_iter().map(Batch::read));
+    Box::pin(async move {
+        for (index, answer) in reads.await.into_iter().flatten() {
+            answers[index] = answer;
+        }
+        answers
+    })
+}
