@@ -95,21 +95,55 @@ public final class Consumer implements AutoCloseable {
    * while another consumer does.
    *
    * <p>{@code subscriber} is called whenever an interface needs a consumer, for one at a time, so
-   * it should not block. It subscribes to its argument, to which it may add a {@linkplain
-   * SubscribeTo#position(PositionSource) position} and other settings. That subscription ends after
-   * an idle minute. If it returns without subscribing, it yields the destination to other consumers
-   * until the next reconnect. If it throws, it is called again within 10 s. Failures show only in
-   * {@link #health}.
+   * it should not block. It subscribes to its argument, to which it may add any setting but a
+   * position. That subscription ends after an idle minute. If it returns without subscribing, it
+   * yields the destination to other consumers until the next reconnect. If it throws, it is called
+   * again within 10 s. Failures show only in {@link #health}.
    *
    * <p>While the feature level is below 8, this works as {@link #subscribePrefix} does.
    */
   public PrefixSubscription ownPrefix(
       String prefix, String destination, java.util.function.Consumer<SubscribeTo> subscriber) {
+    return own(prefix, destination, null, subscriber);
+  }
+
+  /**
+   * Owns a prefix for a receiver that stores positions. The argument of {@code subscriber} has this
+   * {@linkplain SubscribeTo#positionStore store}, and the cluster also queries it for idle
+   * interfaces. An owner whose store has failed for an interface for 10 s lines up behind any
+   * standby.
+   */
+  public PrefixSubscription ownPrefix(
+      String prefix,
+      String destination,
+      PositionStore store,
+      java.util.function.Consumer<SubscribeTo> subscriber) {
+    return own(prefix, destination, requireNonNull(store, "store"), subscriber);
+  }
+
+  /**
+   * Asks the cluster to query all of this consumer's {@linkplain PositionStore stores} again, and
+   * does not wait. Call it when a store may have lost commits, as after a reconnect to its
+   * database.
+   */
+  public void checkPositions() {
+    loop.post(loop.queries::askForCheck);
+  }
+
+  private PrefixSubscription own(
+      String prefix,
+      String destination,
+      PositionStore store,
+      java.util.function.Consumer<SubscribeTo> subscriber) {
     requireNonNull(subscriber, "subscriber");
     Discovery discovery =
         new Discovery(
-            loop, admin, prefix, destination, to -> subscriber.accept(to.endingWhenIdle()));
-    SubscribeTo claim = discovery.claim();
+            loop,
+            admin,
+            prefix,
+            destination,
+            to -> subscriber.accept(to.underPrefix(prefix, store)));
+    SubscribeTo claim = store == null ? discovery.claim() : discovery.claim().positionStore(store);
     synchronized (lock) {
       checkOpen();
       if (!claimedPrefixes.add(claim.key())) {

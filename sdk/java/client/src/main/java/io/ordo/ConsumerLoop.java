@@ -45,6 +45,9 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   /** How long aborted handlers get to end while the consumer closes. */
   private static final long LET_GO_WITHIN = TimeUnit.SECONDS.toNanos(1);
 
+  /** How long the owner of a prefix may fail to read a position before a standby gets its turn. */
+  private static final long UNREAD_MAX = TimeUnit.SECONDS.toNanos(10);
+
   private static final Duration CAP_PAUSE = Duration.ofSeconds(60);
   private static final int IDLE_AFTER_MILLIS = 60_000;
 
@@ -61,10 +64,10 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     final Subscription subscription;
     Phase phase = Phase.ABSENT;
 
-    /** The receiver's position, or null. */
-    Position stored;
-
     boolean readingPosition;
+
+    /** When the first of the reads began that have given no position yet, or null. */
+    Long unreadSince;
 
     /** The delivery for which it gave way, until the receiver works again. */
     Position stuckAt;
@@ -77,7 +80,6 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
 
     Slot(Subscription subscription) {
       this.subscription = subscription;
-      stored = subscription.to.position;
     }
   }
 
@@ -96,6 +98,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
 
   volatile OrdoException unhandledFailure;
   final Troubles troubles = new Troubles();
+  final PositionQueries queries = new PositionQueries(this);
 
   private final ByteString consumerId = Wire.bytes(UUID.randomUUID());
   private final String name;
@@ -179,10 +182,8 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
             after(ASK_AGAIN_AFTER, () -> checkRecovery(slot));
           }
           slot.stuckAt = stuckAt;
-          if (slot.phase == Phase.CONFIRMED) {
-            slot.phase = Phase.LEAVING;
-            toUnsubscribe.add(slot);
-          }
+          giveUpPrefix(subscription.to);
+          unsubscribe(slot);
         });
   }
 
@@ -205,6 +206,41 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
    */
   boolean hasSubscription(List<String> key) {
     return lines.containsKey(key);
+  }
+
+  /** Returns the options of a subscription, or null if the current stream does not have it. */
+  SubscribeTo subscribedAs(int number) {
+    Slot slot = slots.get(number);
+    return slot == null || slot.phase == Phase.ABSENT ? null : slot.subscription.to;
+  }
+
+  /** Returns the last position that is known of a destination, idle or not, or null. */
+  Position rememberedPosition(List<String> key) {
+    Queue<Subscription> line = lines.get(key);
+    return line == null ? offers.lastPosition(key) : positionOf(line.element());
+  }
+
+  private Position positionOf(Subscription subscription) {
+    return subscription.position(
+        subscription.stored == null && subscription.to.endsWhenIdle()
+            ? offers.lastPosition(subscription.to.key())
+            : subscription.stored);
+  }
+
+  /** Gives a subscription back. Unless it is closed, it then lines up again. */
+  private void unsubscribe(Slot slot) {
+    if (slot.phase == Phase.CONFIRMED) {
+      slot.phase = Phase.LEAVING;
+      toUnsubscribe.add(slot);
+    }
+  }
+
+  /** A standby gets no destination under a prefix while this consumer owns that. */
+  private void giveUpPrefix(SubscribeTo failing) {
+    Subscription claim = failing.endsWhenIdle() ? open.get(failing.claimKey()) : null;
+    if (claim != null && claim.state() == Subscription.State.GRANTED) {
+      unsubscribe(slots.get(claim.number));
+    }
   }
 
   private void checkExits() {
@@ -235,21 +271,28 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
       after(ASK_AGAIN_AFTER, () -> ask(slot));
       return;
     }
-    PositionSource source = slot.subscription.to.positionSource;
-    if (source == null || slot.subscription.isClosed()) {
+    if (!slot.subscription.to.readsPosition() || slot.subscription.isClosed()) {
       toSubscribe.add(slot);
       return;
     }
     slot.readingPosition = true;
+    if (slot.unreadSince == null) {
+      slot.unreadSince = lease.now().nanos();
+    }
     readPosition(
         slot,
         stored -> {
           slot.readingPosition = false;
-          slot.stored = stored;
+          slot.unreadSince = null;
+          slot.subscription.stored = stored;
           toSubscribe.add(slot);
         },
         () -> {
           slot.readingPosition = false;
+          if (lease.now().nanos() - slot.unreadSince >= UNREAD_MAX) {
+            slot.unreadSince = null;
+            giveUpPrefix(slot.subscription.to);
+          }
           ask(slot);
         });
   }
@@ -264,8 +307,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     dispatcher.callbacks.execute(
         () -> {
           try {
-            Position stored =
-                to.positionSource == null ? null : to.positionSource.read().orElse(null);
+            Position stored = to.readPosition();
             post(
                 () -> {
                   troubles.end(slot.subscription);
@@ -301,6 +343,9 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
 
   /** A receiver works again once it is past its delivery, or as a standby can read its position. */
   private void checkRecovery(Slot slot) {
+    if (slot.stuckAt == null) {
+      return;
+    }
     Position handled = slot.subscription.position(null);
     boolean isPast =
         handled != null && (!handled.sameHistory(slot.stuckAt) || handled.includes(slot.stuckAt));
@@ -323,10 +368,8 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
       return;
     }
     slot.letGo = true;
-    if (slot.phase == Phase.CONFIRMED) {
-      slot.phase = Phase.LEAVING;
-      toUnsubscribe.add(slot);
-    } else if (slot.phase == Phase.ABSENT && !slot.interrupted) {
+    unsubscribe(slot);
+    if (slot.phase == Phase.ABSENT && !slot.interrupted) {
       remove(slot);
     }
   }
@@ -442,7 +485,8 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
         && toSubscribe.isEmpty()
         && toAnswer.isEmpty()
         && toUnsubscribe.isEmpty()
-        && !offers.hasYields()) {
+        && !offers.hasYields()
+        && !queries.hasRequests()) {
       return null;
     }
     DeliverRequest.Builder frame = DeliverRequest.newBuilder();
@@ -456,6 +500,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
       }
     }
     offers.takeYields(frame);
+    queries.takeRequests(frame);
     // A subscription adds up to two answers.
     int answersMax = Wire.FRAME_SUBSCRIPTIONS_MAX - 2;
     while (!toUnsubscribe.isEmpty()
@@ -487,18 +532,17 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
             .setConsumerId(consumerId)
             .setName(name)
             .setReceiver(subscription.to.receiver)
+            .setStoresPositions(subscription.to.positionStore != null)
             .setCredits(subscription.to.credits)
             .setCreditBytes(subscription.to.creditBytes);
     if (subscription.to.discovery != null) {
       return request.setPrefix(subscription.to.discovery.prefix);
     }
     request.setInterface(subscription.interfaceName());
-    if (subscription.to.endsWhenIdle) {
+    if (subscription.to.endsWhenIdle()) {
       request.setIdleMs(IDLE_AFTER_MILLIS);
     }
-    Position position =
-        subscription.position(
-            slot.stored != null ? slot.stored : offers.lastPosition(subscription.to));
+    Position position = positionOf(subscription);
     if (position != null) {
       request.setPosition(position.toWire());
     }
@@ -516,6 +560,9 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
       if (slot != null && slot.subscription.to.discovery != null) {
         offers.received(slot.subscription, offer);
       }
+    }
+    if (frame.getPositionQueriesCount() > 0) {
+      queries.received(frame.getPositionQueriesList());
     }
     for (Deliveries deliveries : frame.getDeliveriesList()) {
       for (DeliveryOuterClass.Delivery delivery : deliveries.getDeliveriesList()) {
@@ -579,9 +626,15 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
       leaveIfClosed(slot);
     } else if (hasLeft) {
       after(ASK_AGAIN_AFTER, () -> lineUpAgain(slot));
-    } else if (subscription.to.endsWhenIdle && ended.getReasonValue() == 0) {
+    } else if (subscription.to.endsWhenIdle() && ended.getReasonValue() == 0) {
       // The destination is idle, or its prefix has passed to another consumer.
-      subscription.close();
+      if (slot.stuckAt != null && subscription.to.readsPosition()) {
+        // It stays until its store can be read, so that the health keeps showing the failure.
+        slot.stuckAt = null;
+        ask(slot);
+      } else {
+        subscription.close();
+      }
     } else if (refusal.reason == Reason.POSITION
         && (offers.forgetPosition(subscription.to) || subscription.forgetPosition())) {
       // The interface may have been created again. If the receiver's own position is wrong too, the
@@ -649,6 +702,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     unanswered.clear();
     heartbeats.clear();
     offers.streamEnded();
+    queries.streamEnded();
     for (Slot slot : List.copyOf(slots.values())) {
       slot.interrupted |=
           slot.subscription.streamEnded()

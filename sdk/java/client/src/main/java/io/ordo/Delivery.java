@@ -75,6 +75,15 @@ public final class Delivery implements Contents {
   }
 
   /**
+   * Returns true if the cluster knows that the subscription's {@link PositionStore} has had the
+   * position of {@link #lastAcknowledged}. A receiver that finds no position has then lost it, and
+   * passes sequence 0 to {@link #answerIfBehind}.
+   */
+  public boolean expectsPosition() {
+    return epoch.expectsPosition();
+  }
+
+  /**
    * For a receiver that stores the position of every message: if {@code stored} shows that it has
    * lost acknowledged messages, returns the answer to give in place of processing this delivery.
    * The destination is then held, and the cluster's status names what is missing. It also returns
@@ -97,8 +106,9 @@ public final class Delivery implements Contents {
 
   /**
    * Answers for a handler that is stuck, from any thread. It aborts the handler, and lets a standby
-   * take the grant at once, so use it only with a receiver that fences. The consumer is not
-   * {@linkplain Consumer#health healthy} until the receiver works again.
+   * take the grant at once, so use it only with a receiver that fences. The owner of a prefix gives
+   * that up too, and keeps its other grants. The consumer is not {@linkplain Consumer#health
+   * healthy} until the receiver works again.
    *
    * @param unavailable an {@link Answer#unavailable} or {@link Answer#unavailableSent}
    */

@@ -70,19 +70,19 @@ final class Discovery {
   /**
    * Passes an offered interface to the subscriber, then runs one of the two callbacks on the loop.
    */
-  void offer(Subscription claim, String name, Runnable onReturned, Runnable onThrown) {
+  void offer(Subscription claim, SubscribeTo found, Runnable onReturned, Runnable onThrown) {
     thread.execute(
         () -> {
           try {
             // How many interfaces will be busy at once is unknown, so the nth gets 1/(8n) of the
             // bytes. Then 25,000 of them have 1.3 times the total.
-            subscribe(name, 8L * Math.max(loop.open.size(), 1), OFFERED_FAILURE_REFRESHES);
+            subscribe(found, 8L * Math.max(loop.open.size(), 1), OFFERED_FAILURE_REFRESHES);
             loop.post(onReturned);
           } catch (Throwable e) {
             loop.post(onThrown);
             if (!claim.isClosed()) {
               report(
-                  name + ": the subscriber threw " + e.getClass().getName(),
+                  found.interfaceName() + ": the subscriber threw " + e.getClass().getName(),
                   OFFERED_FAILURE_REFRESHES);
             }
           }
@@ -99,7 +99,8 @@ final class Discovery {
         loop.troubles.end(this);
       }
       for (InterfaceInfo info : found) {
-        subscribe(info.name(), found.size(), LISTED_FAILURE_REFRESHES);
+        subscribe(
+            SubscribeTo.found(info.name(), info.id()), found.size(), LISTED_FAILURE_REFRESHES);
       }
     } catch (RuntimeException e) {
       loop.troubles.report(
@@ -108,8 +109,8 @@ final class Discovery {
     loop.post(() -> loop.after(LIST_EVERY, () -> start(getsOffers)));
   }
 
-  private void subscribe(String name, long shares, int failureRefreshes) {
-    SubscribeTo to = options(SubscribeTo.of(name), failureRefreshes);
+  private void subscribe(SubscribeTo found, long shares, int failureRefreshes) {
+    SubscribeTo to = options(found, failureRefreshes);
     if (!loop.open.containsKey(to.key())) {
       subscriber.accept(to.creditBytes((int) Math.min(1 + BYTES_TOTAL / shares, BYTES_MAX)));
     }

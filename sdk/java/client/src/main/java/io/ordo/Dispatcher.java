@@ -18,6 +18,7 @@ final class Dispatcher {
 
   final Pool aborts;
   final Pool callbacks;
+  final Pool queries = new Pool("ordo-consumer-query", 4);
   final OutageRule outageRule;
   private final Pool handlers;
   private final boolean sendExceptionText;
@@ -73,6 +74,7 @@ final class Dispatcher {
   void shutdown() {
     handlers.shutdown();
     callbacks.shutdown();
+    queries.shutdown();
     aborts.shutdown();
   }
 

@@ -33,8 +33,8 @@ final class Offers {
   private final Map<List<String>, Pending> kept = new HashMap<>();
 
   /**
-   * Where each destination's last subscription ended. A restored cluster learns from it what the
-   * receiver has.
+   * Where each destination's last subscription ended, unless it has a store. A restored cluster
+   * learns from it what the receiver has.
    */
   private final Map<List<String>, Position> lastPositions = new HashMap<>();
 
@@ -62,7 +62,7 @@ final class Offers {
     undecided.put(key, pending);
     claim.to.discovery.offer(
         claim,
-        offer.getInterface(),
+        SubscribeTo.found(offer.getInterface(), Wire.uuid(offer.getInterfaceId())),
         () -> {
           if (undecided.remove(key, pending) && claim.state() == Subscription.State.GRANTED) {
             toYield.add(offer);
@@ -83,7 +83,9 @@ final class Offers {
     Position handled = subscription.position(null);
     if (subscription.failure().filter(Discovery::isDeletion).isPresent()) {
       lastPositions.remove(key);
-    } else if (subscription.to.endsWhenIdle && handled != null) {
+    } else if (subscription.to.endsWhenIdle()
+        && subscription.to.positionStore == null
+        && handled != null) {
       lastPositions.put(key, handled);
     }
     Pending next = kept.remove(key);
@@ -93,8 +95,8 @@ final class Offers {
   }
 
   /** Returns where the previous subscription to an offered destination ended, or null. */
-  Position lastPosition(SubscribeTo to) {
-    return to.endsWhenIdle ? lastPositions.get(to.key()) : null;
+  Position lastPosition(List<String> key) {
+    return lastPositions.get(key);
   }
 
   /** Forgets a destination's last position, and returns false if there was none. */

@@ -26,8 +26,17 @@ public final class PrefixSubscription {
    * to a receiver.
    */
   public boolean isOwner() {
+    return hasState(Subscription.State.GRANTED);
+  }
+
+  /** Returns true if the leader has said that this consumer must wait for the prefix. */
+  public boolean isStandby() {
+    return hasState(Subscription.State.WAITING);
+  }
+
+  private boolean hasState(Subscription.State state) {
     Subscription current = claim;
-    return current != null && current.state() == Subscription.State.GRANTED;
+    return current != null && current.state() == state;
   }
 
   /**

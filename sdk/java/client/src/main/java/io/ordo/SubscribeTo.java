@@ -3,6 +3,8 @@ package io.ordo;
 import static java.util.Objects.requireNonNull;
 
 import java.util.List;
+import java.util.Optional;
+import java.util.UUID;
 
 /** What to subscribe to, and how. It is immutable: each setting returns a copy. */
 public final class SubscribeTo {
@@ -14,14 +16,17 @@ public final class SubscribeTo {
   boolean skipMarkers;
   Position position;
   PositionSource positionSource;
+  PositionStore positionStore;
   java.util.function.Consumer<Grant> onGranted;
   java.util.function.Consumer<OrdoException> onFailure;
 
   /** Takes the offers of a subscription to a prefix. Null for a subscription to an interface. */
   Discovery discovery;
 
-  /** It was made for a prefix with an owner, so the leader may end it and offer it again later. */
-  boolean endsWhenIdle;
+  /** The prefix for whose owner it was made, or null. */
+  private String ownedPrefix;
+
+  private UUID interfaceId;
 
   private SubscribeTo(String interfaceName) {
     this.interfaceName = interfaceName;
@@ -39,9 +44,20 @@ public final class SubscribeTo {
     return to;
   }
 
+  static SubscribeTo found(String interfaceName, UUID interfaceId) {
+    SubscribeTo to = of(interfaceName);
+    to.interfaceId = interfaceId;
+    return to;
+  }
+
   /** Returns the interface's name. */
   public String interfaceName() {
     return interfaceName;
+  }
+
+  /** Returns the interface's id, if the consumer has found the interface under a prefix. */
+  public Optional<UUID> interfaceId() {
+    return Optional.ofNullable(interfaceId);
   }
 
   /** Returns the destination's name. */
@@ -99,9 +115,8 @@ public final class SubscribeTo {
 
   /** Names the last delivery that the receiver has stored, which counts as an acknowledgment. */
   public SubscribeTo position(Position position) {
-    SubscribeTo copy = copy();
+    SubscribeTo copy = withoutPosition();
     copy.position = requireNonNull(position, "position");
-    copy.positionSource = null;
     return copy;
   }
 
@@ -111,9 +126,21 @@ public final class SubscribeTo {
    * the stored position {@linkplain Position#includes includes}.
    */
   public SubscribeTo position(PositionSource source) {
-    SubscribeTo copy = copy();
-    copy.position = null;
+    SubscribeTo copy = withoutPosition();
     copy.positionSource = requireNonNull(source, "source");
+    return copy;
+  }
+
+  /**
+   * Like {@link #position(PositionSource)}, but the cluster also queries the store, and so finds
+   * lost messages without waiting for the next delivery.
+   */
+  public SubscribeTo positionStore(PositionStore store) {
+    if (requireNonNull(store, "store").equals(positionStore)) {
+      return this;
+    }
+    SubscribeTo copy = withoutPosition();
+    copy.positionStore = store;
     return copy;
   }
 
@@ -137,10 +164,34 @@ public final class SubscribeTo {
     return copy;
   }
 
-  SubscribeTo endingWhenIdle() {
+  /** Returns the options for an interface under an owned prefix, whose store may be null. */
+  SubscribeTo underPrefix(String prefix, PositionStore store) {
     SubscribeTo copy = copy();
-    copy.endsWhenIdle = true;
+    copy.ownedPrefix = prefix;
+    copy.positionStore = store;
     return copy;
+  }
+
+  /** Returns true if the leader may end the subscription, and offer it again later. */
+  boolean endsWhenIdle() {
+    return ownedPrefix != null;
+  }
+
+  /** Returns the key of the subscription to the prefix for which this one was made. */
+  List<String> claimKey() {
+    return List.of(ownedPrefix + "*", destination);
+  }
+
+  boolean readsPosition() {
+    return discovery == null && (positionStore != null || positionSource != null);
+  }
+
+  /** Returns the position from the store or the source, or null. It may block. */
+  Position readPosition() throws Exception {
+    if (positionStore != null) {
+      return positionStore.read(destination, List.of(interfaceName)).get(interfaceName);
+    }
+    return positionSource == null ? null : positionSource.read().orElse(null);
   }
 
   List<String> key() {
@@ -152,6 +203,18 @@ public final class SubscribeTo {
     return List.of(receiver, receiver.isEmpty() ? destination : "");
   }
 
+  private SubscribeTo withoutPosition() {
+    if (endsWhenIdle()) {
+      throw new IllegalStateException(
+          this + " is under an owned prefix; give a PositionStore to ownPrefix instead");
+    }
+    SubscribeTo copy = copy();
+    copy.position = null;
+    copy.positionSource = null;
+    copy.positionStore = null;
+    return copy;
+  }
+
   private SubscribeTo copy() {
     SubscribeTo copy = new SubscribeTo(interfaceName);
     copy.destination = destination;
@@ -161,10 +224,12 @@ public final class SubscribeTo {
     copy.skipMarkers = skipMarkers;
     copy.position = position;
     copy.positionSource = positionSource;
+    copy.positionStore = positionStore;
     copy.onGranted = onGranted;
     copy.onFailure = onFailure;
     copy.discovery = discovery;
-    copy.endsWhenIdle = endsWhenIdle;
+    copy.ownedPrefix = ownedPrefix;
+    copy.interfaceId = interfaceId;
     return copy;
   }
 

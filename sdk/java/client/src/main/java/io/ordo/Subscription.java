@@ -35,6 +35,9 @@ public final class Subscription implements AutoCloseable {
   final CompletableFuture<Void> ended = new CompletableFuture<>();
   private final ConsumerLoop loop;
 
+  /** The receiver's position for the last subscribe, or null. Only the loop writes it. */
+  volatile Position stored;
+
   /**
    * Guards the following fields. It is private, so that a user's lock on this object cannot stall
    * the consumer.
@@ -59,6 +62,7 @@ public final class Subscription implements AutoCloseable {
     this.number = number;
     this.to = to;
     this.handler = handler;
+    stored = to.position;
     deliveries = new SubscriptionState(to.skipMarkers);
   }
 
@@ -77,6 +81,14 @@ public final class Subscription implements AutoCloseable {
     synchronized (lock) {
       return closed ? State.ENDED : state;
     }
+  }
+
+  /**
+   * Returns the position that the receiver gave when the consumer last subscribed. After a restore,
+   * the cluster has judged that one, and perhaps no later one.
+   */
+  public Optional<Position> presentedPosition() {
+    return Optional.ofNullable(stored);
   }
 
   /** Returns the grant, if this consumer has it. */
@@ -244,17 +256,17 @@ public final class Subscription implements AutoCloseable {
    * Chooses the position to subscribe with: the later one of the receiver's and the last delivery
    * handled.
    */
-  Position position(Position stored) {
+  Position position(Position known) {
     synchronized (lock) {
       Position handled = deliveries.handled();
-      if (stored == null || handled == null) {
-        return stored == null ? handled : stored;
+      if (known == null || handled == null) {
+        return known == null ? handled : known;
       }
       boolean later =
-          handled.includes(stored)
-              || (handled.interfaceId().equals(stored.interfaceId())
-                  && handled.incarnation() > stored.incarnation());
-      return later ? handled : stored;
+          handled.includes(known)
+              || (handled.interfaceId().equals(known.interfaceId())
+                  && handled.incarnation() > known.incarnation());
+      return later ? handled : known;
     }
   }
 
@@ -278,7 +290,9 @@ public final class Subscription implements AutoCloseable {
               granted.getIncarnation(),
               granted.getCheckpoint());
       // After a restore, what is in flight comes again under another position, or is lost.
-      if (!deliveries.granted(new SubscriptionState.Epoch(granted.getEpoch(), checkpoint))) {
+      if (!deliveries.granted(
+          new SubscriptionState.Epoch(
+              granted.getEpoch(), checkpoint, granted.getExpectsPosition()))) {
         abort();
       }
       state = State.GRANTED;

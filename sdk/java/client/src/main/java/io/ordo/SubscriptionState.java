@@ -13,7 +13,7 @@ import ordo.v1.DeliveryOuterClass.Deliveries;
  */
 final class SubscriptionState {
   /** An epoch that the cluster granted, and the checkpoint after which its deliveries start. */
-  record Epoch(long number, Position checkpoint) {}
+  record Epoch(long number, Position checkpoint, boolean expectsPosition) {}
 
   private final boolean passesSkipMarkers;
   private final Deque<DeliveryOuterClass.Delivery> queue = new ArrayDeque<>(0);

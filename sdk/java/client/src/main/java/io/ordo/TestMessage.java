@@ -86,7 +86,7 @@ public final class TestMessage {
     return new Delivery(
         new Subscription(null, 0, to, null),
         delivery.build(),
-        new SubscriptionState.Epoch(1, checkpoint),
+        new SubscriptionState.Epoch(1, checkpoint, false),
         new Grant(timeless, Runnable::run, 1, checkpoint),
         new AbortSignal(Runnable::run));
   }

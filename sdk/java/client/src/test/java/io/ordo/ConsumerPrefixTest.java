@@ -7,11 +7,14 @@ import io.grpc.ServerServiceDefinition;
 import io.grpc.Status;
 import io.grpc.stub.ServerCalls;
 import java.io.IOException;
-import java.util.Optional;
+import java.util.List;
+import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
 import ordo.v1.Admin.GetClusterStatusResponse;
 import ordo.v1.AdminServiceGrpc;
 import ordo.v1.DeliveryOuterClass;
@@ -20,6 +23,8 @@ import ordo.v1.DeliveryOuterClass.DeliverResponse;
 import ordo.v1.DeliveryOuterClass.DeliveredMessage;
 import ordo.v1.DeliveryOuterClass.Deliveries;
 import ordo.v1.DeliveryOuterClass.Offer;
+import ordo.v1.DeliveryOuterClass.PositionQuery;
+import ordo.v1.DeliveryOuterClass.StoredPosition;
 import ordo.v1.DeliveryOuterClass.Subscribe;
 import ordo.v1.DeliveryOuterClass.SubscriptionEnded;
 import ordo.v1.DeliveryOuterClass.SubscriptionGranted;
@@ -29,15 +34,21 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
-/** The owner of a prefix against a scripted node, with clocks that stand still. */
+/** The owner of a prefix against a scripted node, with a clock that the test moves. */
 @Timeout(300)
 class ConsumerPrefixTest {
   private static final Position SEVENTH = new Position(UUID.randomUUID(), 1, 7);
+  private static final StoredPosition AT_SEVENTH =
+      StoredPosition.newBuilder().setPosition(SEVENTH.toWire()).build();
+  private static final StoredPosition NONE = StoredPosition.getDefaultInstance();
+  private static final StoredPosition UNKNOWN =
+      StoredPosition.newBuilder().setIsUnknown(true).build();
 
   private final FakeNode<DeliverRequest, DeliverResponse> node =
       new FakeNode<>(DeliveryServiceGrpc.getDeliverMethod(), statusAtLevel8());
   private final OrdoClient client = node.client(OrdoClient.builder());
-  private final Consumer consumer = client.consumer().clocks(() -> 0, () -> 0).start();
+  private final AtomicLong nanos = new AtomicLong();
+  private final Consumer consumer = client.consumer().clocks(nanos::get, () -> 0).start();
   private FakeNode.Call<DeliverRequest, DeliverResponse> call;
 
   ConsumerPrefixTest() throws IOException {}
@@ -81,6 +92,8 @@ class ConsumerPrefixTest {
 
     try (Batch batch = consumer.poll(1, SharedServerTest.WAIT_MAX)) {
       assertThat(batch.deliveries()).hasSize(1);
+      call.send(queries("w/b", "w/a").build());
+      assertThat(nextPositions()).containsExactly(NONE, AT_SEVENTH);
       call.send(
           offers("w/a", "w/unwanted")
               .addStates(state(number).setEnded(SubscriptionEnded.getDefaultInstance()))
@@ -89,23 +102,71 @@ class ConsumerPrefixTest {
       assertThat(made).hasSize(1);
     }
     assertThat(nextSubscribe().getPosition()).isEqualTo(SEVENTH.toWire().build());
+    call.send(queries("w/a").build());
+    assertThat(nextPositions()).containsExactly(AT_SEVENTH);
     assertThat(take(made).failure()).isEmpty();
     assertThat(consumer.health().isHealthy()).isTrue();
   }
 
   @Test
-  void anUnreadablePositionIsReadAgainBeforeSubscribing() {
+  void anUnreadablePositionCostsThePrefixAndIsReadAgainBeforeSubscribing() {
     AtomicBoolean hasFailed = new AtomicBoolean();
-    PositionSource source =
-        () -> {
+    BlockingQueue<Position> results = new LinkedBlockingQueue<>();
+    ownWith(
+        (destination, names) -> {
           if (!hasFailed.getAndSet(true)) {
+            nanos.addAndGet(TimeUnit.SECONDS.toNanos(10));
             throw new IOException();
           }
-          return Optional.of(SEVENTH);
-        };
-    own(to -> consumer.subscribe(to.position(source)));
+          return Map.of("w/a", take(results));
+        });
     call.send(offers("w/a").build());
-    assertThat(nextSubscribe().getPosition()).isEqualTo(SEVENTH.toWire().build());
+    assertThat(call.next(frame -> frame.getUnsubscribeCount() > 0).getUnsubscribeList())
+        .containsExactly(1);
+    results.add(SEVENTH);
+    Subscribe request = nextSubscribe();
+    assertThat(request.getPosition()).isEqualTo(SEVENTH.toWire().build());
+    assertThat(request.getStoresPositions()).isTrue();
+  }
+
+  @Test
+  void queriesShareOneReadWhichCountsOnlyInTimeAndOnItsStream() {
+    BlockingQueue<List<String>> reads = new LinkedBlockingQueue<>();
+    BlockingQueue<Map<String, Position>> late = new LinkedBlockingQueue<>();
+    ownWith(
+        (destination, names) -> {
+          reads.add(names);
+          return switch (names.get(0)) {
+            case "w/failing" -> throw new IOException();
+            case "w/slow" -> take(late);
+            default -> Map.of("w/a", SEVENTH);
+          };
+        });
+    call.send(
+        queries("w/b", "w/a")
+            .addPositionQueries(PositionQuery.newBuilder().setSubscription(9))
+            .build());
+    assertThat(nextPositions()).containsExactly(NONE, AT_SEVENTH, UNKNOWN);
+    assertThat(take(reads)).containsExactly("w/b", "w/a");
+
+    call.send(queries("w/slow").build());
+    take(reads);
+    nanos.addAndGet(TimeUnit.SECONDS.toNanos(30));
+    assertThat(nextPositions()).containsExactly(UNKNOWN);
+
+    call.send(queries("w/slow").build());
+    take(reads);
+    call.end(Status.UNAVAILABLE);
+    grantPrefix(true);
+    late.addAll(List.of(Map.of(), Map.of()));
+    nanos.addAndGet(TimeUnit.SECONDS.toNanos(30));
+    consumer.checkPositions();
+    assertThat(
+            call.next(frame -> frame.getCheckPositions() || frame.getPositionsCount() > 0)
+                .getPositionsList())
+        .isEmpty();
+    call.send(queries("w/failing").build());
+    assertThat(nextPositions()).containsExactly(UNKNOWN);
   }
 
   @Test
@@ -122,8 +183,19 @@ class ConsumerPrefixTest {
 
   private void own(java.util.function.Consumer<SubscribeTo> subscriber) {
     consumer.ownPrefix("w/", "default", subscriber);
+    grantPrefix(false);
+  }
+
+  private void ownWith(PositionStore store) {
+    consumer.ownPrefix("w/", "default", store, consumer::subscribe);
+    grantPrefix(true);
+  }
+
+  private void grantPrefix(boolean storesPositions) {
     call = node.nextCall().accept();
-    assertThat(nextSubscribe().getPrefix()).isEqualTo("w/");
+    Subscribe claim = nextSubscribe();
+    assertThat(claim.getPrefix()).isEqualTo("w/");
+    assertThat(claim.getStoresPositions()).isEqualTo(storesPositions);
     call.send(
         DeliverResponse.newBuilder()
             .setHeartbeat(1)
@@ -133,6 +205,22 @@ class ConsumerPrefixTest {
 
   private Subscribe nextSubscribe() {
     return call.next(frame -> frame.getSubscribeCount() > 0).getSubscribe(0);
+  }
+
+  private List<StoredPosition> nextPositions() {
+    return call.next(frame -> frame.getPositionsCount() > 0).getPositionsList();
+  }
+
+  private static DeliverResponse.Builder queries(String... names) {
+    DeliverResponse.Builder frame = DeliverResponse.newBuilder();
+    for (String name : names) {
+      frame.addPositionQueries(
+          PositionQuery.newBuilder()
+              .setSubscription(1)
+              .setInterface(name)
+              .setInterfaceId(Wire.bytes(SEVENTH.interfaceId())));
+    }
+    return frame;
   }
 
   private String nextYield() {

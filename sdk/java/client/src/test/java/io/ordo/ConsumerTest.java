@@ -52,6 +52,7 @@ class ConsumerTest extends SharedServerTest {
     Consumer standby = client.consumer().start();
     PrefixSubscription second =
         standby.ownPrefix(name, "default", to -> standby.subscribe(to, seen::add));
+    await().until(second::isStandby);
     await().until(() -> standby.health().state() == Health.State.CONNECTED);
 
     admin.createInterface(name);
