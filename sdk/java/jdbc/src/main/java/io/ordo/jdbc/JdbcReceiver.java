@@ -3,12 +3,16 @@ package io.ordo.jdbc;
 import io.ordo.Answer;
 import io.ordo.Consumer;
 import io.ordo.Position;
+import io.ordo.PositionStore;
+import io.ordo.PrefixSubscription;
 import io.ordo.SubscribeTo;
 import io.ordo.Subscription;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
 import javax.sql.DataSource;
 
 /**
@@ -31,7 +35,8 @@ import javax.sql.DataSource;
  *       stored epoch is refused.
  *   <li>A handler's exception counts as an attempt. A database outage, a deadlock or a commit whose
  *       outcome is unknown does not: the destination is suspended and tried again.
- *   <li>If the database has lost commits, as in a failover, the destination is held.
+ *   <li>If the database has lost commits, as in a failover, the destination is held. To notice that
+ *       on quiet interfaces, the receiver reads its latest commits back every 5 s.
  *   <li>After a restore of the cluster, a position beyond the branch point holds the destination
  *       until an operator decides.
  * </ul>
@@ -44,10 +49,16 @@ public final class JdbcReceiver {
 
   private final Database database;
   private final PositionTable table;
+  private final PositionStore store;
+  private final Map<Consumer, LossWatch> watches = new ConcurrentHashMap<>();
+
+  /** The pause between two looks for lost commits. Tests set it. */
+  Duration lookEvery = Duration.ofSeconds(5);
 
   private JdbcReceiver(Database database, PositionTable table) {
     this.database = database;
     this.table = table;
+    store = (destination, names) -> table.positions(database, destination, names);
   }
 
   /** Like {@link #create(DataSource, String)}, with the table {@code ordo_positions}. */
@@ -123,6 +134,29 @@ public final class JdbcReceiver {
     consumer.subscribePrefix(prefix, destination, to -> subscribe(consumer, to, handler));
   }
 
+  /**
+   * Owns a destination of all interfaces with a prefix, or stands by; see {@link
+   * Consumer#ownPrefix}. An owner that gives up a grant gives up the prefix too.
+   */
+  public PrefixSubscription ownPrefix(
+      Consumer consumer, String prefix, String destination, JdbcHandler handler) {
+    Objects.requireNonNull(handler, "handler");
+    return ownPrefix(consumer, prefix, destination, to -> subscribe(consumer, to, handler));
+  }
+
+  /**
+   * Owns a prefix with a subscriber, which passes its argument to {@link #subscribeAnswering} or
+   * another call of this receiver, or yields by returning.
+   */
+  public PrefixSubscription ownPrefix(
+      Consumer consumer,
+      String prefix,
+      String destination,
+      java.util.function.Consumer<SubscribeTo> subscriber) {
+    watch(consumer);
+    return consumer.ownPrefix(prefix, destination, store, subscriber);
+  }
+
   /** Subscribes to the default destination of an interface. */
   public Subscription subscribe(Consumer consumer, String interfaceName, JdbcHandler handler) {
     return subscribe(consumer, SubscribeTo.of(interfaceName), handler);
@@ -150,8 +184,9 @@ public final class JdbcReceiver {
             table,
             key,
             Objects.requireNonNull(handler, "handler"),
-            consumer.outageRule());
-    return consumer.subscribeAnswering(to.position(transactional::present), transactional);
+            consumer.outageRule(),
+            watch(consumer));
+    return consumer.subscribeAnswering(to.positionStore(store), transactional);
   }
 
   /** Returns the position of the last delivery that was applied for a destination. */
@@ -162,10 +197,22 @@ public final class JdbcReceiver {
   /**
    * Deletes a destination's position, and returns whether there was one. Call it when the interface
    * was deleted and created again: until then, its subscription fails with {@link
-   * io.ordo.Reason#POSITION}.
+   * io.ordo.Reason#POSITION}. Deleting the position of an interface that still exists counts as a
+   * loss of its messages, and holds the destination.
    */
   public boolean forget(String interfaceName, String destination) throws SQLException {
     return table.delete(database, new PositionTable.Key(interfaceName, destination));
+  }
+
+  /** Returns the watch over a consumer's commits, which the first call starts. */
+  LossWatch watch(Consumer consumer) {
+    return watches.computeIfAbsent(
+        consumer,
+        unused -> {
+          var watch = new LossWatch(consumer, store);
+          watch.start(lookEvery, () -> watches.remove(consumer));
+          return watch;
+        });
   }
 
   private static Duration checked(Duration timeout) {

@@ -5,9 +5,14 @@ import io.ordo.Position;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.regex.Pattern;
+import java.util.stream.Stream;
 
 /** The table of positions, with one row for each destination. */
 final class PositionTable {
@@ -88,6 +93,22 @@ final class PositionTable {
     }
   }
 
+  /** Leaves out the rows with sequence 0, which {@link #lock} has inserted only to lock them. */
+  Map<String, Position> positions(Database database, String destination, List<String> names)
+      throws SQLException {
+    prepare(database);
+    String sql =
+        """
+        SELECT interface_id, incarnation, last_sequence, interface_name FROM %s
+        WHERE last_sequence > 0 AND destination = ? AND interface_name IN (%s)
+        """
+            .formatted(name, String.join(", ", Collections.nCopies(names.size(), "?")));
+    Object[] values = Stream.concat(Stream.of(destination), names.stream()).toArray();
+    try (Transaction transaction = new Transaction(database)) {
+      return transaction.run(sql, PositionTable::positionsOf, values);
+    }
+  }
+
   boolean delete(Database database, Key key) throws SQLException {
     prepare(database);
     try (Transaction transaction = new Transaction(database)) {
@@ -158,13 +179,25 @@ final class PositionTable {
 
   private static Optional<Row> rowOf(PreparedStatement query) throws SQLException {
     try (ResultSet rows = query.getResultSet()) {
-      if (!rows.next()) {
-        return Optional.empty();
-      }
-      UUID id = UUID.fromString(rows.getString(1));
-      return Optional.of(
-          new Row(new Position(id, rows.getInt(2), rows.getLong(3)), rows.getLong(4)));
+      return rows.next()
+          ? Optional.of(new Row(positionOf(rows), rows.getLong(4)))
+          : Optional.empty();
     }
+  }
+
+  private static Map<String, Position> positionsOf(PreparedStatement query) throws SQLException {
+    Map<String, Position> positions = new HashMap<>();
+    try (ResultSet rows = query.getResultSet()) {
+      while (rows.next()) {
+        Position position = positionOf(rows);
+        positions.put(rows.getString(4), position);
+      }
+    }
+    return positions;
+  }
+
+  private static Position positionOf(ResultSet row) throws SQLException {
+    return new Position(UUID.fromString(row.getString(1)), row.getInt(2), row.getLong(3));
   }
 
   private static Object[] values(Key key, Row row) {

@@ -22,12 +22,13 @@ final class TransactionalHandler implements DeliveryHandler {
   private final PositionTable.Key key;
   private final JdbcDeliveryHandler handler;
   private final OutageRule outageRule;
-  private volatile Optional<Position> presented = Optional.empty();
+  private final LossWatch watch;
   private volatile Position tried;
   private volatile Duration pause = PAUSE_MIN;
 
   /**
-   * Just before the first delivery that it has applied, in case the database loses the whole row.
+   * Just before the first delivery that it has applied, in case the database loses the whole row
+   * while the cluster expects no position.
    */
   private volatile Optional<Position> beganAfter = Optional.empty();
 
@@ -36,19 +37,14 @@ final class TransactionalHandler implements DeliveryHandler {
       PositionTable table,
       PositionTable.Key key,
       JdbcDeliveryHandler handler,
-      OutageRule outageRule) {
+      OutageRule outageRule,
+      LossWatch watch) {
+    this.watch = watch;
     this.outageRule = outageRule;
     this.database = database;
     this.table = table;
     this.key = key;
     this.handler = handler;
-  }
-
-  /** Reads the position for a subscribe request. */
-  Optional<Position> present() throws SQLException {
-    Optional<Position> position = table.position(database, key);
-    presented = position;
-    return position;
   }
 
   @Override
@@ -117,7 +113,8 @@ final class TransactionalHandler implements DeliveryHandler {
       return Optional.of(
           unavailable(delivery, "the database has seen a consumer with a higher epoch"));
     }
-    Optional<Position> known = last.sequence() > 0 ? Optional.of(last) : beganAfter;
+    Optional<Position> known =
+        last.sequence() > 0 || delivery.expectsPosition() ? Optional.of(last) : beganAfter;
     Optional<Answer> behind = known.flatMap(delivery::answerIfBehind);
     if (behind.isPresent()) {
       return behind;
@@ -126,7 +123,8 @@ final class TransactionalHandler implements DeliveryHandler {
       return next.sequence() <= last.sequence() ? Optional.of(Answer.ack()) : Optional.empty();
     }
     // Only the cluster can compare sequences across a restore, so it must have seen this position.
-    if (!presented.equals(Optional.of(last))) {
+    if (last.sequence() > 0
+        && !delivery.subscription().presentedPosition().equals(Optional.of(last))) {
       return Optional.of(
           unavailable(
               delivery,
@@ -151,6 +149,7 @@ final class TransactionalHandler implements DeliveryHandler {
       }
       committing = true;
       transaction.commit();
+      watch.committed(key, delivery.position());
       if (beganAfter.isEmpty()) {
         Position first = delivery.position();
         beganAfter =
@@ -177,6 +176,7 @@ final class TransactionalHandler implements DeliveryHandler {
   /** A standby may reach a database that works. */
   private Answer giveWay(Delivery delivery, String reason) {
     Answer answer = unavailable(delivery, reason);
+    watch.doubt();
     delivery.giveWay(answer);
     return answer;
   }

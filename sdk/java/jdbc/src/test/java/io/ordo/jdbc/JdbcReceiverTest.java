@@ -79,6 +79,7 @@ class JdbcReceiverTest {
     postgres.start();
     postgres.execute("CREATE TABLE results (n SERIAL, interface_name TEXT, payload TEXT)");
     receiver = JdbcReceiver.create(postgres.dataSource());
+    receiver.lookEvery = Duration.ofDays(1);
   }
 
   @AfterAll
@@ -402,6 +403,7 @@ class JdbcReceiverTest {
       Duration limit = Duration.ofSeconds(1);
       JdbcReceiver limited =
           JdbcReceiver.create(proxy.dataSource()).withTimeout(limit).withHandlerTimeout(limit);
+      limited.lookEvery = Duration.ofDays(1);
       for (Consumer each : List.of(consumer, client.consumer().start())) {
         limited.subscribe(
             each,
@@ -494,6 +496,57 @@ class JdbcReceiverTest {
       await().until(() -> consumer.health().isHealthy());
       assertThat(results()).containsExactly("a", "b");
     }
+  }
+
+  @Test
+  void aLossOnAQuietInterfaceIsFoundAlthoughAnotherHasCommittedSince() throws Exception {
+    ordo.server().run("interface", "update", name, "--keep-payload=1h");
+    receiver.ownPrefix(consumer, name, "default", this::insert);
+    failOver(() -> send("a"));
+    String other = admin.createInterface(name + "-other").name();
+    client.producer().start().send(other, Message.of("other"));
+    await().until(() -> admin.getInterface(other).destination("default").checkpoint() == 1);
+    receiver.watch(consumer).start(Duration.ofMillis(50), () -> {});
+    mend();
+    awaitDelivery();
+    assertThat(results()).containsExactly("other", "a");
+  }
+
+  @Test
+  void aNewReceiverTakesAMissingRowForALoss() throws Exception {
+    ordo.server().run("interface", "update", name, "--keep-payload=1h");
+    receiver.subscribe(consumer, name, this::insert);
+    failOver(() -> send("a"));
+    consumer.close();
+    send("b");
+    receiver.subscribe(client.consumer().start(), name, this::insert);
+    mend();
+    awaitDelivery();
+    assertThat(results()).containsExactly("a", "b");
+  }
+
+  @Test
+  void anOwnerWhoseConnectionHangsLeavesThePrefixToAStandby() throws Exception {
+    try (var proxy = new FaultProxy(postgres)) {
+      var owner =
+          JdbcReceiver.create(proxy.dataSource())
+              .withHandlerTimeout(Duration.ofSeconds(1))
+              .ownPrefix(
+                  consumer,
+                  name,
+                  "default",
+                  (connection, delivery) -> {
+                    proxy.trap.set(new FaultProxy.Trap("INTO results", false));
+                    insert(connection, delivery);
+                  });
+      await().until(owner::isOwner);
+      var standby = receiver.ownPrefix(client.consumer().start(), name, "default", this::insert);
+      await().until(standby::isStandby);
+      send("a");
+      await().until(standby::isOwner);
+    }
+    awaitCheckpoint(1);
+    assertThat(results()).containsExactly("a");
   }
 
   /** Lets the database forget the commits of the messages that {@code lost} sends. */
