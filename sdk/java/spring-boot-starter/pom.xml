@@ -191,6 +191,7 @@
             <!-- japicmp takes a new element of an annotation for a break, even if it has a default. -->
             <excludes>
               <exclude>io.ordo.spring.OrdoConsumer#receiver()</exclude>
+              <exclude>io.ordo.spring.OrdoConsumer#ownPrefix()</exclude>
             </excludes>
           </parameter>
         </configuration>

@@ -5,6 +5,7 @@ import io.ordo.Consumer;
 import io.ordo.Delivery;
 import io.ordo.Health;
 import io.ordo.OrdoException;
+import io.ordo.PositionStore;
 import io.ordo.SubscribeTo;
 import io.ordo.Subscription;
 import io.ordo.spring.HandlerMethod.UnfitMessageException;
@@ -19,9 +20,17 @@ import org.apache.commons.logging.LogFactory;
 
 /** Runs an {@link OrdoConsumer} method in its own consumer, with a subscription per interface. */
 final class ConsumerEndpoint implements Endpoint {
-  /** What the annotation selects: either names, or a prefix that is not empty. */
+  /**
+   * What the annotation selects: either names, or a prefix that is not empty. The store may be
+   * null.
+   */
   record Targets(
-      List<String> names, String prefix, String destination, UnaryOperator<SubscribeTo> settings) {}
+      List<String> names,
+      String prefix,
+      boolean ownsPrefix,
+      String destination,
+      PositionStore store,
+      UnaryOperator<SubscribeTo> settings) {}
 
   private static final Log log = LogFactory.getLog(ConsumerEndpoint.class);
 
@@ -62,11 +71,14 @@ final class ConsumerEndpoint implements Endpoint {
     Consumer started = builder.start();
     consumer = started;
     targets.names().forEach(this::subscribe);
-    if (!targets.prefix().isEmpty()) {
-      started.subscribePrefix(
-          targets.prefix(),
-          targets.destination(),
-          to -> started.subscribeAnswering(targets.settings().apply(to), this::handle));
+    java.util.function.Consumer<SubscribeTo> subscriber =
+        to -> started.subscribeAnswering(targets.settings().apply(to), this::handle);
+    if (targets.ownsPrefix() && targets.store() != null) {
+      started.ownPrefix(targets.prefix(), targets.destination(), targets.store(), subscriber);
+    } else if (targets.ownsPrefix()) {
+      started.ownPrefix(targets.prefix(), targets.destination(), subscriber);
+    } else if (!targets.prefix().isEmpty()) {
+      started.subscribePrefix(targets.prefix(), targets.destination(), subscriber);
     }
   }
 

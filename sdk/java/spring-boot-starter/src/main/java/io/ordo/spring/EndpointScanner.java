@@ -4,6 +4,7 @@ import io.ordo.Assignment;
 import io.ordo.Delivery;
 import io.ordo.OrdoClient;
 import io.ordo.OutageRule;
+import io.ordo.PositionStore;
 import io.ordo.SubscribeTo;
 import io.ordo.spring.ConsumerEndpoint.Targets;
 import java.lang.annotation.Annotation;
@@ -202,14 +203,21 @@ final class EndpointScanner {
     if (!interfaces.isEmpty() && !prefix.isEmpty()) {
       throw new IllegalArgumentException("give either interfaces or interfacePrefix");
     }
+    if (annotation.ownPrefix() && prefix.isEmpty()) {
+      throw new IllegalArgumentException("ownPrefix needs an interfacePrefix");
+    }
     String destination = checkName("destination", resolve(annotation.destination()));
     String receiver = resolve(annotation.receiver());
     // Checked now, so that the error names the method.
     var unused = SubscribeTo.of(destination).receiver(receiver);
+    boolean hasPositions = !annotation.positions().isEmpty();
+    String bean = resolve(annotation.positions());
+    PositionStore store =
+        hasPositions && (annotation.ownPrefix() || beans.getBean(bean) instanceof PositionStore)
+            ? beans.getBean(bean, PositionStore.class)
+            : null;
     PositionLookup positions =
-        annotation.positions().isEmpty()
-            ? null
-            : beans.getBean(resolve(annotation.positions()), PositionLookup.class);
+        hasPositions && store == null ? beans.getBean(bean, PositionLookup.class) : null;
     interfaces.forEach(name -> claim(owner, new Destination(name, destination), false));
     if (!prefix.isEmpty()) {
       claim(owner, new Destination(checkName("interfacePrefix", prefix), destination), true);
@@ -217,9 +225,14 @@ final class EndpointScanner {
     return new Targets(
         interfaces,
         prefix,
+        annotation.ownPrefix(),
         destination,
+        store,
         to -> {
           SubscribeTo target = to.skipMarkers(annotation.skipMarkers()).receiver(receiver);
+          if (store != null) {
+            return target.positionStore(store);
+          }
           return positions == null
               ? target
               : target.position(() -> positions.read(to.interfaceName(), destination));

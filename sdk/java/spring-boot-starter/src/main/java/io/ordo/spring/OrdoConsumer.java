@@ -39,6 +39,13 @@ public @interface OrdoConsumer {
    */
   String interfacePrefix() default "";
 
+  /**
+   * Whether one process {@linkplain io.ordo.Consumer#ownPrefix owns} the {@link #interfacePrefix}
+   * while the others stand by, so that idle interfaces cost nothing. By default the processes share
+   * the interfaces, and each subscribes to all of them.
+   */
+  boolean ownPrefix() default false;
+
   /** The name of the destination, on each of the interfaces. */
   String destination() default "default";
 
@@ -54,7 +61,10 @@ public @interface OrdoConsumer {
    */
   boolean skipMarkers() default false;
 
-  /** The name of a {@link PositionLookup} bean, for a receiver that stores its positions. */
+  /**
+   * The name of a {@link io.ordo.PositionStore} bean, for a receiver that stores its positions.
+   * Without {@link #ownPrefix}, it may also be a {@link PositionLookup}.
+   */
   String positions() default "";
 
   /** The number of interfaces handled at once. Defaults to {@code ordo.consumer.concurrency}. */

@@ -116,7 +116,7 @@ abstract class GuideSnippets {
 
     @Transactional
     @OrdoText(hl7 = true)
-    @OrdoConsumer(interfaces = "${lab.interfaces}", destination = "lis")
+    @OrdoConsumer(interfacePrefix = "ward/", ownPrefix = true, destination = "lis")
     public void store(String order, @OrdoHeader("ward") String ward) {
       // The message is acknowledged after the commit.
     }
@@ -125,7 +125,7 @@ abstract class GuideSnippets {
   @Bean
   Consumer ordersConsumer(OrdoClient client, DataSource dataSource) throws SQLException {
     Consumer consumer = client.consumer().start();
-    JdbcReceiver.create(dataSource).subscribe(consumer, "orders", this::insert);
+    JdbcReceiver.create(dataSource).ownPrefix(consumer, "ward/", "lis", this::insert);
     return consumer;
   }
 

@@ -19,6 +19,7 @@ import io.ordo.Orders;
 import io.ordo.OrdoClient;
 import io.ordo.Outcome;
 import io.ordo.Position;
+import io.ordo.PositionStore;
 import io.ordo.Producer;
 import io.ordo.admin.DeadLetter;
 import io.ordo.admin.InterfaceConfig;
@@ -97,7 +98,9 @@ class HandlersTest {
       admin.createInterface("answers", InterfaceConfig.builder().destinations("lab").build());
       admin.createInterface("hl7", InterfaceConfig.builder().stages("hl7").build());
       admin.createInterface("rows");
-      InterfaceInfo resumed = admin.createInterface("resumed");
+      InterfaceInfo resumed =
+          admin.createInterface(
+              "resumed", InterfaceConfig.builder().destinations("default", "owned").build());
       stored = new Position(resumed.id(), resumed.incarnation(), 2);
       Producer producer = client.producer().start();
       List.of("1", "2", "3").forEach(text -> producer.send("resumed", Message.of(text)));
@@ -211,6 +214,7 @@ class HandlersTest {
   @Test
   void aConsumerResumesAfterItsStoredPosition() {
     awaitReceived("resumed", "3");
+    awaitReceived("owned", "3");
   }
 
   private List<DeadLetter> deadLetters(String name, int count) {
@@ -246,6 +250,11 @@ class HandlersTest {
       JdbcTemplate database = new JdbcTemplate(dataSource);
       database.execute("create table tries (attempts int)");
       return database;
+    }
+
+    @Bean
+    PositionStore store() {
+      return (destination, names) -> Map.of("resumed", stored);
     }
 
     @Bean
@@ -340,6 +349,15 @@ class HandlersTest {
     @OrdoConsumer("hl7")
     void latin(String text) {
       received("hl7").add(text);
+    }
+
+    @OrdoConsumer(
+        interfacePrefix = "resu",
+        ownPrefix = true,
+        destination = "owned",
+        positions = "store")
+    void own(String text) {
+      received("owned").add(text);
     }
 
     @OrdoConsumer(interfaces = "resumed", positions = "storedPositions")

@@ -36,6 +36,7 @@ class MistakesTest {
         arguments(EmptyStage.class, "stage has the name \"\""),
         arguments(InvalidInterface.class, "a b"),
         arguments(NoInterface.class, "interfaces is empty"),
+        arguments(OwnedName.class, "ownPrefix needs an interfacePrefix"),
         arguments(UnknownPlaceholder.class, "app.missing"),
         arguments(TextConcurrency.class, "concurrency is \"many\""),
         arguments(ZeroConcurrency.class, "concurrency is 0"),
@@ -146,6 +147,11 @@ class MistakesTest {
 
   static class InvalidInterface {
     @OrdoConsumer("a b")
+    void handle() {}
+  }
+
+  static class OwnedName {
+    @OrdoConsumer(interfaces = "i", ownPrefix = true)
     void handle() {}
   }
 
