@@ -106,7 +106,8 @@ record Config(
       int batch,
       int batchBytes,
       Duration discover,
-      boolean groupId)
+      boolean groupId,
+      boolean ownsPrefix)
       implements Route {
 
     boolean hasPrefix() {

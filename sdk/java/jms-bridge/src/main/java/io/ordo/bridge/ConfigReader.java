@@ -201,10 +201,14 @@ final class ConfigReader {
   private static Send send(ConfigTable table) {
     table.allow(
         "name lock client_id interface destination queue state_queue skip_markers body charset"
-            + " batch batch_bytes discover_ms fence_queue group_id");
+            + " batch batch_bytes discover_ms fence_queue group_id own_prefix");
     String interfaces = table.required("interface");
     if (!interfaces.equals("*")) {
       checkName(table, "interface", interfaces.replaceFirst("\\*$", ""));
+    }
+    boolean ownsPrefix = table.flag("own_prefix", false);
+    if (ownsPrefix && !interfaces.endsWith("*")) {
+      throw table.error("own_prefix", "needs an interface that ends in *");
     }
     return new Send(
         routeName(table),
@@ -219,7 +223,8 @@ final class ConfigReader {
         table.integer("batch", 500, 1, BATCH_MAX),
         table.integer("batch_bytes", 512 << 10, 1, 16 << 20),
         table.duration("discover_ms", 5_000, 100, 60 * MINUTE_MS),
-        table.flag("group_id", true));
+        table.flag("group_id", true),
+        ownsPrefix);
   }
 
   private static Stage stage(ConfigTable table) {

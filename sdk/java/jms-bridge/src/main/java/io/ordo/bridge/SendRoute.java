@@ -95,8 +95,7 @@ final class SendRoute implements RouteWork {
         timer.scheduleWithFixedDelay(
             () -> budget.check(activation, status), 1, 1, TimeUnit.SECONDS);
     try (Consumer consumer = client.consumer().name("jms-bridge " + route.name()).start();
-        Subscriptions subscriptions =
-            new Subscriptions(config, route, client, consumer, state::position)) {
+        Subscriptions subscriptions = new Subscriptions(config, route, client, consumer, state)) {
       subscriptions.start();
       while (!activation.isStopping()) {
         activation.awaitMayBegin();
@@ -131,10 +130,7 @@ final class SendRoute implements RouteWork {
       if (!compared.add(name)) {
         continue;
       }
-      Optional<Answer> hold =
-          Optional.ofNullable(state.position(name))
-              .or(() -> Optional.ofNullable(beganAfter.get(name)))
-              .flatMap(delivery::answerIfBehind);
+      Optional<Answer> hold = knownPosition(delivery).flatMap(delivery::answerIfBehind);
       if (hold.isPresent()) {
         Log.warn(
             "route %s: the broker's position for %s is not the expected one; see ordo status"
@@ -146,6 +142,16 @@ final class SendRoute implements RouteWork {
     return batch.deliveries().stream()
         .filter(delivery -> !behind.contains(delivery.interfaceName()))
         .toList();
+  }
+
+  private Optional<Position> knownPosition(Delivery delivery) {
+    Position next = delivery.position();
+    Optional<Position> stored = Optional.ofNullable(state.position(delivery.interfaceName()));
+    return delivery.expectsPosition()
+        ? stored
+            .filter(position -> position.interfaceId().equals(next.interfaceId()))
+            .or(() -> Optional.of(new Position(next.interfaceId(), next.incarnation(), 0)))
+        : stored.or(() -> Optional.ofNullable(beganAfter.get(delivery.interfaceName())));
   }
 
   private void transfer(List<Delivery> deliveries, Set<String> existing)

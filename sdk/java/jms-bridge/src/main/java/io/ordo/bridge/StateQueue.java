@@ -98,6 +98,11 @@ final class StateQueue {
     return committed.get(interfaceName);
   }
 
+  /** The interfaces that have a position. */
+  Set<String> names() {
+    return Set.copyOf(committed.keySet());
+  }
+
   /** Starts a transaction by taking the head, which must be the one that this object knows. */
   void begin() throws JMSException, RouteException {
     take(HEAD, headId);

@@ -4,6 +4,7 @@ import io.ordo.Consumer;
 import io.ordo.OrdoClient;
 import io.ordo.OrdoException;
 import io.ordo.Position;
+import io.ordo.PrefixSubscription;
 import io.ordo.Reason;
 import io.ordo.SubscribeTo;
 import io.ordo.Subscription;
@@ -16,12 +17,15 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
-import java.util.function.Function;
 
-/** Keeps a send route subscribed to each of its interfaces, as they come and go. */
+/**
+ * Keeps a send route subscribed to each of its interfaces, as they come and go, or with own_prefix
+ * to those that it is offered.
+ */
 final class Subscriptions implements AutoCloseable {
   /** The unacknowledged deliveries that the interfaces share, and the least that each gets. */
   private static final int CREDITS_TOTAL = 100_000;
@@ -36,38 +40,46 @@ final class Subscriptions implements AutoCloseable {
   /** Longer than a takeover, in which subscriptions wait for the grants of the last bridge. */
   private static final long GRANT_WAIT_NANOS = TimeUnit.SECONDS.toNanos(30);
 
+  /** How often the owner of a prefix lists its interfaces, to learn which are deleted. */
+  private static final long OWNER_LISTS_NANOS = TimeUnit.HOURS.toNanos(1);
+
   private final Config config;
   private final Send route;
   private final OrdoClient client;
   private final Consumer consumer;
-  private final Function<String, Position> positions;
-  private final Map<String, Subscription> byName = new HashMap<>();
+  private final StateQueue state;
+  private final Map<String, Subscription> byName = new ConcurrentHashMap<>();
   private final ScheduledExecutorService timer = Executors.newSingleThreadScheduledExecutor();
-  private volatile Set<String> names = Set.of();
+  private final Set<String> names = ConcurrentHashMap.newKeySet();
+
+  /** The id that each interface had when it was last offered. */
+  private final Map<String, UUID> offeredIds = new ConcurrentHashMap<>();
+
+  private PrefixSubscription claim;
+  private long listedAt = System.nanoTime();
   private volatile String problem;
   private volatile String failure;
   private Map<String, Long> waitingSince = Map.of();
 
-  Subscriptions(
-      Config config,
-      Send route,
-      OrdoClient client,
-      Consumer consumer,
-      Function<String, Position> positions) {
+  Subscriptions(Config config, Send route, OrdoClient client, Consumer consumer, StateQueue state) {
     this.config = config;
     this.route = route;
     this.client = client;
     this.consumer = consumer;
-    this.positions = positions;
+    this.state = state;
   }
 
   void start() {
+    if (route.ownsPrefix()) {
+      names.addAll(state.names());
+      claim = consumer.ownPrefix(route.stem(), route.destination(), this::read, this::accept);
+    }
     refresh();
     long ms = route.discover().toMillis();
     var unused = timer.scheduleWithFixedDelay(this::refresh, ms, ms, TimeUnit.MILLISECONDS);
   }
 
-  /** The interfaces at the last successful listing. */
+  /** The interfaces that are not known to be deleted. */
   Set<String> names() {
     return names;
   }
@@ -84,31 +96,73 @@ final class Subscriptions implements AutoCloseable {
 
   private void refresh() {
     try {
-      List<InterfaceInfo> found = list();
-      // A failure is reported until its subscription has lasted from one refresh to the next.
-      if (!byName.values().removeIf(s -> s.state() == Subscription.State.ENDED)) {
-        failure = null;
-      }
-      Set<String> listed = new HashSet<>();
-      found.forEach(info -> listed.add(info.name()));
-      names = listed;
-      int interfaces = Math.max(1, found.size());
-      int credits = Math.min(Math.max(CREDITS_MIN, CREDITS_TOTAL / interfaces), 2 * route.batch());
-      long routes = config.routes().stream().filter(Send.class::isInstance).count();
-      int bytes = (int) Math.min(Math.max(1, BYTES_TOTAL / routes / interfaces), BYTES_MAX);
-      for (InterfaceInfo info : found) {
-        if (!byName.containsKey(info.name())) {
-          byName.put(info.name(), subscribe(info, credits, bytes));
-        }
-      }
-      problem =
-          found.isEmpty() && !route.hasPrefix()
-              ? "the interface %s or its destination %s does not exist"
-                  .formatted(route.stem(), route.destination())
-              : longWait();
+      problem = route.ownsPrefix() ? refreshOwned() : refreshListed();
     } catch (RuntimeException e) {
       problem = "cannot read the route's interfaces: " + e.getMessage();
     }
+  }
+
+  /** Returns a problem, or null. */
+  private String refreshOwned() {
+    dropEnded();
+    if (System.nanoTime() - listedAt >= OWNER_LISTS_NANOS) {
+      list();
+      listedAt = System.nanoTime();
+    }
+    return consumer.health().cause().map(OrdoException::getMessage).orElse(longWait());
+  }
+
+  /** Subscribes to new interfaces, and returns a problem or null. */
+  private String refreshListed() {
+    List<InterfaceInfo> found = list();
+    // A failure is reported until its subscription has lasted from one refresh to the next.
+    if (!dropEnded()) {
+      failure = null;
+    }
+    int interfaces = Math.max(1, found.size());
+    long routes = config.routes().stream().filter(Send.class::isInstance).count();
+    int bytes = (int) Math.min(Math.max(1, BYTES_TOTAL / routes / interfaces), BYTES_MAX);
+    for (InterfaceInfo info : found) {
+      if (!byName.containsKey(info.name())) {
+        byName.put(info.name(), subscribe(info, credits(interfaces), bytes));
+      }
+    }
+    return found.isEmpty() && !route.hasPrefix()
+        ? "the interface %s or its destination %s does not exist"
+            .formatted(route.stem(), route.destination())
+        : longWait();
+  }
+
+  private boolean dropEnded() {
+    return byName.values().removeIf(s -> s.state() == Subscription.State.ENDED);
+  }
+
+  private int credits(int shares) {
+    return Math.min(Math.max(CREDITS_MIN, CREDITS_TOTAL / shares), 2 * route.batch());
+  }
+
+  private void accept(SubscribeTo offer) {
+    String name = offer.interfaceName();
+    if (!config.isLock(name)) {
+      names.add(name);
+      offeredIds.put(name, offer.interfaceId().orElseThrow());
+      // How many interfaces will be busy at once is unknown, so the nth gets 1/(8n) of the credits.
+      int credits = credits(8 * (byName.size() + 1));
+      byName.put(name, consumer.subscribe(offer.credits(credits).skipMarkers(true)));
+    }
+  }
+
+  /** Leaves out the positions of deleted interfaces whose names are in use again. */
+  private Map<String, Position> read(String unusedDestination, List<String> interfaceNames) {
+    Map<String, Position> positions = new HashMap<>();
+    for (String name : interfaceNames) {
+      Position position = state.position(name);
+      UUID id = offeredIds.get(name);
+      if (position != null && (id == null || id.equals(position.interfaceId()))) {
+        positions.put(name, position);
+      }
+    }
+    return positions;
   }
 
   /** Describes a subscription that has long been without its grant, or returns null. */
@@ -121,6 +175,9 @@ final class Subscriptions implements AutoCloseable {
             waiting.put(name, waitingSince.getOrDefault(name, now));
           }
         });
+    if (claim != null && claim.isStandby()) {
+      waiting.put(route.interfaces(), waitingSince.getOrDefault(route.interfaces(), now));
+    }
     waitingSince = waiting;
     return waiting.keySet().stream()
         .filter(name -> now - waiting.get(name) > GRANT_WAIT_NANOS)
@@ -129,15 +186,26 @@ final class Subscriptions implements AutoCloseable {
         .orElse(null);
   }
 
+  /** Lists the route's interfaces, and updates {@link #names}. */
   private List<InterfaceInfo> list() {
+    // Copied first, because the listing may lack an interface that is offered meanwhile.
+    Set<String> deleted = new HashSet<>(names);
     List<InterfaceInfo> all =
         route.hasPrefix()
             ? client.admin().listInterfaces(route.stem())
             : client.admin().findInterface(route.stem()).stream().toList();
-    return all.stream()
-        .filter(info -> !config.isLock(info.name()) && hasDestination(info))
-        .filter(info -> !info.config().managedBy().equals(Config.LOCK_MANAGER))
-        .toList();
+    List<InterfaceInfo> found =
+        all.stream()
+            .filter(info -> !config.isLock(info.name()) && hasDestination(info))
+            .filter(info -> !info.config().managedBy().equals(Config.LOCK_MANAGER))
+            .toList();
+    for (InterfaceInfo info : found) {
+      names.add(info.name());
+      deleted.remove(info.name());
+    }
+    names.removeAll(deleted);
+    offeredIds.keySet().removeAll(deleted);
+    return found;
   }
 
   private boolean hasDestination(InterfaceInfo info) {
@@ -156,7 +224,7 @@ final class Subscriptions implements AutoCloseable {
             // A position with another id belongs to a deleted interface of the same name.
             .position(
                 () ->
-                    Optional.ofNullable(positions.apply(name))
+                    Optional.ofNullable(state.position(name))
                         .filter(position -> position.interfaceId().equals(id)))
             .onFailure(e -> failed(name, e)));
   }

@@ -99,6 +99,7 @@ class ConfigReaderTest {
         arguments(CLUSTER, SEND + "fence_queue = 'state'", "also the state_queue of route out"),
         arguments(CLUSTER, STAGE + fence, "stage[0].fence_queue needs reply_queue"),
         arguments(CLUSTER, SEND + "group_id = 'no'", "group_id must be true or false"),
+        arguments(CLUSTER, SEND.replace("*", "a") + "own_prefix = true", "that ends in *"),
         arguments("", STAGE, "cluster is required"),
         arguments("cluster = 'a:1'", STAGE, "cluster must be a list of strings"),
         arguments(CLUSTER, "", "there is no route"),

@@ -39,7 +39,10 @@ class SendIT {
           { name = 'lost' },
           { name = 'behind', keep_payload = '1h' },
           { name = 'skips', destinations = ['omitted', 'marked'] },
-          { name = 'ward/a' },
+          { name = 'wards/a' },
+          { name = 'owned/a' },
+          { name = 'quiet/a', keep_payload = '1h' },
+          { name = 'quiet/b' },
         ]
         """);
     rig.cluster.produce("skips", numbers(1, 3));
@@ -57,7 +60,9 @@ class SendIT {
         + route("lost", "interface = 'lost'")
         + route("omitted", "interface = 'skips'\ndestination = 'omitted'")
         + route("marked", "interface = 'skips'\ndestination = 'marked'\nskip_markers = 'send'")
-        + route("wards", "interface = 'ward/*'\ndiscover_ms = 500");
+        + route("owned", "interface = 'owned/*'\nown_prefix = true")
+        + route("quiet", "interface = 'quiet/*'\nown_prefix = true")
+        + route("wards", "interface = 'wards/*'\ndiscover_ms = 500");
   }
 
   static void losePosition(Rig rig) throws Exception {
@@ -241,6 +246,19 @@ class SendIT {
   }
 
   @EachProvider
+  void theOwnerOfAPrefixNoticesALossOnAQuietInterface(Provider provider) throws Exception {
+    Rig rig = SHARED.rig(provider);
+    rig.spy("quiet").loseCommit();
+    rig.cluster.produce("quiet/a", List.of("a"));
+    rig.cluster.awaitCheckpoint("quiet/a", 1);
+    rig.cluster.produce("quiet/b", List.of("b"));
+    rig.workspace.until("a hold", () -> rig.cluster.destination("quiet/a").hasNonNull("behind"));
+
+    rig.cluster.run("resend", "quiet/a", "--missing");
+    assertThat(texts(rig.broker.receive("quiet", 2))).containsExactlyInAnyOrder("a", "b");
+  }
+
+  @EachProvider
   void skipMarkersAreLeftOutOrPassedOn(Provider provider) throws Exception {
     Rig rig = SHARED.rig(provider);
     assertThat(texts(rig.broker.receive("omitted", 2))).containsExactly("1", "3");
@@ -254,17 +272,19 @@ class SendIT {
   @EachProvider
   void aPrefixFollowsNewAndRecreatedInterfaces(Provider provider) throws Exception {
     Rig rig = SHARED.rig(provider);
-    rig.cluster.produce("ward/a", numbers(1, 2));
-    assertThat(property(rig.broker.receive("wards", 2), "JMSXGroupID")).containsOnly("ward/a");
+    for (String route : List.of("wards", "owned")) {
+      rig.cluster.produce(route + "/a", numbers(1, 2));
+      assertThat(property(rig.broker.receive(route, 2), "JMSXGroupID")).containsOnly(route + "/a");
 
-    rig.cluster.run("interface", "create", "ward/b");
-    rig.cluster.produce("ward/b", numbers(1, 1));
-    assertThat(property(rig.broker.receive("wards", 1), "JMSXGroupID")).containsOnly("ward/b");
+      rig.cluster.run("interface", "create", route + "/b");
+      rig.cluster.produce(route + "/b", numbers(1, 1));
+      assertThat(property(rig.broker.receive(route, 1), "JMSXGroupID")).containsOnly(route + "/b");
 
-    // The stored position belongs to the old interface, and must not hide the new one's messages.
-    rig.cluster.run("interface", "delete", "ward/a", "--discard");
-    rig.cluster.run("interface", "create", "ward/a");
-    rig.cluster.produce("ward/a", List.of("new"));
-    assertThat(texts(rig.broker.receive("wards", 1))).containsExactly("new");
+      // The stored position belongs to the old interface, and must not hide the new one's messages.
+      rig.cluster.run("interface", "delete", route + "/a", "--discard");
+      rig.cluster.run("interface", "create", route + "/a");
+      rig.cluster.produce(route + "/a", List.of("new"));
+      assertThat(texts(rig.broker.receive(route, 1))).containsExactly("new");
+    }
   }
 }
