@@ -31,8 +31,15 @@ class Leader:
         self.consumer._on_response(pb.DeliverResponse(offers=[offer]))
         return await self.next_frame()
 
+    def query(self, *asked):
+        queries = [
+            pb.PositionQuery(subscription=number, interface=name, interface_id=self.interface_id.bytes)
+            for number, name in asked
+        ]
+        self.consumer._on_response(pb.DeliverResponse(position_queries=queries))
+
     async def next_frame(self):
-        await until(lambda: not self.consumer._offers.tasks)
+        await until(lambda: not self.consumer._offers.tasks and not self.consumer._positions.tasks)
         return self.consumer._next_frame()
 
 
@@ -52,20 +59,64 @@ async def test_an_offer_waits_for_the_previous_handler_and_presents_its_position
     assert second.position == pb.Position(interface_id=leader.interface_id.bytes, incarnation=3, sequence=7)
 
 
-async def test_a_failed_lookup_is_not_a_missing_position(caplog):
-    stored = {}
+async def test_a_query_without_a_store_gets_the_live_or_idle_position():
+    leader = Leader()
+    await leader.offer()
+    granted = {"epoch": 1, "interface_id": leader.interface_id.bytes, "incarnation": 1, "checkpoint": 7}
+    for state in ({"granted": granted}, {"ended": {}}):
+        leader.tell(2, **state)
+        leader.query((1, "in/a"))
+        assert (await leader.next_frame()).positions[0].position.sequence == 7
 
-    async def position(offer):
-        return stored[SECRET]
 
-    leader = Leader(position=position)
-    assert await leader.offer() is None
-    assert "KeyError" in caplog.text
+@pytest.mark.parametrize("failure", [KeyError(SECRET), asyncio.CancelledError(), [], {"in/a": False}])
+async def test_a_failed_read_is_not_a_missing_position(caplog, failure):
+    async def store(destination, interfaces):
+        if isinstance(result := results.pop(0), BaseException):
+            raise result
+        return result
+
+    leader = Leader(position_store=store)
+    results = [failure, {"in/a": ordo.Position(leader.interface_id, 1, 5)}, failure]
+    assert not (await leader.offer()).subscribe
+    assert (await leader.next_frame()).subscribe[0].position.sequence == 5
+    leader.query((1, "in/a"))
+    assert (await leader.next_frame()).positions[0].is_unknown
+    assert caplog.text.count("cannot read the stored positions") == 1
     assert SECRET not in caplog.text
-    stored[SECRET] = False
-    assert await leader.offer() is None
-    stored[SECRET] = ordo.Position(leader.interface_id, 1, 5)
-    assert (await leader.offer()).subscribe[0].position.sequence == 5
+
+
+async def test_a_query_reads_a_store_once_and_ends_with_its_stream():
+    reads, results = [], asyncio.Queue()
+
+    async def store(destination, interfaces):
+        reads.append(interfaces)
+        return await results.get()
+
+    leader = Leader(position_store=store)
+    leader.consumer.subscribe_prefix("out/", print, position_store=store)
+    results.put_nowait({"out/a": ordo.Position(leader.interface_id, 1, 5)})
+    leader.query((1, "in/a"), (9, "ended"), (2, "out/a"))
+    answers = (await leader.next_frame()).positions
+    assert [(it.is_unknown, it.position.sequence) for it in answers] == [(False, 0), (True, 0), (False, 5)]
+    assert reads == [["in/a", "out/a"]]
+    leader.query((1, "in/a"))
+    await until(lambda: len(reads) == 2)
+    results.put_nowait({})
+    leader.consumer._stream_ended()
+    assert await leader.next_frame() is None
+
+
+async def test_a_refused_position_stops_only_its_interface(caplog):
+    async def store(destination, interfaces):
+        return {"in/a": ordo.Position(leader.interface_id, 1, 5)}
+
+    leader = Leader(position_store=store)
+    await leader.offer()
+    offered = leader.consumer._subscriptions[2]
+    leader.tell(2, ended={"reason": ordo.Reason.POSITION.value})
+    assert offered.error is None
+    assert "in/a waits until its stored position" in caplog.text
 
 
 async def test_refusals_are_explained(caplog):
@@ -116,10 +167,27 @@ async def test_an_idle_interface_is_dropped_and_served_again(client):
 
 
 def test_a_blocking_consumer_starts_after_the_stored_position(ordo_client):
-    ordo_client.admin.create_interface("in/a")
+    stored = {"in/a": ordo.Position(ordo_client.admin.create_interface("in/a").interface_id, 1, 1)}
     producer, received = ordo_client.producer(), queue.SimpleQueue()
     for text in "12":
         producer.send("in/a", text)
     with ordo_client.consumer() as consumer:
-        consumer.subscribe_prefix("in/", received.put, position=lambda offer: ordo.Position(offer.interface_id, 1, 1))
+        consumer.subscribe_prefix("in/", received.put, position_store=lambda *_: stored)
         assert received.get(timeout=PATIENCE).text == "2"
+
+
+async def test_a_delivery_shows_that_a_position_is_missing(client):
+    await client.admin.create_interface("a")
+    stored, answers = {}, asyncio.Queue()
+
+    async def handle(delivery):
+        stored["a"] = delivery.position
+        answers.put_nowait(delivery.answer_if_behind(None))
+
+    async with client.consumer() as consumer:
+        consumer.subscribe("a", handle, position_store=lambda *_: stored)
+        await send(client, "a", "1")
+        assert await answers.get() is None
+        await checkpoint_reaches(client, "a", 1)
+        await send(client, "a", "2")
+        assert (await answers.get())._wire.hold

@@ -96,8 +96,8 @@ async def test_a_stored_position_prevents_duplicates(start, client, tmp_path):
         # The state after a crash between the commit of the first message and its acknowledgment.
         db.executescript(f"""
             CREATE TABLE orders AS SELECT x'31' AS payload;
-            CREATE TABLE progress (id INTEGER PRIMARY KEY, position TEXT);
-            INSERT INTO progress VALUES (1, '{interface.interface_id}/1/1');
+            CREATE TABLE progress (interface TEXT PRIMARY KEY, position TEXT);
+            INSERT INTO progress VALUES ('orders', '{interface.interface_id}/1/1');
         """)
         process = start("exactly_once")
         await checkpoint_reaches(client, "orders", 3)

@@ -53,6 +53,10 @@ def fields(source: object, names: str) -> Json:
     return {name: value.decode() if isinstance(value, bytes) else value for name, value in found.items()}
 
 
+def position(at: Json) -> ordo.Position:
+    return ordo.Position(UUID(at["interface_id"]), at["incarnation"], at["sequence"])
+
+
 class Driver:
     def __init__(self) -> None:
         self.clients: dict[str, ordo.Client] = {}
@@ -168,18 +172,33 @@ class Driver:
         def failed(subscription: ordo.Subscription, error: ordo.OrdoError) -> None:
             write({"event": "failed", "name": c["name"], "error": describe(error)})
 
+        async def read(destination: str, interfaces: list[str]) -> dict[str, ordo.Position]:
+            d = await self.ask(c["name"], {"event": "read", "interfaces": interfaces})
+            return {name: position(at) for name, at in d["positions"].items()}
+
+        def subscribe(to: Json) -> None:
+            options: Json = {
+                "destination": to["destination"] or "default",
+                "receiver": to.get("receiver", ""),
+                "position_store": read if to["has_store"] else None,
+                "on_skip": handle,
+            }
+            if to["is_prefix"]:
+                options["accept"] = lambda offer: offer.interface not in to["yields"]
+                consumer.subscribe_prefix(to["interface"], handle, idle_after=1, **options)
+            else:
+                at = to.get("position")
+                consumer.subscribe(to["interface"], handle, position=at and position(at), **options)
+
         consumer = self.clients[c["client"]].consumer(name=c["name"], on_error=failed)
         for to in c["subscriptions"]:
-            at = to.get("position")
-            position = at and ordo.Position(UUID(at["interface_id"]), at["incarnation"], at["sequence"])
-            destination = to["destination"] or "default"
-            receiver = to.get("receiver", "")
-            consumer.subscribe(
-                to["interface"], handle, destination=destination, position=position, on_skip=handle, receiver=receiver
-            )
+            subscribe(to)
         self.parts[c["name"]] = consumer
         consumer.start()
         self.spawn(self.supervise(c["name"], consumer.run()))
+
+    async def check_positions(self, c: Json) -> None:
+        self.parts[c["name"]].check_positions()
 
     async def watch(self, c: Json) -> None:
         async def follow() -> None:

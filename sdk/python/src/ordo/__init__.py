@@ -46,6 +46,7 @@ from ._model import (
 )
 from ._orders import Orders
 from ._outages import is_outage
+from ._positions import PositionStore
 from ._prefix import Offer
 from ._producer import Producer
 from ._send_queues import Accepted
@@ -97,6 +98,7 @@ __all__ = [
     "Outcome",
     "OutcomeUnknownError",
     "Position",
+    "PositionStore",
     "Problem",
     "ProblemExample",
     "ProblemKind",

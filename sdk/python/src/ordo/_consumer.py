@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import functools
 import inspect
@@ -23,7 +24,8 @@ from ._errors import ClosedError, Failure, OrdoError, RefusedError
 from ._handlers import Handler, Threads
 from ._outages import is_outage
 from ._pauses import OutagePauses
-from ._prefix import OfferedSubscription, OfferFilter, Offers, PositionLookup, PrefixSubscription
+from ._positions import Positions, PositionStore
+from ._prefix import OfferedSubscription, OfferFilter, Offers, PrefixSubscription
 from ._session import Service, Session
 from ._subscription import Key, Subscription
 from ._tasks import RareWarning, Signal, cancel
@@ -88,6 +90,8 @@ class Consumer(Session[pb.DeliverResponse], Service):
         self._lease = _lease.Lease()
         self._progress = Signal()
         self._offers = Offers(self)
+        self._positions = Positions(self)
+        self._check_due = False
         self._warn_of_limit = RareWarning()
 
         self._last_number = 0
@@ -116,6 +120,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         *interfaces: str,
         destination: str = "default",
         position: Position | None = None,
+        position_store: PositionStore | None = None,
         on_skip: SkipHandler | None = None,
         credits: int = 0,
         credit_bytes: int = 0,
@@ -134,6 +139,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
                     handler,
                     destination=destination,
                     position=position,
+                    position_store=position_store,
                     on_skip=on_skip,
                     credits=credits,
                     credit_bytes=credit_bytes,
@@ -150,6 +156,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         *,
         destination: str = "default",
         position: Position | None = None,
+        position_store: PositionStore | None = None,
         on_skip: SkipHandler | None = None,
         credits: int = 0,
         credit_bytes: int = 0,
@@ -161,6 +168,9 @@ class Consumer(Session[pb.DeliverResponse], Service):
             handler: Takes a Delivery, and returns None to acknowledge it, or an Answer. An exception counts as a retry.
                 A coroutine runs on the event loop, and a plain function in a thread.
             position: The last delivery that the receiver has stored. It counts as an acknowledgment.
+            position_store: For a receiver that stores the position of every message that it acknowledges. It is read
+                before subscribing, unless `position` is given. From feature level 8 on, the leader also asks for it
+                while nothing is delivered, and holds the destination if the receiver has lost messages.
             on_skip: Takes each SkipMarker, in its place in the order. Without it, they are acknowledged.
             credits: The most unacknowledged deliveries. 0 is as many as the destination allows.
             credit_bytes: No further delivery is sent while the payloads of the unacknowledged ones have this many
@@ -169,9 +179,20 @@ class Consumer(Session[pb.DeliverResponse], Service):
                 also across consumers. Viewers see it. Without it, this consumer has one for each destination's name.
         """
         skips = None if on_skip is None else Handler(on_skip)
+        store = None if position_store is None else Handler(position_store, "position_store", 2)
         number = self._next_number()
         new = Subscription(
-            self, number, interface, destination, Handler(handler), skips, position, credits, credit_bytes, receiver
+            self,
+            number,
+            interface,
+            destination,
+            Handler(handler),
+            skips,
+            position,
+            credits,
+            credit_bytes,
+            receiver,
+            store,
         )
         return self._add(new)
 
@@ -181,7 +202,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         handler: DeliveryHandler,
         *,
         destination: str = "default",
-        position: PositionLookup | None = None,
+        position_store: PositionStore | None = None,
         accept: OfferFilter | None = None,
         idle_after: Duration = 60.0,
         on_skip: SkipHandler | None = None,
@@ -194,22 +215,29 @@ class Consumer(Session[pb.DeliverResponse], Service):
         Each interface is handled as by `subscribe` while it has something to deliver. The result has the prefix as its
         `interface`, and the state "granted" while it owns that. Closing it returns the prefix and the grants.
 
-        `position` and `accept` take an Offer, and run like handlers. If one fails, the interface gets nothing until it
-        is offered again, within 10 s.
-
         Args:
-            position: Returns the last delivery that the receiver has stored, or None if it has none.
-            accept: Returns False to yield the destination to a shorter prefix or a subscription by name, until the
-                next reconnect.
+            accept: Takes an Offer, and runs like a handler. It returns False to yield the destination to a shorter
+                prefix or a subscription by name, until the next reconnect. If it fails, it is called again within 10 s.
             idle_after: How long an interface keeps its grant without a delivery; at least 1 s.
         """
         skips = None if on_skip is None else Handler(on_skip)
+        store = None if position_store is None else Handler(position_store, "position_store", 2)
         number = self._next_number()
         new = PrefixSubscription(
-            self, number, prefix, destination, Handler(handler), skips, None, credits, credit_bytes, receiver
+            self, number, prefix, destination, Handler(handler), skips, None, credits, credit_bytes, receiver, store
         )
-        new._set_offer_options(accept, position, idle_after)
+        new._set_offer_options(accept, idle_after)
         return self._add(new)
+
+    def check_positions(self) -> None:
+        """Has the leader check all positions in this consumer's stores, and does not wait. Any thread may call it.
+
+        Call it after reconnecting to the receiver's database, which may have lost commits.
+        """
+        self._check_due = True
+        if self._task is not None:
+            with contextlib.suppress(RuntimeError):  # The loop is closed.
+                self._task.get_loop().call_soon_threadsafe(self._sendable.set)
 
     def _next_number(self) -> int:
         """Subscription numbers have 32 bits: 4,294,967,295 is followed by 1, or by 2 if 1 is still in use."""
@@ -269,8 +297,9 @@ class Consumer(Session[pb.DeliverResponse], Service):
             self._stopping = True
             self._revoke_all()
             self._threads.close()
+            self._positions.threads.close()
             try:
-                await cancel(stream, deadlines, *self._offers.tasks.values())
+                await cancel(stream, deadlines, *self._offers.tasks.values(), *self._positions.tasks)
             finally:
                 for subscription in self._latest.values():
                     subscription.state = "ended"
@@ -422,9 +451,14 @@ class Consumer(Session[pb.DeliverResponse], Service):
 
     def _next_frame(self) -> pb.DeliverRequest | None:
         to_yield = self._offers.to_yield
-        if not (self._heartbeat_due or self._to_subscribe or self._to_answer or self._to_unsubscribe or to_yield):
+        queues = self._to_subscribe, self._to_answer, self._to_unsubscribe, to_yield, self._positions.answers
+        if not (self._heartbeat_due or self._check_due or any(queues)):
             return None
-        frame = pb.DeliverRequest()
+        frame = pb.DeliverRequest(positions=self._positions.answers)
+        self._positions.answers.clear()
+        if self._check_due:
+            self._check_due = False
+            frame.check_positions = True
         if self._heartbeat_due:
             self._heartbeat_due, self._heartbeat_at = False, time.monotonic()
             frame.heartbeat = self._heartbeat = self._heartbeat + 1
@@ -433,7 +467,11 @@ class Consumer(Session[pb.DeliverResponse], Service):
         for _ in range(min(len(self._to_subscribe), FRAME_SUBSCRIPTIONS_MAX)):
             subscription = self._to_subscribe.popleft()
             # One that is closing keeps its grant for as long as its handler runs.
-            if subscription._number in self._subscriptions and subscription.error is None:
+            if subscription._number not in self._subscriptions or subscription.error is not None:
+                continue
+            if subscription._store is not None and subscription._needs_position:
+                self._positions.subscribe(subscription, subscription._store)
+            else:
                 subscription._on_stream = True
                 frame.subscribe.append(subscription._request(self._id, self._name))
         while self._to_answer and len(frame.answers) < FRAME_SUBSCRIPTIONS_MAX - 1:
@@ -458,6 +496,8 @@ class Consumer(Session[pb.DeliverResponse], Service):
                 self._on_state(subscription, state)
         for offer in response.offers:
             self._offers.receive(offer)
+        if response.position_queries:
+            self._positions.answer(response.position_queries)
         for deliveries in response.deliveries:
             if subscription := self._subscriptions.get(deliveries.subscription):
                 if not all(delivery.WhichOneof("content") for delivery in deliveries.deliveries):
@@ -550,6 +590,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         for pending in (self._to_answer, self._to_unsubscribe, self._postponed, self._unanswered, self._heartbeats):
             pending.clear()
         self._offers.to_yield.clear()
+        self._positions.stream_ended()
         for subscription in list(self._subscriptions.values()):
             if subscription.state == "granted" and subscription.error is None:
                 self._interrupted.add(subscription)

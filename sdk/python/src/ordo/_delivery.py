@@ -52,6 +52,16 @@ class Position:
             raise ValueError(f"position: {text!r} is invalid; allowed: UUID/INCARNATION/SEQUENCE") from None
 
 
+def position_to_wire(position: Position) -> pb.Position:
+    if not isinstance(position, Position):
+        raise TypeError(f"position: expected ordo.Position, got {type(position).__name__}")
+    return pb.Position(
+        incarnation=values.to_int("position.incarnation", position.incarnation, 1, values.UINT32_MAX),
+        interface_id=values.to_id("position.interface_id", position.interface_id),
+        sequence=values.to_int("position.sequence", position.sequence, 0, values.UINT64_MAX),
+    )
+
+
 class Grant(NamedTuple):
     interface: str
     destination: str
@@ -59,6 +69,7 @@ class Grant(NamedTuple):
     history: tuple[bytes, int]
     """The interface's id and the incarnation."""
     has_breaker: bool = False
+    expects_position: bool = False
 
 
 class _Received:
@@ -110,14 +121,21 @@ class _Received:
         """The last message before this delivery that was acknowledged for the destination, if one is known."""
         return self._wire.last_acknowledged or None
 
+    @property
+    def expects_position(self) -> bool:
+        """True if the `position_store` has had the position of `last_acknowledged`, so that a missing one was lost."""
+        return self._grant.expects_position
+
     def answer_if_behind(self, stored: Position | None) -> Answer | None:
         """The answer to return in place of processing this delivery, if the receiver has lost acknowledged messages.
 
         Only for a receiver that stores the position of every message. The destination is then held, and the cluster's
         status names what is missing. It also returns an answer if the lost commits have come back before their copies,
-        which the cluster then leaves out.
+        which the cluster then leaves out. With `expects_position`, None counts as sequence 0.
         """
         own = self.position
+        if stored is None and self.expects_position:
+            stored = Position(own.interface_id, own.incarnation, 0)
         if stored is None or stored.interface_id != own.interface_id:
             return None
         last = self.last_acknowledged

@@ -22,7 +22,7 @@ Result = tuple[object, BaseException | None]
 
 
 class Handler:
-    def __init__(self, function: Callable[[Any], object], field: str = "handler") -> None:
+    def __init__(self, function: Callable[..., object], field: str = "handler", arguments: int = 1) -> None:
         if not callable(function):
             raise TypeError(f"{field}: expected a function, got {type(function).__name__}")
         try:
@@ -31,12 +31,22 @@ class Handler:
             pass  # Some built-in functions have none.
         else:
             try:
-                signature.bind(None)
+                signature.bind(*[None] * arguments)
             except TypeError:
                 name = getattr(function, "__qualname__", type(function).__name__)
-                raise TypeError(f"{field}: {name} must take one argument") from None
+                count = "one argument" if arguments == 1 else f"{arguments} arguments"
+                raise TypeError(f"{field}: {name} must take {count}") from None
         self.function = function
         self.is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
+
+    async def call(self, threads: Threads, *arguments: object) -> Any:
+        if self.is_async:
+            result = self.function(*arguments)
+        else:
+            result, error = await threads.call(lambda it: self.function(*it), arguments)
+            if error is not None:
+                raise error
+        return await result if inspect.isawaitable(result) else result
 
 
 def describe_failure(error: BaseException, subject: object, with_text: bool) -> str:

@@ -3,26 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from uuid import UUID
 
 from . import _pb as pb
 from . import _values as values
-from ._delivery import Position
 from ._enums import Reason
 from ._errors import Failure
-from ._handlers import Handler, describe_failure
+from ._handlers import Handler, describe_failure, log
 from ._subscription import Key, Subscription
 from ._tasks import discard_result
 
 if TYPE_CHECKING:
     from ._consumer import Consumer
 
-# After a restore, thousands of interfaces are offered each second. Their callbacks must not flood a database.
+# Thousands of interfaces can be offered at once. Their callbacks must not flood a database.
 _CALLBACKS_MAX = 16
 
 
@@ -36,7 +34,6 @@ class Offer:
 
 
 OfferFilter = Callable[[Offer], bool | Awaitable[bool]]
-PositionLookup = Callable[[Offer], Position | Awaitable[Position | None] | None]
 
 
 class PrefixSubscription(Subscription):
@@ -44,11 +41,8 @@ class PrefixSubscription(Subscription):
 
     _is_prefix = True
 
-    def _set_offer_options(
-        self, accept: OfferFilter | None, position: PositionLookup | None, idle_after: values.Duration
-    ) -> None:
+    def _set_offer_options(self, accept: OfferFilter | None, idle_after: values.Duration) -> None:
         self._accept = None if accept is None else Handler(accept, "accept")
-        self._lookup = None if position is None else Handler(position, "position")
         self._idle_ms = values.to_ms("idle_after", idle_after, values.UINT32_MAX)
         if self._idle_ms < 1000:
             raise ValueError(f"idle_after: {self._idle_ms / 1000} s is out of range; allowed: 1 or more")
@@ -78,7 +72,7 @@ class PrefixSubscription(Subscription):
 class OfferedSubscription(Subscription):
     """Follows an offer, and lasts until its destination is idle."""
 
-    def __init__(self, prefix: PrefixSubscription, interface: str, position: Position | None) -> None:
+    def __init__(self, prefix: PrefixSubscription, interface: str) -> None:
         super().__init__(
             prefix._consumer,
             prefix._consumer._next_number(),
@@ -86,10 +80,11 @@ class OfferedSubscription(Subscription):
             prefix.destination,
             prefix._handler,
             prefix._on_skip,
-            position,
+            None,
             prefix._credits,
             prefix._credit_bytes,
             prefix._receiver,
+            prefix._store,
         )
         self._prefix = prefix
 
@@ -98,14 +93,11 @@ class OfferedSubscription(Subscription):
         request.idle_ms = self._prefix._idle_ms
         return request
 
-    def _granted(self, granted: pb.SubscriptionGranted) -> None:
-        super()._granted(granted)
-        # If the position is refused after a reconnect, the next offer asks the receiver for it again.
-        self._has_own_position = False
-
     def _interpret_end(self, failure: Failure) -> Failure | None:
-        is_deleted = failure.reason in (Reason.UNKNOWN_INTERFACE, Reason.UNKNOWN_DESTINATION)
-        if is_deleted or (failure.reason is Reason.POSITION and not self._has_own_position):
+        if failure.reason is Reason.POSITION and self._store is not None:
+            # The other interfaces go on, and the next offer reads the store again.
+            log.warning("%s waits until its stored position is corrected or deleted: %s", self.interface, failure.text)
+        if failure.reason in (Reason.UNKNOWN_INTERFACE, Reason.UNKNOWN_DESTINATION, Reason.POSITION):
             self._history = None
             return None
         # The leader gives no reason if the destination is idle, or the prefix has passed to another consumer.
@@ -132,9 +124,20 @@ class Offers:
             self._kept[key] = prefix, Offer(wire.interface, UUID(bytes=wire.interface_id), prefix.destination)
             self._start(key)
 
+    def recall(self, query: pb.PositionQuery, destination: str) -> pb.Position | None:
+        """The last position of a destination without a store, whether it is subscribed to or idle."""
+        live = self._consumer._latest.get(Key(query.interface, destination))
+        position = None if live is None else live._position()
+        if position is not None and position.interface_id == query.interface_id:
+            return position if position.sequence else None
+        if idle := self._idle.get((query.interface_id, destination)):
+            return pb.Position(interface_id=query.interface_id, incarnation=idle[0], sequence=idle[1])
+        return None
+
     def released(self, subscription: Subscription) -> None:
         """Called when a subscription has ended and its handler has finished, so that its position is final."""
-        if isinstance(subscription, OfferedSubscription) and subscription._history and subscription._handled:
+        is_remembered = isinstance(subscription, OfferedSubscription) and subscription._store is None
+        if is_remembered and subscription._history and subscription._handled:
             interface_id, incarnation = subscription._history
             self._idle[interface_id, subscription.destination] = incarnation, subscription._handled
         self._start(subscription._key)
@@ -165,10 +168,9 @@ class Offers:
             describe_failure(error, offer, self._consumer._exception_text)
 
     async def _answer(self, key: Key, prefix: PrefixSubscription, offer: Offer) -> None:
-        accepted = True if prefix._accept is None else await self._call(prefix._accept, offer)
+        accepted = True if prefix._accept is None else await prefix._accept.call(self._consumer._threads, offer)
         if not isinstance(accepted, bool):
             raise TypeError(f"accept: returned {type(accepted).__name__}; allowed: True or False")
-        stored = await self._call(prefix._lookup, offer) if accepted and prefix._lookup else None
         if not prefix._takes_offers():
             return
         interface_id = offer.interface_id.bytes
@@ -180,18 +182,9 @@ class Offers:
             # The application has subscribed by name while a callback ran.
             self._kept.setdefault(key, (prefix, offer))
         else:
-            subscription = OfferedSubscription(prefix, offer.interface, stored)
+            subscription = OfferedSubscription(prefix, offer.interface)
             remembered = self._idle.pop((interface_id, offer.destination), None)
-            if stored is None and remembered is not None:
+            if prefix._store is None and remembered is not None:
                 incarnation, subscription._handled = remembered
                 subscription._history = interface_id, incarnation
             self._consumer._add(subscription)
-
-    async def _call(self, callback: Handler, offer: Offer) -> Any:
-        if callback.is_async:
-            result = callback.function(offer)
-        else:
-            result, error = await self._consumer._threads.call(callback.function, offer)
-            if error is not None:
-                raise error
-        return await result if inspect.isawaitable(result) else result

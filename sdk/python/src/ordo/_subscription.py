@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from . import _pb as pb
 from . import _values as values
-from ._delivery import ACK, Answer, Delivery, Grant, Position, SkipMarker
+from ._delivery import ACK, Answer, Delivery, Grant, Position, SkipMarker, position_to_wire
 from ._errors import Failure, OrdoError
 from ._handlers import Handler, describe_failure, describe_invalid, in_own_context
 
@@ -58,6 +58,7 @@ class Subscription:
         credits: int,
         credit_bytes: int,
         receiver: str = "",
+        store: Handler | None = None,
     ) -> None:
         field, shortest = ("prefix", 0) if self._is_prefix else ("interface", 1)
         self.interface = values.to_name(field, interface, shortest)
@@ -79,16 +80,14 @@ class Subscription:
         self._outages = 0
         self._credits = values.to_int("credits", credits, 0, values.UINT32_MAX)
         self._credit_bytes = values.to_int("credit_bytes", credit_bytes, 0, values.UINT32_MAX)
-        self._has_own_position = position is not None
+        self._store = store
+        self._needs_position = not self._is_prefix
+        self._has_own_position = position is not None or store is not None
         # The last delivery that was handled, in this process or before.
         self._history: tuple[bytes, int] | None = None
         self._handled = 0
         if position is not None:
-            if not isinstance(position, Position):
-                raise TypeError(f"position: expected ordo.Position, got {type(position).__name__}")
-            incarnation = values.to_int("position.incarnation", position.incarnation, 1, values.UINT32_MAX)
-            self._history = values.to_id("position.interface_id", position.interface_id), incarnation
-            self._handled = values.to_int("position.sequence", position.sequence, 0, values.UINT64_MAX)
+            self._start_after(position_to_wire(position))
 
         # These belong to the current grant. After an answer other than an acknowledgment, the rest of it is void.
         self._grant: Grant | None = None
@@ -110,10 +109,18 @@ class Subscription:
         """Starts no more deliveries, and returns the grant once the handler has finished. Does not wait for that."""
         self._consumer._unsubscribe(self)
 
+    def _start_after(self, position: pb.Position | None) -> None:
+        self._needs_position = False
+        if position is not None:
+            self._history = position.interface_id, position.incarnation
+            self._handled = position.sequence
+
+    def _position(self) -> pb.Position | None:
+        if self._history is None:
+            return None
+        return pb.Position(interface_id=self._history[0], incarnation=self._history[1], sequence=self._handled)
+
     def _request(self, consumer_id: bytes, name: str) -> pb.Subscribe:
-        position = None
-        if self._history is not None:
-            position = pb.Position(interface_id=self._history[0], incarnation=self._history[1], sequence=self._handled)
         return pb.Subscribe(
             subscription=self._number,
             interface=self.interface,
@@ -122,7 +129,8 @@ class Subscription:
             name=name,
             credits=self._credits,
             credit_bytes=self._credit_bytes,
-            position=position,
+            position=self._position(),
+            stores_positions=self._store is not None,
             receiver=self._receiver,
         )
 
@@ -135,7 +143,9 @@ class Subscription:
             self._revoke()
             self._history, self._handled = history, 0
         self._drop_grant()
-        self._grant = Grant(self.interface, self.destination, granted.epoch, history, granted.has_breaker)
+        self._grant = Grant(
+            self.interface, self.destination, granted.epoch, history, granted.has_breaker, granted.expects_position
+        )
         self.checkpoint = self._received = self._acked = granted.checkpoint
         self._handled = max(self._handled, granted.checkpoint)
         self.state = "granted"

@@ -309,6 +309,10 @@ class Consumer(_Service[ordo.Consumer]):
     subscribe = _wrapping(Subscription, ordo.Consumer.subscribe)
     subscribe_prefix = _wrapping(Subscription, ordo.Consumer.subscribe_prefix)
 
+    def check_positions(self) -> None:
+        """Has the leader check all positions in this consumer's stores, and does not wait."""
+        self._inner.check_positions()
+
     def close(self) -> None:
         """Finishes the deliveries in flight, and returns the grants. A handler must use `stop` instead."""
         self._finish()
