@@ -7,10 +7,11 @@ use crate::protocol::{
     Command, CredentialFiles, Delivery, Error, ErrorKind, Event, Message, OnRefusal, Outcome,
     Reply, Subscription, Watched, Work, WorkerSettings,
 };
+use crate::store::Store;
 use anyhow::{Context, Result, bail};
 use futures_util::future::try_join_all;
 use ordo_oracle::{Digest, EventBody, EventLog, Recorder, SendResult};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::HashMap;
 use std::rc::Rc;
 use tokio::sync::mpsc;
@@ -58,6 +59,7 @@ impl Shared {
 pub struct Client {
     pub driver: Rc<Driver>,
     pub name: String,
+    store: Rc<RefCell<Store>>,
     shared: Rc<Shared>,
 }
 
@@ -65,7 +67,7 @@ pub struct Client {
 #[derive(Clone)]
 pub struct Actor {
     pub driver: Rc<Driver>,
-    name: String,
+    pub name: String,
     pub log: EventLog,
     is_stopped: Rc<Cell<bool>>,
 }
@@ -76,6 +78,14 @@ impl Actor {
         self.is_stopped.set(true);
         let name = self.name.clone();
         self.driver.request(Command::Stop { name })
+    }
+
+    pub async fn check_positions(&self) -> Result<()> {
+        let name = self.name.clone();
+        self.driver
+            .ok(Command::CheckPositions { name })
+            .await
+            .map(drop)
     }
 
     pub async fn stop(&self) -> Result<()> {
@@ -89,6 +99,7 @@ impl Client {
         Self {
             name: format!("{}-client-{}", shared.name, driver.number()),
             driver: Rc::clone(driver),
+            store: Rc::default(),
             shared: Rc::clone(shared),
         }
     }
@@ -107,6 +118,11 @@ impl Client {
         let interface = interface.to_owned();
         let command = Command::GetInterface { client, interface };
         self.driver.call(command).await
+    }
+
+    /// The store of this client's consumers.
+    pub fn store(&self) -> RefMut<'_, Store> {
+        self.store.borrow_mut()
     }
 
     /// The log for events that no actor records.
@@ -177,6 +193,9 @@ impl Client {
         let log = actor.log.clone();
         let mut calls = HashMap::new();
         let mut aborted = Vec::new();
+        let mut reads = Vec::new();
+        let store = Rc::clone(&self.store);
+        let driver = Rc::downgrade(&self.driver);
         self.start(actor, command, move |event| match event {
             Event::Delivery(delivery) => {
                 let place = (delivery.position, delivery.destination.clone());
@@ -190,6 +209,13 @@ impl Client {
                 calls.insert(call.call, (id, call.aborted.clone()));
                 Ok(Some(call))
             }
+            Event::Read { call, interfaces } => {
+                reads.push(call);
+                let driver = driver.upgrade().context("the driver has exited")?;
+                driver.end_call(call, store.borrow_mut().read(interfaces));
+                Ok(None)
+            }
+            Event::Aborted { call } if reads.contains(&call) => Ok(None),
             Event::Aborted { call } => {
                 let (id, token) = calls.remove(&call).context("unknown call")?;
                 aborted.push(id);

@@ -53,7 +53,7 @@ impl Handled for Work {
                 state: Digest::of(state.as_bytes()),
             },
             Outcome::Unavailable { .. } => ReportKind::Unavailable,
-            Outcome::Ack | Outcome::ThrowOutage { .. } => {
+            Outcome::Ack | Outcome::Positions { .. } | Outcome::ThrowOutage { .. } => {
                 unreachable!("workers have no such outcome")
             }
         };

@@ -5,6 +5,7 @@ mod chains;
 mod consumer;
 mod failover;
 mod orders;
+mod prefixes;
 mod producer;
 mod restore;
 mod watch;
@@ -62,6 +63,10 @@ pub const ALL: &[Definition] = cases![
     Shared: consumer::slow_consumer,
     Shared: consumer::drain_consumer,
     Shared: consumer::takeover,
+    Shared: prefixes::prefix_owner,
+    Shared: prefixes::idle_destination,
+    Shared: prefixes::lost_positions,
+    Shared: prefixes::unreadable_store,
     Shared: orders::orders,
     Shared: watch::watch,
     Shared: access::credentials,

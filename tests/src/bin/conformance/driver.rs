@@ -12,12 +12,13 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use handlers::{Handlers, write};
 use ordo_client::{
-    CallError, Cluster, ConsumeError, Credentials, Message, Producer, Reason, Refusal, SendError,
-    Uuid, WorkError, proto,
+    CallError, Cluster, ConsumeError, Consumer, Credentials, Message, Producer, Reason, Refusal,
+    SendError, Uuid, WorkError, proto,
 };
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::future::ready;
+use std::rc::Rc;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
@@ -69,6 +70,7 @@ pub async fn run(broken: Option<Break>) -> Result<()> {
 struct Driver {
     clients: HashMap<String, Cluster>,
     producers: HashMap<String, Producer>,
+    consumers: HashMap<String, Rc<Consumer>>,
     /// For each actor, a future that stops it.
     stops: HashMap<String, Running>,
     handlers: Handlers,
@@ -107,8 +109,7 @@ impl Driver {
                 client,
                 subscriptions,
             } => {
-                let cluster = self.client(&client)?;
-                let stop = self.handlers.consumer(&name, cluster, subscriptions)?;
+                let stop = self.consumer(&name, &client, subscriptions)?;
                 (name, stop)
             }
             Command::Watch {
@@ -121,7 +122,12 @@ impl Driver {
                 (name, stop)
             }
             Command::Send { name, message } => return self.send(&name, message),
+            Command::CheckPositions { name } => {
+                find(&self.consumers, &name)?.check_positions();
+                return Ok(done());
+            }
             Command::Stop { name } => {
+                self.consumers.remove(&name);
                 self.producers.remove(&name);
                 let stop = self.stops.remove(&name);
                 return stop.ok_or_else(|| unsent(format!("{name:?} is not running")));
@@ -153,6 +159,24 @@ impl Driver {
         self.producers.insert(name.to_owned(), producer.clone());
         Ok(Box::pin(async move {
             producer.close().await;
+            Ok(Reply::default())
+        }))
+    }
+
+    fn consumer(
+        &mut self,
+        name: &str,
+        client: &str,
+        subscriptions: Vec<protocol::Subscription>,
+    ) -> Result<Running, Error> {
+        let builder = self.client(client)?.consumer().name(name);
+        let consumer = Rc::new(builder.start().map_err(unsent)?);
+        for wanted in subscriptions {
+            self.handlers.subscribe(name, &consumer, wanted);
+        }
+        self.consumers.insert(name.to_owned(), Rc::clone(&consumer));
+        Ok(Box::pin(async move {
+            consumer.close().await;
             Ok(Reply::default())
         }))
     }

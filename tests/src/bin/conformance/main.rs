@@ -10,6 +10,7 @@ mod driver;
 mod process;
 mod protocol;
 mod site;
+mod store;
 mod suite;
 
 use anyhow::{Result, bail};

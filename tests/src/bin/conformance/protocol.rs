@@ -55,6 +55,9 @@ pub enum Command {
         prefix: String,
         cursor: String,
     },
+    CheckPositions {
+        name: String,
+    },
     Stop {
         name: String,
     },
@@ -139,6 +142,10 @@ pub struct Subscription {
     pub position: Option<Position>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub receiver: Option<String>,
+    /// True if `interface` is a prefix.
+    pub is_prefix: bool,
+    pub yields: Vec<String>,
+    pub has_store: bool,
 }
 
 impl Subscription {
@@ -148,6 +155,16 @@ impl Subscription {
             destination: "default".to_owned(),
             position: None,
             receiver: None,
+            is_prefix: false,
+            yields: Vec::new(),
+            has_store: false,
+        }
+    }
+
+    pub fn to_prefix(prefix: &str) -> Self {
+        Self {
+            is_prefix: true,
+            ..Self::to(prefix)
         }
     }
 }
@@ -190,6 +207,9 @@ pub struct Bench {
 pub enum Outcome {
     Complete(Changes),
     Ack,
+    Positions {
+        positions: BTreeMap<String, Position>,
+    },
     Retry {
         after_ms: Option<u64>,
         reason: String,
@@ -288,6 +308,7 @@ pub struct Named {
 pub enum Event {
     Work(Work),
     Delivery(Delivery),
+    Read { call: u64, interfaces: Vec<String> },
     Aborted { call: u64 },
     Watched(Watched),
     Failed { error: Error },

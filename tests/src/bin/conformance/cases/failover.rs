@@ -3,7 +3,7 @@
 use super::watch::{first_events, require_events};
 use crate::actors::{Events, Pending, Producer, all_accepted};
 use crate::case::{Case, poll, with_stages};
-use crate::protocol::{Delivery, Outcome, Watched};
+use crate::protocol::{Delivery, Outcome, Subscription, Watched};
 use crate::site::MEMBERS;
 use anyhow::Result;
 use ordo_client::proto::{ClusterProblemKind, MoveNodeRequest};
@@ -11,7 +11,8 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// A producer, two workers, a consumer and a watch on three interfaces with two stages.
+/// A producer, two workers, a consumer and a watch on three interfaces with two stages. The consumer subscribes to two
+/// of them by name, and owns the prefix of the third.
 struct Traffic {
     interfaces: Vec<String>,
     producer: Producer,
@@ -26,7 +27,7 @@ impl Traffic {
     /// Returns when every client has a stream.
     async fn start(case: &Case) -> Result<Self> {
         let mut interfaces = Vec::new();
-        for name in ["0", "1", "2"] {
+        for name in ["0", "1", "owned/0"] {
             interfaces.push(case.declare(name, with_stages(&Self::STAGES)).await?);
         }
         for _ in 0..2 {
@@ -35,9 +36,13 @@ impl Traffic {
                 Ok(Outcome::complete_with(payload))
             });
         }
-        let names: Vec<_> = interfaces.iter().map(String::as_str).collect();
+        let subscriptions = vec![
+            Subscription::to(&interfaces[0]),
+            Subscription::to(&interfaces[1]),
+            Subscription::to_prefix(&format!("{}owned/", case.prefix)),
+        ];
         let mut traffic = Self {
-            received: case.client.consumer(&names).await?.ack_all(),
+            received: case.client.consumer_with(subscriptions).await?.ack_all(),
             producer: case.client.producer().await?,
             watch: case.client.watch("0").await?,
             interfaces,

@@ -5,8 +5,8 @@ use crate::protocol::{
     self, Changes, Contents, Error, Event, Item, Named, Reply, Skip, Work, WorkerSettings,
 };
 use ordo_client::{
-    Answer, Assignment, Cluster, ConsumeError, Content, Delivery, Header, Outcome, Position,
-    SubscribeTo, Subscription, Uuid, proto,
+    Answer, Assignment, Cluster, ConsumeError, Consumer, Content, Delivery, Header, Outcome,
+    Position, PositionStore, PrefixEvent, SubscribeTo, Subscription, Uuid, proto,
 };
 use prost::Message as _;
 use serde::Serialize;
@@ -115,41 +115,78 @@ impl Handlers {
         }))
     }
 
-    /// Starts a consumer, and returns the future that closes it.
-    pub fn consumer(
-        &self,
-        name: &str,
-        cluster: &Cluster,
-        subscriptions: Vec<protocol::Subscription>,
-    ) -> Result<Running, Error> {
-        let consumer = cluster.consumer().name(name).start().map_err(unsent)?;
-        for wanted in subscriptions {
-            let mut to = SubscribeTo::interface(wanted.interface)
-                .destination(wanted.destination)
-                .receiver(wanted.receiver.unwrap_or_default());
-            if let Some(stored) = wanted.position
-                && !self.breaks(Break::IgnorePosition)
-            {
-                to = to.position(Position {
-                    interface_id: stored.interface_id,
-                    incarnation: stored.incarnation,
-                    sequence: stored.sequence,
-                });
-            }
-            let handlers = self.clone();
-            let name = name.to_owned();
-            let subscription = consumer.subscribe(to);
-            spawn_local(async move {
-                if let Err(cause) = handlers.consume(&name, subscription).await {
-                    let error = cause.into();
-                    emit(&name, Event::Failed { error });
-                }
-            });
+    pub fn subscribe(&self, name: &str, consumer: &Consumer, wanted: protocol::Subscription) {
+        let to = if wanted.is_prefix {
+            SubscribeTo::prefix(wanted.interface).idle_after(Duration::from_secs(1))
+        } else {
+            SubscribeTo::interface(wanted.interface)
+        };
+        let mut to = to
+            .destination(wanted.destination)
+            .receiver(wanted.receiver.unwrap_or_default());
+        if let Some(stored) = wanted.position
+            && !self.breaks(Break::IgnorePosition)
+        {
+            to = to.position(position(stored));
         }
-        Ok(Box::pin(async move {
-            consumer.close().await;
-            Ok(Reply::default())
-        }))
+        if wanted.has_store {
+            to = to.position_store(self.store(name));
+        }
+        if !wanted.is_prefix {
+            return self.serve(name, consumer.subscribe(to));
+        }
+        let mut prefix = consumer.subscribe_prefix(to);
+        let handlers = self.clone();
+        let name = name.to_owned();
+        let yields = wanted.yields;
+        spawn_local(async move {
+            while let Some(event) = prefix.next().await {
+                match event {
+                    Ok(PrefixEvent::Offer(offer))
+                        if yields.iter().any(|it| it == offer.interface()) =>
+                    {
+                        offer.decline()
+                    }
+                    Ok(PrefixEvent::Offer(offer)) => handlers.serve(&name, offer.accept(None)),
+                    Ok(_) => {}
+                    Err(cause) => emit(
+                        &name,
+                        Event::Failed {
+                            error: cause.into(),
+                        },
+                    ),
+                }
+            }
+        });
+    }
+
+    fn store(&self, name: &str) -> PositionStore {
+        let handlers = self.clone();
+        let name = name.to_owned();
+        PositionStore::new(move |_: String, interfaces: Vec<String>| {
+            let handlers = handlers.clone();
+            let name = name.clone();
+            async move {
+                let event = |call| Event::Read { call, interfaces };
+                let protocol::Outcome::Positions { positions } = handlers.ask(&name, event).await
+                else {
+                    return Err("the store failed");
+                };
+                let positions = positions.into_iter();
+                Ok(positions.map(|(name, at)| (name, position(at))).collect())
+            }
+        })
+    }
+
+    fn serve(&self, name: &str, subscription: Subscription) {
+        let handlers = self.clone();
+        let name = name.to_owned();
+        spawn_local(async move {
+            if let Err(cause) = handlers.consume(&name, subscription).await {
+                let error = cause.into();
+                emit(&name, Event::Failed { error });
+            }
+        });
     }
 
     async fn consume(&self, name: &str, mut from: Subscription) -> Result<(), ConsumeError> {
@@ -194,7 +231,7 @@ impl Handlers {
             Wanted::Throw { reason } if self.breaks(Break::LeakException) => Outcome::retry(reason),
             // Unlike `panic!`, this does not run the program's hook, which would print the text.
             Wanted::Throw { reason } => std::panic::resume_unwind(Box::new(reason)),
-            Wanted::Ack | Wanted::ThrowOutage { .. } => {
+            Wanted::Ack | Wanted::Positions { .. } | Wanted::ThrowOutage { .. } => {
                 Outcome::reject("workers have no such outcome")
             }
         }
@@ -243,6 +280,14 @@ impl Handlers {
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn position(stored: protocol::Position) -> Position {
+    Position {
+        interface_id: stored.interface_id,
+        incarnation: stored.incarnation,
+        sequence: stored.sequence,
     }
 }
 

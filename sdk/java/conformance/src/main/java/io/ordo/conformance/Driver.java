@@ -9,7 +9,7 @@ import io.ordo.OrderItem;
 import io.ordo.Orders;
 import io.ordo.OrdoClient;
 import io.ordo.OrdoException;
-import io.ordo.Position;
+import io.ordo.PositionStore;
 import io.ordo.Producer;
 import io.ordo.SubscribeTo;
 import io.ordo.Watch;
@@ -41,6 +41,7 @@ public final class Driver {
   private final ExecutorService threads = Executors.newCachedThreadPool();
   private final Map<String, OrdoClient> clients = new ConcurrentHashMap<>();
   private final Map<String, Producer> producers = new ConcurrentHashMap<>();
+  private final Map<String, Consumer> consumers = new ConcurrentHashMap<>();
   private final Map<String, Runnable> stops = new ConcurrentHashMap<>();
 
   private Driver() {}
@@ -86,6 +87,7 @@ public final class Driver {
       case "producer" -> producer(command);
       case "worker" -> worker(command);
       case "consumer" -> consumer(command);
+      case "check_positions" -> consumers.get(command.text("name")).checkPositions();
       case "watch" -> watch(command);
       case "send" -> {
         return send(command);
@@ -198,28 +200,36 @@ public final class Driver {
 
   private void consumer(Fields command) {
     String name = command.text("name");
-    Consumer consumer = client(command).consumer().start();
+    Consumer consumer = client(command).consumer().name(name).start();
+    consumers.put(name, consumer);
     stops.put(name, consumer::close);
-    for (Fields subscription : command.objects("subscriptions")) {
-      SubscribeTo to =
-          SubscribeTo.of(subscription.text("interface"))
-              .destination(subscription.text("destination"))
-              .receiver(subscription.optional("receiver").orElse(""))
-              .skipMarkers(true);
-      if (subscription.has("position")) {
-        Fields position = subscription.object("position");
-        to =
-            to.position(
-                new Position(
-                    position.uuid("interface_id"),
-                    position.count("incarnation"),
-                    position.number("sequence")));
+    command.objects("subscriptions").forEach(wanted -> subscribe(name, consumer, wanted));
+  }
+
+  private void subscribe(String name, Consumer consumer, Fields wanted) {
+    String target = wanted.text("interface");
+    String destination = wanted.text("destination");
+    PositionStore store = (unused, interfaces) -> handlers.read(name, interfaces);
+    java.util.function.Consumer<SubscribeTo> subscriber =
+        to -> {
+          if (!wanted.texts("yields").contains(to.interfaceName())) {
+            var subscription =
+                consumer.subscribeAnswering(
+                    to.receiver(wanted.optional("receiver").orElse("")).skipMarkers(true),
+                    delivery -> handlers.deliver(name, delivery));
+            reportFailure(name, subscription.whenEnded());
+          }
+        };
+    if (!wanted.flag("is_prefix")) {
+      SubscribeTo to = SubscribeTo.of(target).destination(destination);
+      if (wanted.has("position")) {
+        to = to.position(wanted.position("position"));
       }
-      reportFailure(
-          name,
-          consumer
-              .subscribeAnswering(to, delivery -> handlers.deliver(name, delivery))
-              .whenEnded());
+      subscriber.accept(wanted.flag("has_store") ? to.positionStore(store) : to);
+    } else if (wanted.flag("has_store")) {
+      consumer.ownPrefix(target, destination, store, subscriber);
+    } else {
+      consumer.ownPrefix(target, destination, subscriber);
     }
   }
 

@@ -7,6 +7,7 @@ import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
 import io.ordo.OrdoException;
+import io.ordo.Position;
 import io.ordo.Reason;
 import io.ordo.RefusedException;
 import io.ordo.UnsentException;
@@ -83,6 +84,12 @@ record Fields(JsonObject json) {
 
   Fields object(String name) {
     return new Fields(json.getAsJsonObject(name));
+  }
+
+  Position position(String name) {
+    Fields position = object(name);
+    return new Position(
+        position.uuid("interface_id"), position.count("incarnation"), position.number("sequence"));
   }
 
   List<String> texts(String name) {

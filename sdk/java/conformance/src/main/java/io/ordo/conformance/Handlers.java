@@ -1,6 +1,7 @@
 package io.ordo.conformance;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.stream.Collectors.toMap;
 
 import io.ordo.Answer;
 import io.ordo.Assignment;
@@ -11,6 +12,7 @@ import io.ordo.Position;
 import java.net.ConnectException;
 import java.net.UnknownHostException;
 import java.sql.SQLException;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
@@ -102,6 +104,15 @@ final class Handlers {
       case "unavailable" -> Answer.unavailable(result.after(), result.text("reason"));
       default -> throw new IllegalStateException(result.text("reason"));
     };
+  }
+
+  Map<String, Position> read(String name, List<String> interfaces) throws InterruptedException {
+    Fields result = ask(name, new Fields().with("event", "read").with("interfaces", interfaces));
+    if (!result.has("positions")) {
+      throw new IllegalStateException(result.text("reason"));
+    }
+    Fields positions = result.object("positions");
+    return positions.json().keySet().stream().collect(toMap(key -> key, positions::position));
   }
 
   private static Fields contents(Contents contents) {
