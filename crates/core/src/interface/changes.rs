@@ -78,7 +78,7 @@ impl Interface {
             self.check_drained("changing stages")?;
         } else if !self.keeps_destinations(config) {
             self.check_drained("removing or reordering destinations")?;
-        } else if self.repairs.current().is_some()
+        } else if (self.repairs.current().is_some() || self.repairs.open.check.is_some())
             && self.removed_by(config) != DestinationSet::NONE
         {
             return Err(Refusal::RepairOpen);

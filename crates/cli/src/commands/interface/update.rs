@@ -294,7 +294,8 @@ impl Update {
                     "run `ordo interface drain {name}` and wait until all messages are delivered"
                 )
             }
-            Reason::Held => format!(
+            // A removal may also be refused for an open repair, which the refusal explains itself.
+            Reason::Held if destinations.is_empty() => format!(
                 "resolve the held messages first (`ordo held {name}`), or add --release-held"
             ),
             _ => return error.into(),

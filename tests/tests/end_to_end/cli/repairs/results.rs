@@ -391,6 +391,13 @@ async fn each_destination_goes_on_from_its_own_newest_processed_version() {
     shell.ok("printf new | ordo resend lab/a 1 --destination ris --payload - --reprocess && ordo resend lab/a 1 --destination lis --repeat-later").await;
     incident.open().await;
     shell
+        .says(
+            "ordo interface update lab/a --remove-destination ris --discard",
+            4,
+            "while a repair is open",
+        )
+        .await;
+    shell
         .ok("ordo repair again --destination ris && ordo delivery resume lab/a")
         .await;
     assert_eq!(incident.received().await, "order! cancel!");
