@@ -166,7 +166,10 @@ impl InterfaceContext<'_> {
 
     /// Takes an operator's word that the receiver has everything through a sequence. What it lacks beyond stays missing.
     pub(super) fn narrow_missing(&mut self, number: DestinationNumber, through: Sequence) {
-        match self.destination(number).extension.gap {
+        let destination = self.destination(number);
+        match destination.extension.gap {
+            // A decision about what a restore has lost says nothing about what the backup knows.
+            None if destination.is_acknowledged_before_restore => {}
             None
             | Some(Gap {
                 phase: GapPhase::Resent | GapPhase::Closed,

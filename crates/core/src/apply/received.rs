@@ -89,6 +89,10 @@ impl InterfaceContext<'_> {
         };
         self.change_receiver(number, |receiver| receiver.ahead = Some(ahead));
         let destination = self.destination(number);
+        if destination.is_acknowledged_before_restore && counted < destination.last_acknowledged {
+            // The position is of another history, so it cannot be compared with that message.
+            destination.last_acknowledged = Sequence::ZERO;
+        }
         destination.suspended_until = ClusterTime::NEVER;
         destination.turn = destination.turn.next();
     }

@@ -766,3 +766,28 @@ fn a_known_gap_crosses_a_restore_but_the_last_acknowledged_message_does_not() {
     );
     assert_eq!(behind.missing(), Some(4..=4));
 }
+
+#[test]
+fn a_decision_about_a_store_that_is_ahead_keeps_what_the_backup_knows_of_its_history() {
+    for (incarnation, acknowledged) in [(1, 2), (2, 0)] {
+        let mut scenario = play(
+            "
+            raise                           -> done
+            interface lab to=his            -> version 1
+            ingest a,b                      -> 1, 2
+            grant his position=2 stores     -> epoch 1 after 2
+            restore 3                       -> done
+        ",
+        );
+        scenario.line(&Words::of(&format!(
+            "present his 3 incarnation={incarnation}"
+        )));
+        assert!(scenario.interface().destinations[0].ahead().is_some());
+        scenario.line(&Words::of("received his 2"));
+        let destination = &scenario.interface().destinations[0];
+        assert_eq!(
+            (destination.ahead(), destination.last_acknowledged.0),
+            (None, acknowledged)
+        );
+    }
+}
