@@ -148,6 +148,12 @@ impl LeaderView<'_> {
         Some(self.cluster_time().0.saturating_sub(since.0))
     }
 
+    /// True while a low position of a destination awaits its confirmation.
+    pub(crate) fn is_position_doubted(&self, key: DestinationKey) -> bool {
+        self.loops
+            .is_some_and(|loops| loops.1.offers.doubted.contains(&key))
+    }
+
     /// What may keep a connected consumer from a destination that has no holder.
     pub(crate) fn why_unserved(
         &self,

@@ -405,7 +405,7 @@ impl Examination<'_> {
         } else if let Some(missing) = missing_text(interface, destination) {
             Finding::new(ProblemKind::ReceiverBehind, last_try_ms, waiting).because(&missing)
         } else if waiting == 0 {
-            self.unreadable_position(number)?
+            self.unknown_position(number)?
         } else if destination.is_held() {
             Finding::new(ProblemKind::DestinationHeld, last_try_ms, waiting)
                 .because(&destination.reason)
@@ -423,11 +423,16 @@ impl Examination<'_> {
     }
 
     /// A quiet destination about which nobody knows whether its receiver has lost messages.
-    fn unreadable_position(&self, number: DestinationNumber) -> Option<Finding> {
+    fn unknown_position(&self, number: DestinationNumber) -> Option<Finding> {
         let key = DestinationKey {
             interface: self.interface.id,
             destination: number,
         };
+        if self.view.is_position_doubted(key) {
+            return Some(Finding::new(ProblemKind::DeliveryStuck, 0, 0).because(
+                "its receiver seems to have lost messages, and its position is being read again",
+            ));
+        }
         let lasted_ms = self
             .view
             .position_unreadable_ms(key)
