@@ -133,6 +133,10 @@ impl Check {
 }
 
 impl Releaser {
+    fn served(&self, key: DestinationKey) -> Option<&Subscriber> {
+        self.queues.get(&key)?.served()
+    }
+
     fn end_doubt(&mut self, key: DestinationKey) {
         if self.offers.doubted.remove(&key) {
             self.note_change(key);
@@ -142,31 +146,29 @@ impl Releaser {
     /// Queries the holder of a destination, if it stores positions. Returns false if there is no such holder.
     fn ask_holder(&mut self, key: DestinationKey, now: Now) -> bool {
         let holder = self
-            .queues
-            .get(&key)
-            .and_then(|queue| queue.served())
-            .filter(|holder| holder.stores_positions);
+            .served(key)
+            .filter(|holder| holder.stores_positions)
+            .map(|holder| holder.key);
         if let Some(holder) = holder {
-            self.positions.ask((holder.key, key), now.instant);
+            self.positions.ask((holder, key), now.instant);
         }
         holder.is_some()
     }
 
     /// Queries a new holder, unless it follows an offer and has just presented all that was acknowledged.
     pub(super) fn check_new_holder(&mut self, state: &State, key: DestinationKey, now: Now) {
-        let holder = self.queues.get(&key).and_then(|queue| queue.served());
+        let holder = self.served(key);
         let Some((holder, (interface, destination))) = holder.zip(find(state, key)) else {
             return;
         };
         let (incarnation, sequence) = holder
             .position
             .unwrap_or((interface.incarnation, Sequence::ZERO));
+        let is_named = holder.idle_after.is_none();
         if holder.stores_positions && interface.is_behind(destination, incarnation, sequence) {
             self.offers.doubted.insert(key);
         }
-        if (holder.idle_after.is_none() || self.offers.doubted.contains(&key))
-            && !self.ask_holder(key, now)
-        {
+        if (is_named || self.offers.doubted.contains(&key)) && !self.ask_holder(key, now) {
             self.end_doubt(key);
         }
     }
@@ -179,6 +181,7 @@ impl Releaser {
         let Some(mut check) = self.positions.streams.remove(&session) else {
             return;
         };
+        let mut inherited = Vec::new();
         if check.asked.is_empty() {
             if check.waiting.is_empty() && check.prefixes.is_empty() {
                 check.waiting = mem::take(&mut check.unread);
@@ -194,10 +197,13 @@ impl Releaser {
             if check.waiting.len() < POSITION_QUERIES_MAX {
                 check.walk(state);
             }
-            self.send_queries(state, &mut check, now);
+            inherited = self.send_queries(state, &mut check, now);
             self.positions.due.set(session, now.instant);
         }
         self.positions.streams.insert(session, check);
+        for subject in inherited {
+            self.positions.ask(subject, now.instant);
+        }
     }
 
     fn plan_pass(&self, state: &State, session: SessionId, check: &mut Check, now: Now) {
@@ -225,9 +231,11 @@ impl Releaser {
         }));
     }
 
-    fn send_queries(&mut self, state: &State, check: &mut Check, now: Now) {
+    /// Returns what other subscriptions have to be asked.
+    fn send_queries(&mut self, state: &State, check: &mut Check, now: Now) -> Vec<Subject> {
         let mut queries = Vec::new();
         let mut stream = None;
+        let mut inherited = Vec::new();
         for subject in std::iter::from_fn(|| check.waiting.pop_first()).take(POSITION_QUERIES_MAX) {
             let (subscription, key) = subject;
             let Some((interface, destination)) =
@@ -238,17 +246,17 @@ impl Releaser {
             let is_it = |subscriber: &&Subscriber| {
                 subscriber.key == subscription && subscriber.stores_positions
             };
-            let holder = self
-                .queues
-                .get(&key)
-                .and_then(|queue| queue.served())
-                .filter(is_it);
+            let holder = self.served(key).filter(is_it);
             let claim = self
                 .prefixes
                 .claims
                 .get(&subscription)
                 .filter(|claim| !claim.yielded.contains(&interface.id));
             let Some(subscriber) = holder.or(claim.map(|claim| &claim.subscriber)) else {
+                // The subscription has ended as idle, so the owner of its prefix answers instead.
+                if let Some(owner) = self.prefixes.server_of(interface, key.destination) {
+                    inherited.push((owner.key, key));
+                }
                 continue;
             };
             let is_responsible = holder.is_some()
@@ -284,6 +292,7 @@ impl Releaser {
         {
             *check = Check::default();
         }
+        inherited
     }
 
     /// Takes a stream's answer to its batch of queries.
@@ -359,7 +368,8 @@ impl Releaser {
             Some(_) => {
                 self.end_doubt(key);
             }
-            None if is_low && (destination.holder.is_none() || self.ask_holder(key, now)) => {
+            // A grant without a subscriber is about to end or to be renewed, so the next holder confirms the gap.
+            None if is_low && (self.served(key).is_none() || self.ask_holder(key, now)) => {
                 self.offers.doubted.insert(key);
                 self.follow_vacancy(key, Some((interface, destination)), now);
             }

@@ -368,6 +368,22 @@ async fn a_store_that_is_behind_the_restored_cluster_is_held() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_low_position_is_offered_once_the_grant_of_an_absent_holder_has_ended() {
+    let mut site = Site::with_query(true).await;
+    site.subscribe(2, "+a");
+    site.pass(1).await;
+    site.answer(1, &[at(2)]);
+    let gone = site.subscriptions.remove(1).key;
+    let world = &mut site.world;
+    world
+        .releaser
+        .leave(&world.state, gone.session, &[gone.number], world.now);
+    site.answer(0, &[at(1)]);
+    site.pass(8).await;
+    assert!(site.told().ends_with("0:a"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unreadable_store_is_asked_again_and_a_new_store_has_lost_nothing() {
     let mut site = Site::with_query(false).await;
     site.answer(0, &[StoredPosition::Unknown]);
