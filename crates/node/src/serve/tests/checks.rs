@@ -22,9 +22,9 @@ async fn every_node_reports_a_setting_and_a_clock_that_differ_until_they_agree()
     cluster.stop(2).await;
     cluster.raft.compare_interval_ms = 0;
     let ahead_ms = Arc::new(AtomicU64::new(3_600_000));
-    // A start that has to be tried again gets new seams.
+    // A start that is tried again keeps its seams, whose clock is then ahead already.
     let set_clock = |_: &mut Config, seams: &mut Seams| {
-        let wall = Arc::clone(&seams.wall);
+        let wall = Seams::default().wall;
         let ahead = Arc::clone(&ahead_ms);
         seams.wall = Arc::new(move || wall() + ahead.load(Ordering::Relaxed));
     };
