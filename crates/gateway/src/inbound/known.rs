@@ -34,11 +34,16 @@ impl<K: Sink> KnownInterfaces<K> {
 
     /// Notes that an interface exists, and returns its intake.
     pub(super) fn add(&mut self, name: &str, open: &OpenIntake<K>) -> Arc<Target<K>> {
+        self.note(name);
+        self.target(name, open)
+    }
+
+    /// Notes that an interface exists.
+    pub(super) fn note(&mut self, name: &str) {
         if self.names.len() >= NAMES_MAX {
             self.names.clear();
         }
         self.names.insert(name.into());
-        self.target(name, open)
     }
 
     /// Returns true if the interface was known.

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use ordo_client::proto::{CreateInterfaceRequest, Interface};
+use ordo_client::proto::{CreateInterfaceRequest, Interface, ListInterfacesRequest};
 use ordo_client::{Admin, CallError, Reason};
 use ordo_hl7::ack::{ErrorCondition, Outcome, Refusal};
 use ordo_hl7::msh::Msh;
@@ -29,6 +29,8 @@ use crate::template::Template;
 
 /// Most lookups at the cluster at once.
 const ASKED_AT_ONCE: usize = 16;
+/// Number of lookups at once from which it is cheaper to list the interfaces.
+const LISTED_FROM: usize = 4;
 /// Pause before a lookup that found no leader is repeated.
 pub(super) const ASKED_EVERY: Duration = Duration::from_secs(1);
 /// Time for which a count of the cluster's interfaces stays valid: other gateways may create some, too.
@@ -58,6 +60,8 @@ pub(crate) struct RoutedInterfaces<K> {
     open: Box<OpenIntake<K>>,
     known: Mutex<KnownInterfaces<K>>,
     asked: Semaphore,
+    /// The last name that was listed; `None` once the listing has ended.
+    listed: tokio::sync::Mutex<Option<String>>,
 }
 
 /// Rules that turn a header into an interface's name.
@@ -113,6 +117,9 @@ impl Route {
 pub(crate) trait Directory: Send + Sync + 'static {
     /// Looks up an interface, and creates it if it is missing and may be created.
     fn find(&self, name: String) -> BoxFuture<'_, Result<Found, CallError>>;
+
+    /// Returns a page of the names that follow `after`, in order.
+    fn list(&self, after: String) -> BoxFuture<'_, Result<Vec<String>, CallError>>;
 }
 
 /// Result of looking up an interface.
@@ -143,6 +150,7 @@ impl<K: Sink> InterfaceRouter<K> {
             open: Box::new(open),
             known: Mutex::new(KnownInterfaces::new()),
             asked: Semaphore::new(ASKED_AT_ONCE),
+            listed: tokio::sync::Mutex::new(Some(String::new())),
         }))
     }
 
@@ -184,6 +192,7 @@ impl<K: Sink> InterfaceRouter<K> {
 
 impl<K: Sink> RoutedInterfaces<K> {
     async fn find(&self, name: String, denials: &Denials) -> Result<Arc<Target<K>>, Outcome> {
+        self.list_if_busy().await;
         let found = loop {
             let asked = {
                 let _turn = self.asked.acquire().await;
@@ -223,6 +232,19 @@ impl<K: Sink> RoutedInterfaces<K> {
                         .refusal(ErrorCondition::Internal, text.to_owned()),
                 ))
             }
+        }
+    }
+
+    /// Learns the next page of names while many lookups are under way. After an error, the lookups alone go on.
+    async fn list_if_busy(&self) {
+        if ASKED_AT_ONCE - self.asked.available_permits() >= LISTED_FROM
+            && let Ok(mut listed) = self.listed.try_lock()
+            && let Some(after) = listed.clone()
+        {
+            let mut names = self.directory.list(after).await.unwrap_or_default();
+            let mut known = self.known();
+            names.iter().for_each(|name| known.note(name));
+            *listed = names.pop();
         }
     }
 
@@ -321,6 +343,18 @@ impl ClusterDirectory {
 }
 
 impl Directory for ClusterDirectory {
+    fn list(&self, after: String) -> BoxFuture<'_, Result<Vec<String>, CallError>> {
+        let request = ListInterfacesRequest {
+            prefix: self.prefix.clone(),
+            after,
+            ..ListInterfacesRequest::default()
+        };
+        Box::pin(async move {
+            let page = self.admin.list_interfaces(request).await?.interfaces;
+            Ok(page.into_iter().map(|interface| interface.name).collect())
+        })
+    }
+
     fn find(&self, name: String) -> BoxFuture<'_, Result<Found, CallError>> {
         Box::pin(async move {
             if self.exists(&name).await?.is_some() {

@@ -39,7 +39,16 @@ impl Directory for Sites {
     fn find(&self, name: String) -> BoxFuture<'_, Result<Found, CallError>> {
         let found = (self.there)(&name);
         self.asked.lock().unwrap().push(name);
-        Box::pin(std::future::ready(Ok(found)))
+        Box::pin(async move {
+            tokio::task::yield_now().await;
+            Ok(found)
+        })
+    }
+
+    fn list(&self, after: String) -> BoxFuture<'_, Result<Vec<String>, CallError>> {
+        let names = (100..200).map(|ward| format!("in/W{ward}.LAB"));
+        let page = names.filter(|name| *name > after).take(30).collect();
+        Box::pin(std::future::ready(Ok(page)))
     }
 }
 
@@ -146,6 +155,24 @@ async fn each_message_goes_to_the_interface_that_its_header_names() {
         text,
         "MSH-4 and MSH-6 name an interface that does not exist, and this listener does not create interfaces"
     );
+}
+
+#[tokio::test]
+async fn a_rush_of_wards_is_listed_instead_of_looked_up() {
+    let many = many(&[], |_| Found::There);
+    let wards: Vec<_> = (100..=200).map(|ward| format!("W{ward}")).collect();
+    for some in wards.chunks(10) {
+        let replies =
+            futures_util::future::join_all(some.iter().map(|ward| many.send(ward, "LAB"))).await;
+        assert!(
+            replies
+                .iter()
+                .all(|(code, _)| *code == AckCode::ApplicationAccept)
+        );
+    }
+    let asked = many.sites.asked.lock().unwrap();
+    assert!(asked.len() < 30, "{asked:?}");
+    assert_eq!(asked.last().unwrap(), "in/W200.LAB", "it is not listed");
 }
 
 #[tokio::test]
