@@ -33,8 +33,8 @@ use ordo_client::proto::{ReceiverHabits, ReplyChanges, ReplyQuery, TrackRepliesR
 use ordo_client::{Answer, Position, ReceiverReply};
 use tokio::time::Instant;
 
-use self::rows::Rows;
-use self::tables::{Connection, Interface, Rank};
+use self::rows::{Interfaces, Rows};
+use self::tables::{Connection, Rank};
 use super::header::Header;
 use super::late_replies::LateReply;
 use crate::config::{ConnectionUse, Connections, OutboundConfig, Replies, SendConfig};
@@ -77,6 +77,8 @@ pub(super) enum Output {
     EndHold(InterfaceId),
     /// The receiver is back before the end of these interfaces' pauses.
     Resume(BTreeSet<Arc<str>>),
+    /// The interface's row is freed.
+    Forget(InterfaceId),
     Track(TrackRepliesRequest),
     Late(Box<LateReply>),
     /// Ask the cluster which other messages a reply may mean. The number identifies the question.
@@ -137,7 +139,7 @@ pub(super) struct Machine {
     capacity: usize,
     metrics: Metrics,
     pub(super) now: Instant,
-    interfaces: Vec<Interface>,
+    interfaces: Interfaces,
     rows: Rows,
     connections: BTreeMap<ConnectionId, Connection>,
     receiver: Receiver,
@@ -182,7 +184,7 @@ impl Machine {
             metrics,
             now,
             receiver,
-            interfaces: Vec::new(),
+            interfaces: Interfaces::default(),
             rows: Rows::default(),
             owns_prefix: false,
             connections: BTreeMap::new(),
@@ -217,6 +219,7 @@ impl Machine {
                 Some(Row::Interface(id)) => self.examine_interface(id),
                 Some(Row::Connection(id)) => self.examine_connection(id),
                 None if self.dispatch() => {}
+                None if self.is_sweep_due() => self.sweep(),
                 None => break,
             }
         }
@@ -230,7 +233,7 @@ impl Machine {
     pub(super) fn stop(&mut self) {
         self.is_stopping = true;
         self.marked
-            .extend((0..self.interfaces.len()).map(Row::Interface));
+            .extend(self.interfaces.ids().map(Row::Interface));
         self.marked
             .extend(self.connections.keys().copied().map(Row::Connection));
     }
@@ -258,7 +261,7 @@ impl Machine {
         }
         self.receiver.commits |= self.receiver.replies_later;
         // The others tell the cluster with their next answer.
-        for id in 0..self.interfaces.len() {
+        for id in self.interfaces.ids().collect::<Vec<_>>() {
             if self.interfaces[id].binding.is_some() {
                 self.track(id, 0);
             }

@@ -61,7 +61,7 @@ pub(crate) struct Sender {
 struct Driver<'a> {
     sender: &'a Sender,
     machine: Machine,
-    sources: Vec<Source>,
+    sources: BTreeMap<InterfaceId, Source>,
     links: BTreeMap<ConnectionId, Link>,
     events: mpsc::Sender<(ConnectionId, Event)>,
     calls: FuturesUnordered<BoxFuture<'a, ()>>,
@@ -105,7 +105,7 @@ impl Sender {
         let mut driver = Driver {
             sender: &self,
             machine,
-            sources: Vec::new(),
+            sources: BTreeMap::new(),
             links: BTreeMap::new(),
             events,
             calls: FuturesUnordered::new(),
@@ -131,7 +131,7 @@ impl Sender {
                         driver.machine().learn(*habits.borrow_and_update());
                     }
                     if let Some(pause) = driver.on_subscription(id, event) {
-                        subscriptions.push(self.subscribe(id, &driver.sources[id].name, pause));
+                        subscriptions.push(self.subscribe(id, &driver.source(id).name, pause));
                     }
                 }
                 Some(found) = interfaces.next() => subscriptions.extend(driver.on_found(found)),
@@ -201,6 +201,10 @@ impl<'a> Driver<'a> {
         &mut self.machine
     }
 
+    fn source(&mut self, id: InterfaceId) -> &mut Source {
+        self.sources.get_mut(&id).expect("each row has its source")
+    }
+
     /// Returns the new subscriptions.
     fn on_found(&mut self, found: Found) -> Vec<BoxStream<'a, Subscribed>> {
         let mut subscriptions = Vec::new();
@@ -231,7 +235,7 @@ impl<'a> Driver<'a> {
     fn add(&mut self, name: &str) -> Option<InterfaceId> {
         let name = name.into();
         let id = self.machine().add(&name)?;
-        let source = Source {
+        let source = || Source {
             name,
             resubscribe: Resubscribe::new(self.sender.shared.denials.clone()),
             has_delivered: false,
@@ -239,11 +243,7 @@ impl<'a> Driver<'a> {
             held: None,
             waiting: None,
         };
-        match self.sources.get_mut(id) {
-            None => self.sources.push(source),
-            Some(earlier) if earlier.name != source.name => *earlier = source,
-            Some(_) => {}
-        }
+        self.sources.entry(id).or_insert_with(source);
         Some(id)
     }
 
@@ -258,8 +258,8 @@ impl<'a> Driver<'a> {
             Some(Ok(RelayEvent::Changed(standing))) => self.machine().review(id, &standing),
             Some(Err(error)) => {
                 self.machine().remove(id);
-                let source = &mut self.sources[id];
                 let to = &self.sender.to;
+                let source = self.source(id);
                 let has_delivered = std::mem::take(&mut source.has_delivered);
                 let resubscribe = &mut source.resubscribe;
                 let pause = resubscribe.pause(&source.name, &to.destination, &error, has_delivered);
@@ -274,14 +274,14 @@ impl<'a> Driver<'a> {
     }
 
     fn on_delivery(&mut self, id: InterfaceId, delivery: Arc<Delivery>) {
-        self.sources[id].has_delivered = true;
+        self.source(id).has_delivered = true;
         let interface = delivery.interface();
         let destination = delivery.destination();
         let sequence = delivery.sequence();
         let Some(message) = delivery.message() else {
             tracing::info!(interface, destination, sequence, reason = ?delivery.skip_reason(), "skipped");
             let reply = self.machine().skip(id, delivery.position());
-            self.sources[id].waiting = None;
+            self.source(id).waiting = None;
             return answer(&delivery, Answer::Ack, reply);
         };
         match Header::read(&message.payload, &self.sender.to) {
@@ -296,13 +296,9 @@ impl<'a> Driver<'a> {
                     header,
                 };
                 self.machine().deliver(id, job);
-                let source = &mut self.sources[id];
-                let wait = || {
-                    self.sender
-                        .shared
-                        .metrics
-                        .waiting(Direction::Out, interface)
-                };
+                let metrics = &self.sender.shared.metrics;
+                let source = self.source(id);
+                let wait = || metrics.waiting(Direction::Out, interface);
                 source.waiting.get_or_insert_with(wait).goes_on();
                 source.delivery = Some(delivery);
             }
@@ -349,16 +345,17 @@ impl<'a> Driver<'a> {
                 Output::Dial(id, interface) => self.dial(id, interface),
                 Output::Write(id, interface) => {
                     if let Some(link) = self.links.get(&id)
-                        && let Some(delivery) = self.sources[interface].delivery.clone()
+                        && let Some(delivery) = self.sources[&interface].delivery.clone()
                     {
                         // A socket that has ended reports that itself.
                         let _ = link.writes.send(delivery);
                     }
                 }
+                Output::Forget(id) => drop(self.sources.remove(&id)),
                 Output::Close(id) => drop(self.links.remove(&id)),
-                Output::Drop(id) => drop(self.sources[id].finish()),
+                Output::Drop(id) => drop(self.source(id).finish()),
                 Output::Accept(id, note, reply) => {
-                    let Some(delivery) = self.sources[id].finish() else {
+                    let Some(delivery) = self.source(id).finish() else {
                         continue;
                     };
                     match note {
@@ -373,14 +370,14 @@ impl<'a> Driver<'a> {
                         None => answer(&delivery, Answer::Ack, Some(reply)),
                     }
                 }
-                Output::Answer(id, given, reply) => self.sources[id].interrupt(given, reply),
+                Output::Answer(id, given, reply) => self.source(id).interrupt(given, reply),
                 Output::Delay(id, why) => {
-                    if let Some(delivery) = &self.sources[id].delivery {
+                    if let Some(delivery) = &self.source(id).delivery {
                         delivery.report_delay(why);
                     }
                 }
                 Output::EndHold(id) => {
-                    if let Some(held) = self.sources[id].held.take() {
+                    if let Some(held) = self.source(id).held.take() {
                         self.call("resume a held message", async move {
                             persistently(|| shared.consumer.resume(&held)).await
                         });
@@ -437,7 +434,7 @@ impl<'a> Driver<'a> {
         let close = CancellationToken::new();
         let label = match to.connections.pool_size() {
             Some(_) => to.interface.as_str().into(),
-            None => Arc::clone(&self.sources[interface].name),
+            None => Arc::clone(&self.sources[&interface].name),
         };
         let link = Link {
             writes,

@@ -351,7 +351,8 @@ impl Machine {
         if std::mem::take(&mut self.receiver.was_down) {
             let paused = self
                 .interfaces
-                .iter()
+                .ids()
+                .map(|id| &self.interfaces[id])
                 .filter(|interface| interface.paused_until > Some(self.now + RESUMED_FROM));
             let names: BTreeSet<_> = paused
                 .map(|interface| Arc::clone(&interface.name))

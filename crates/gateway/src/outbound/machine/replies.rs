@@ -61,13 +61,11 @@ impl Machine {
 
     /// Takes an application reply that came to a listener. It settles a message that the same system has committed.
     pub fn received_elsewhere(&mut self, reply: Reply) {
-        let mut meant = (0..self.interfaces.len()).filter_map(|id| {
+        let meant = self.interfaces.ids().filter_map(|id| {
             let commit = self.interfaces[id].flight.as_ref()?.commit.as_ref()?;
             (commit.query() == reply.query() && commit.replier == reply.replier).then_some(id)
         });
-        if let Some(id) = meant.next()
-            && meant.next().is_none()
-        {
+        if let [id] = meant.take(2).collect::<Vec<_>>()[..] {
             self.conclude(id, reply);
         }
     }
@@ -160,7 +158,9 @@ impl Machine {
 
     /// Takes the senders of the other messages that a provisional reply may mean.
     pub fn found_rivals(&mut self, id: InterfaceId, question: u64, senders: &[u32]) {
-        let interface = &mut self.interfaces[id];
+        let Some(interface) = self.interfaces.get_mut(id) else {
+            return;
+        };
         let flight = match &mut interface.flight {
             Some(flight) if flight.question == Some(question) => flight,
             _ => return,

@@ -1,17 +1,46 @@
-//! Adds rows to the table of interfaces, and reuses those of idle ones, so that its size follows the traffic.
+//! Adds rows to the table of interfaces, and frees those of idle ones, so that its size follows the traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
 use ordo_client::GrantState;
 use ordo_client::proto::RelayUpdate;
 
 use super::tables::{Interface, Sent};
-use super::{InterfaceId, Machine};
+use super::{InterfaceId, Machine, Output, Row};
 use crate::outbound::REVOKED;
 
 /// Least number of idle rows for which the connections are searched.
 const SWEPT_FROM: usize = 64;
+
+/// The table of interfaces, in which a freed row takes only a pointer.
+#[derive(Default)]
+pub(super) struct Interfaces(Vec<Option<Box<Interface>>>);
+
+impl Interfaces {
+    pub(super) fn ids(&self) -> impl Iterator<Item = InterfaceId> {
+        (0..self.0.len()).filter(|id| self.0[*id].is_some())
+    }
+
+    pub(super) fn get_mut(&mut self, id: InterfaceId) -> Option<&mut Interface> {
+        self.0[id].as_deref_mut()
+    }
+}
+
+impl Index<InterfaceId> for Interfaces {
+    type Output = Interface;
+
+    fn index(&self, id: InterfaceId) -> &Interface {
+        self.0[id].as_ref().expect("nothing refers to a freed row")
+    }
+}
+
+impl IndexMut<InterfaceId> for Interfaces {
+    fn index_mut(&mut self, id: InterfaceId) -> &mut Interface {
+        self.get_mut(id).expect("nothing refers to a freed row")
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Rows {
@@ -29,14 +58,11 @@ impl Machine {
         if let Some(id) = self.rows.ids.get(name) {
             return self.rows.idle.take(id);
         }
-        if self.rows.idle.len() >= 2 * self.rows.kept + SWEPT_FROM {
-            self.sweep();
-        }
         let id = self.rows.unused.pop().unwrap_or_else(|| {
-            self.interfaces.push(Interface::default());
-            self.interfaces.len() - 1
+            self.interfaces.0.push(None);
+            self.interfaces.0.len() - 1
         });
-        self.interfaces[id].name = Arc::clone(name);
+        self.interfaces.0[id].get_or_insert_default().name = Arc::clone(name);
         self.rows.ids.insert(Arc::clone(name), id);
         Some(id)
     }
@@ -76,21 +102,36 @@ impl Machine {
         }
     }
 
+    pub(super) fn is_sweep_due(&self) -> bool {
+        self.rows.idle.len() >= 2 * self.rows.kept + SWEPT_FROM
+    }
+
     /// Frees the idle rows that no connection needs for a late reply, or for the order of their next messages.
-    fn sweep(&mut self) {
+    /// No row may be marked.
+    pub(super) fn sweep(&mut self) {
         let mut needed = BTreeSet::new();
         for connection in self.connections.values() {
             let carried = connection.recent.iter().chain(&connection.writing);
             needed.extend(carried.map(|sent| sent.interface).chain([connection.user]));
+            needed.extend(&connection.awaiting);
         }
         for id in &self.rows.idle - &needed {
             if !self.interfaces[id].is_queued && self.bound_to(id).is_none() {
                 self.unbind(id);
-                let freed = std::mem::take(&mut self.interfaces[id]);
+                let freed = self.interfaces.0[id].take().expect("it was just read");
+                if let Some(at) = freed.wake_at {
+                    self.timers.remove(&(at, Row::Interface(id)));
+                }
+                self.emit(Output::Forget(id));
                 self.rows.ids.remove(&freed.name);
                 self.rows.idle.remove(&id);
                 self.rows.unused.push(id);
             }
+        }
+        for connection in self.connections.values_mut() {
+            connection
+                .bound
+                .retain(|id| self.interfaces.0[*id].is_some());
         }
         self.rows.kept = self.rows.idle.len();
     }

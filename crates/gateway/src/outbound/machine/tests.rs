@@ -74,6 +74,7 @@ impl Script {
                 self.pauses.push(after.as_secs());
             }
             words.push(match output {
+                Output::Forget(_) => "forget",
                 Output::Dial(connection, _) => {
                     self.machine.connected(connection);
                     "dial"
@@ -602,7 +603,14 @@ fn idle_rows_are_reused_unless_a_late_reply_may_need_them() {
         let id = script.machine.add(&format!("W{ward}").into()).unwrap();
         assert!((3..100).contains(&id), "{id}");
         script.machine.rest(id);
+        script.outputs();
     }
+    let burst: Vec<_> = (1_000..2_000)
+        .filter_map(|ward| script.machine.add(&format!("W{ward}").into()))
+        .collect();
+    burst.into_iter().for_each(|id| script.machine.rest(id));
+    script.outputs();
+    assert_eq!(script.machine.interfaces.ids().count(), 3);
     assert_eq!(script.machine.add(&"W0".into()), Some(0));
     assert_eq!(script.machine.add(&"W0".into()), None);
 }
