@@ -74,11 +74,18 @@ impl InterfaceContext<'_> {
                 .then_some(from)
         });
         let checkpoint = self.destination(number).checkpoint;
+        // The leader can compare an earlier incarnation's position, if it can query the receiver's store.
+        let is_queried = !is_current && self.destination(number).stores_positions;
+        self.destination(number).is_acknowledged_before_restore |= is_queried;
         let gap = Gap {
             checkpoint: resent.map_or(checkpoint, |gap| gap.checkpoint),
             from: stored.next().max(self.interface.first_sequence),
             through: resent.map_or(last, |gap| gap.through),
-            stored: if is_current { stored } else { Sequence::ZERO },
+            stored: if is_current || is_queried {
+                stored
+            } else {
+                Sequence::ZERO
+            },
             regained_from,
             phase: GapPhase::Missing,
         };
@@ -140,10 +147,11 @@ impl InterfaceContext<'_> {
         if !destination.is_acknowledged_before_restore && !destination.is_removed() {
             destination.last_acknowledged = Sequence::ZERO;
         }
+        let last = destination.last_acknowledged;
         self.set_gap(
             number,
             gap.map(|gap| Gap {
-                stored: Sequence::ZERO,
+                stored: gap.stored.min(last),
                 ..gap
             }),
         );

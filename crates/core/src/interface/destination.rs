@@ -120,7 +120,7 @@ pub struct Gap {
     pub through: Sequence,
     /// The checkpoint at the loss. The lost commits may have had the positions of skip markers up to there.
     pub checkpoint: Sequence,
-    /// The position that the receiver reported; 0 if that was of an earlier incarnation.
+    /// The position that the receiver reported; 0 if that was of an earlier incarnation, and it has no position store.
     pub stored: Sequence,
     /// The beginning of an earlier gap, if `stored` lies in it. The receiver needs no copies of what it has of that.
     pub regained_from: Option<Sequence>,

@@ -36,11 +36,15 @@ impl Releaser {
         }
         queue.count(destination, &mut self.acknowledged, now.instant);
         let before = queue.served().map(|holder| holder.key);
+        let is_new_epoch = !queue.goes_on(interface, destination);
         queue.follow(interface, destination);
         queue.update_relay(state.level(), interface, destination);
         queue.list(&mut self.changed);
         if queue.served().map(|holder| holder.key) != before {
             self.check_new_holder(state, key, now);
+        }
+        if is_new_epoch {
+            self.check_before_copies(destination, key, now);
         }
         self.watch_holder(state, destination, key, now);
         self.dismiss_standbys(state, key);

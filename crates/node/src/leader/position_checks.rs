@@ -16,8 +16,8 @@ use crate::ids::{DestinationKey, SessionId, SubscriptionKey};
 use crate::proposer::Tag;
 use bytes::Bytes;
 use ordo_core::{
-    ClusterTime, Command, Epoch, FeatureLevel, Incarnation, PrefixKey, PresentPosition, Sequence,
-    State,
+    ClusterTime, Command, Destination, Epoch, FeatureLevel, Incarnation, PrefixKey,
+    PresentPosition, Sequence, State,
 };
 use ordo_wire::v1::PositionQuery;
 use std::collections::{BTreeMap, BTreeSet};
@@ -170,6 +170,21 @@ impl Releaser {
         }
         if (is_named || self.offers.doubted.contains(&key)) && !self.ask_holder(key, now) {
             self.end_doubt(key);
+        }
+    }
+
+    /// Queries the holder before it gets the copies for a gap, if their deliveries cannot name what it must have by then.
+    pub(super) fn check_before_copies(
+        &mut self,
+        destination: &Destination,
+        key: DestinationKey,
+        now: Now,
+    ) {
+        if destination.is_acknowledged_before_restore
+            && destination.resent().is_some()
+            && self.ask_holder(key, now)
+        {
+            self.offers.doubted.insert(key);
         }
     }
 
@@ -365,6 +380,11 @@ impl Releaser {
                     read_under: Some((epoch, asked.expected)),
                 }));
             }
+            // An answer from before the current epoch ends no doubt.
+            Some(epoch)
+                if epoch != destination.epoch
+                    && self.offers.doubted.contains(&key)
+                    && self.ask_holder(key, now) => {}
             Some(_) => {
                 self.end_doubt(key);
             }

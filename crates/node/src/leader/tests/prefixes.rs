@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::leader::{ClaimEvent, StoredPosition};
-use ordo_core::{Incarnation, PrefixKey};
+use ordo_core::{Incarnation, PrefixKey, RepairMessages, RepairPart};
 
 /// Interfaces `a` and `b` without stages, and the subscriptions so far, whose consumers send heartbeats.
 struct Site {
@@ -364,6 +364,47 @@ async fn a_store_that_is_behind_the_restored_cluster_is_held() {
         assert_eq!(site.told(), "0:granted 0:a?");
         site.answer(0, &[at(stored)]);
         assert_eq!(site.world.destination().missing(), missing);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_cluster_queries_a_store_again_before_the_copies_for_its_gap() {
+    for (stored, missing) in [(StoredPosition::Absent, Some(1..=2)), (at(1), None)] {
+        let mut site = Site::with_query(true).await;
+        site.subscriptions.clear();
+        super::restore::restore(&mut site.world);
+        site.subscribe(2, "a");
+        site.pass(1).await;
+        site.answer(0, &[at(1)]);
+        site.pass(2).await;
+        site.told();
+        let interface = interface_id(1);
+        super::restore::release(&mut site.world, true, true);
+        let repair = RepairMessages {
+            interface,
+            id: "id".to_owned(),
+            preview: String::new(),
+            basis: site
+                .world
+                .state
+                .interface(interface)
+                .unwrap()
+                .repair_basis(),
+            part: RepairPart::Whole,
+            changes: Vec::new(),
+            possibly_sent: Default::default(),
+            mends: Some(DestinationNumber(0)),
+            key: None,
+        };
+        site.world
+            .apply(vec![Command::RepairMessages(Box::new(repair))]);
+        site.pass(1).await;
+        assert!(site.told().ends_with("0:a?"));
+        assert_eq!(site.world.releaser.offers.doubted.len(), 1);
+        site.answer(0, &[stored]);
+        site.pass(2).await;
+        assert_eq!(site.world.destination().missing(), missing);
+        assert!(site.world.releaser.offers.doubted.is_empty());
     }
 }
 

@@ -29,7 +29,7 @@ pub(super) fn restore(world: &mut World) {
     world.pass(200);
 }
 
-fn release(world: &mut World, ingest: bool, delivery: bool) {
+pub(super) fn release(world: &mut World, ingest: bool, delivery: bool) {
     world.apply(vec![Command::ReleaseInterfaces(ReleaseInterfaces {
         interfaces: vec![interface_id(1)],
         ingest,
