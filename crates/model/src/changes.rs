@@ -2,12 +2,13 @@
 
 mod call;
 mod losses;
+mod newcomers;
 mod report;
 
 pub use losses::{Loss, losses};
 pub use report::{Action, ChangeFailure, ChangeGroup, ChangeWarning, OMITTED_SETTING, Report};
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ordo_client::proto::interface_change::Change;
 use ordo_client::proto::{
@@ -96,6 +97,8 @@ impl Options {
 #[derive(Debug, Default)]
 pub struct ChangePlan {
     steps: Vec<Step>,
+    /// The names of all interfaces for which an edit was planned.
+    edited: BTreeSet<String>,
     /// The interfaces that need no change, and the changes that are known to fail.
     settled: Report,
     /// No change is made if the cluster would refuse one. A file describes one state, whereas edits are independent.
@@ -180,6 +183,7 @@ impl ChangePlan {
             .into_iter()
             .filter(|interface| interface.name.starts_with(&options.prefix))
         {
+            plan.edited.insert(interface.name.clone());
             let mut config = interface.config.clone().unwrap_or_default();
             let edited = edit(&mut config)
                 .and_then(|()| settings::completed(config).map_err(|error| error.to_string()));

@@ -14,7 +14,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use ordo_client::proto::{CreateInterfaceRequest, Interface, ListInterfacesRequest};
+use ordo_client::proto::{
+    CreateInterfaceRequest, Interface, InterfaceConfig, ListInterfacesRequest,
+    UpdateInterfaceRequest,
+};
 use ordo_client::{Admin, CallError, Reason};
 use ordo_hl7::ack::{ErrorCondition, Outcome, Refusal};
 use ordo_hl7::msh::Msh;
@@ -288,6 +291,24 @@ impl ClusterDirectory {
         }
     }
 
+    /// Passes on a change that the template has had since it was read. An update of the prefix may have missed the copy.
+    async fn catch_up(&self, created: Interface, template: &Interface) -> Result<(), CallError> {
+        if let Some(latest) = self.exists(&template.name).await?
+            && latest.config_version != template.config_version
+        {
+            let request = UpdateInterfaceRequest {
+                name: created.name,
+                config_version: created.config_version,
+                config: Some(copy_of(&latest)),
+                ..UpdateInterfaceRequest::default()
+            };
+            self.admin
+                .update_interface_from(&copy_of(template), request)
+                .await?;
+        }
+        Ok(())
+    }
+
     async fn create(&self, name: &str, template: &str, cap: usize) -> Result<Found, CallError> {
         // One at a time, so that the count is right.
         let mut counted = self.counted.lock().await;
@@ -315,23 +336,23 @@ impl ClusterDirectory {
             );
             return Ok(Found::NoTemplate);
         };
-        let mut config = found.config.unwrap_or_default();
-        // An interface that only serves as a template is best kept paused.
-        config.paused = false;
         let request = CreateInterfaceRequest {
             name: name.to_owned(),
-            config: Some(config),
-            held_like: found.interface_id,
+            config: Some(copy_of(&found)),
+            held_like: found.interface_id.clone(),
             ..CreateInterfaceRequest::default()
         };
         match self.admin.create_interface_with(request).await {
-            Ok(_) => {
+            Ok(created) => {
                 tracing::info!(
                     interface = name,
                     template,
                     "created an interface for a new sender"
                 );
                 now.count += 1;
+                if let Err(error) = self.catch_up(created, &found).await {
+                    tracing::warn!(interface = name, template, %error, "the new interface may lack its template's latest change");
+                }
             }
             // Another gateway created it meanwhile.
             Err(CallError::Refused(refusal)) if refusal.reason == Reason::InterfaceExists => {}
@@ -339,6 +360,14 @@ impl ClusterDirectory {
         }
         *counted = Some(now);
         Ok(Found::There)
+    }
+}
+
+/// The settings of a template's copy. An interface that only serves as a template is best kept paused.
+fn copy_of(template: &Interface) -> InterfaceConfig {
+    InterfaceConfig {
+        paused: false,
+        ..template.config.clone().unwrap_or_default()
     }
 }
 

@@ -91,17 +91,22 @@ async fn update(admin: Admin, body: UpdateInterfaces) -> BulkAnswer<Report> {
         return Err(Problem::new(StatusCode::NOT_FOUND, text));
     }
     let options = options.for_cluster(&admin, &interfaces).await?;
-    let plan = ChangePlan::edited(interfaces, &options, |config| {
+    let edit = |config: &mut proto::InterfaceConfig| {
         body.settings
             .apply(config)
             .map_err(|problem| problem.detail)
-    });
+    };
+    let plan = ChangePlan::edited(interfaces, &options, edit);
     ordo_model::instance::check_plan(body.plan_id.as_deref(), &plan.id())?;
-    carry_out(&admin, plan, body.dry_run).await
+    let mut report = plan.carry_out(&admin, body.dry_run, &|_| {}).await?;
+    if body.plan_id.is_none() {
+        plan.edit_newcomers(&admin, &options, edit, &mut report)
+            .await;
+    }
+    answer(report)
 }
 
-async fn carry_out(admin: &Admin, plan: ChangePlan, dry_run: bool) -> BulkAnswer<Report> {
-    let report = plan.carry_out(admin, dry_run, &|_| {}).await?;
+fn answer(report: Report) -> BulkAnswer<Report> {
     if report.failed > 0 && !report.may_have_changed() {
         let has_omitted_setting = report.has_omitted_setting();
         let failures = report
@@ -196,7 +201,7 @@ async fn apply(admin: Admin, query: ApplyQuery, file: Bytes) -> BulkAnswer<Repor
     let plan = ChangePlan::declared(declared, interfaces, &options)
         .map_err(|error| Problem::invalid("prune", error.to_string()))?;
     ordo_model::instance::check_plan(query.plan_id.as_deref(), &plan.id())?;
-    carry_out(&admin, plan, query.dry_run).await
+    answer(plan.carry_out(&admin, query.dry_run, &|_| {}).await?)
 }
 
 #[derive(Deserialize, IntoParams)]

@@ -1,6 +1,8 @@
 //! Consumers and holds of a prefix.
 
+use ordo_client::proto::{DestinationConfig, InterfaceConfig};
 use ordo_client::{Answer, Consumer, Delivery, Position, PositionStore, SubscribeTo, Uuid};
+use ordo_model::changes::{ChangePlan, Options};
 use ordo_model::controls::{self, Control, ControlSelection};
 use ordo_tests::clients::{create, message};
 use ordo_tests::{Nodes, until};
@@ -138,5 +140,31 @@ async fn a_hold_and_its_end_cover_interfaces_that_come_after_the_plan_and_name_t
                 interface.name
             );
         }
+    }
+
+    // An edit also reaches a copy of the old template. A copy of the changed one needs nothing.
+    let add = |config: &mut InterfaceConfig| {
+        config.destinations.push(DestinationConfig {
+            name: "new".to_owned(),
+            ..Default::default()
+        });
+        Ok(())
+    };
+    let options = Options::default();
+    let plan = ChangePlan::edited(admin.all_interfaces("").await.unwrap(), &options, add);
+    create(&cluster, "in/d", &[]).await;
+    let mut report = plan.carry_out(&admin, false, &|_| {}).await.unwrap();
+    let changed = admin
+        .get_interface("in/like")
+        .await
+        .unwrap()
+        .config
+        .unwrap();
+    admin.create_interface("in/e", changed).await.unwrap();
+    plan.edit_newcomers(&admin, &options, add, &mut report)
+        .await;
+    assert_eq!(report.summary(), "3 updated");
+    for interface in admin.all_interfaces("in/").await.unwrap() {
+        assert_eq!(interface.destinations.len(), 2, "{}", interface.name);
     }
 }

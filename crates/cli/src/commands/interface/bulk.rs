@@ -114,9 +114,18 @@ impl Selection {
     ) -> Result<()> {
         let current = self.read(admin).await?;
         let options = options.clone().for_cluster(admin, &current).await?;
-        let plan = ChangePlan::edited(current, &options, edit);
+        let plan = ChangePlan::edited(current, &options, &edit);
         self.plan.check(&plan.id())?;
-        show(output, &carry_out(admin, &plan, self.dry_run).await?)
+        let mut report = carry_out(admin, &plan, self.dry_run).await?;
+        if (self.all || self.prefix.is_some()) && !self.plan.is_given() {
+            let options = Options {
+                prefix: self.prefix.clone().unwrap_or_default(),
+                ..options
+            };
+            plan.edit_newcomers(admin, &options, edit, &mut report)
+                .await;
+        }
+        show(output, &report)
     }
 }
 
