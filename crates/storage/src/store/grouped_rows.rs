@@ -1,23 +1,18 @@
 //! An ordered map of whole keys in two levels.
 //!
 //! Ids and terms come in random order, and each search in one tree of them would miss the processor's caches many times.
-//! Here a hash table finds the few rows of one kind and interface, and only those are compared as bytes.
+//! Here a small tree of numbers finds the few rows of one kind and interface, and only those are compared as bytes.
 
 use super::sorted_map::SortedMap;
-use foldhash::HashMap;
 use smallvec::SmallVec;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 /// A key that needs no allocation of its own.
 type WholeKey = SmallVec<[u8; 48]>;
 
 #[derive(Default)]
-pub(super) struct GroupedRows<V> {
-    groups: HashMap<u32, SortedMap<WholeKey, V>>,
-    /// The keys of `groups`.
-    order: BTreeSet<u32>,
-}
+pub(super) struct GroupedRows<V>(BTreeMap<u32, SortedMap<WholeKey, V>>);
 
 /// The first four bytes of a key, which sort as the keys do: its kind, and mostly the beginning of an interface's id.
 fn group_of(key: &[u8]) -> u32 {
@@ -26,9 +21,7 @@ fn group_of(key: &[u8]) -> u32 {
 
 impl<V: Default> GroupedRows<V> {
     pub(super) fn get(&self, key: &[u8]) -> Option<&V> {
-        self.groups
-            .get(&group_of(key))?
-            .get(&WholeKey::from_slice(key))
+        self.0.get(&group_of(key))?.get(&WholeKey::from_slice(key))
     }
 
     /// The first row at or after a key, or after it.
@@ -38,28 +31,21 @@ impl<V: Default> GroupedRows<V> {
             Bound::Unbounded => 0,
         };
         let from = from.map(WholeKey::from_slice);
-        self.order
+        self.0
             .range(first..)
-            .find_map(|group| self.groups[group].next(from.as_ref()))
+            .find_map(|(_, rows)| rows.next(from.as_ref()))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&WholeKey, &V)> {
-        self.order
-            .iter()
-            .flat_map(|group| self.groups[group].iter())
+        self.0.values().flat_map(SortedMap::iter)
     }
 
     /// Adds, replaces or removes a row: `change` gets what was there.
     pub(super) fn change(&mut self, key: &[u8], change: impl FnOnce(Option<V>) -> Option<V>) {
-        let group = group_of(key);
-        let rows = self.groups.entry(group).or_insert_with(|| {
-            self.order.insert(group);
-            SortedMap::default()
-        });
+        let rows = self.0.entry(group_of(key)).or_default();
         rows.change(WholeKey::from_slice(key), change);
         if rows.last_key().is_none() {
-            self.groups.remove(&group);
-            self.order.remove(&group);
+            self.0.remove(&group_of(key));
         }
     }
 
@@ -74,17 +60,14 @@ impl<V: Default> GroupedRows<V> {
             return;
         }
         let emptied = self
-            .order
-            .extract_if(group_of(first)..=group_of(end), |group| {
-                let rows = self.groups.get_mut(group).expect("it is in the order");
+            .0
+            .extract_if(group_of(first)..=group_of(end), |_, rows| {
                 rows.remove_range(
                     WholeKey::from_slice(first)..WholeKey::from_slice(end),
                     &mut gone,
                 );
                 rows.last_key().is_none()
             });
-        for group in emptied.collect::<Vec<_>>() {
-            self.groups.remove(&group);
-        }
+        emptied.for_each(drop);
     }
 }
