@@ -311,6 +311,14 @@ groups:
           summary: "Interfaces that wait behind one message, while their receiver accepts others: {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-receiver-is-unreachable
 
+      - alert: OrdoReceiversDiffer
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="receivers_differ"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Interfaces whose messages can go to either of two receivers: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-destination-has-two-receivers
+
       - alert: OrdoStageSuspended
         expr: max by (job, kind) (ordo_problem_interfaces{kind=~"stage_suspended|message_suspends_stage"}) > 0
         for: 5m

@@ -58,6 +58,7 @@ const CASES = {
   OrdoFailedInOutage: [kind("failed_in_outage")],
   OrdoReceiverUnreachable: [kind("destination_unreachable")],
   OrdoMessageSuspendsDestination: [kind("message_suspends_destination")],
+  OrdoReceiversDiffer: [kind("receivers_differ")],
   OrdoStageSuspended: [kind("stage_suspended"), kind("message_suspends_stage")],
   OrdoClientMissing: ["no_workers", "no_consumer"].map(kind),
   OrdoBridgeDown: [kind("bridge_down")],

@@ -172,6 +172,7 @@ const fn troubleshooting(kind: ProblemKind) -> &'static str {
         ProblemKind::ShadowUnread => "a-shadow-interface-is-not-read",
         ProblemKind::OperatorHold => "operator-hold",
         ProblemKind::ReplyOverdue => "a-reply-is-overdue",
+        ProblemKind::ReceiversDiffer => "a-destination-has-two-receivers",
         ProblemKind::RejectionUnmatched => "a-rejection-matches-no-message",
         ProblemKind::RejectedLate => "a-message-was-rejected-after-its-delivery",
         ProblemKind::DeadLetters => "dead-letters",

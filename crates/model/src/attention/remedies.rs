@@ -71,6 +71,10 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
             "A destination that was held for the repair stays held. Any other may have wrong orders now."
         }
         ProblemKind::NoConsumer => "Start the consumer or the gateway of this destination.",
+        ProblemKind::ReceiversDiffer => {
+            "Messages go to the shorter prefix's receiver whenever the other consumer is away, and until they pause for a minute. \
+             Use prefixes that do not overlap, or one destination for each receiver."
+        }
         ProblemKind::DeliveryStuck => {
             "Check the consumer and its network, and restart it if it hangs."
         }
@@ -250,6 +254,7 @@ impl Commands<'_> {
             ProblemKind::MessageSuspendsStage | ProblemKind::MessageSuspendsDestination => {
                 [why()].into_iter().chain(self.skip_suspect()).collect()
             }
+            ProblemKind::ReceiversDiffer => vec![consumers()],
             ProblemKind::NoWorkers => vec![workers()],
             ProblemKind::HeadStuck => vec![why(), workers()],
             ProblemKind::RejectionUnmatched => {

@@ -152,6 +152,7 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
         ProblemKind::KeysHeld => has("held key"),
         ProblemKind::OrdersExpired => has("expired order"),
         ProblemKind::DeadLetters => has("dead letter") + cause(problem),
+        ProblemKind::ReceiversDiffer => format!("{who} {have} two receivers{place}"),
         ProblemKind::ReplyOverdue => {
             has("committed message") + " whose application reply is overdue"
         }

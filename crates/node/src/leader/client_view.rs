@@ -154,6 +154,15 @@ impl LeaderView<'_> {
             .is_some_and(|loops| loops.1.offers.doubted.contains(&key))
     }
 
+    /// Names two prefixes that cover a destination, if their owners name different receivers.
+    pub(crate) fn receiver_conflict(
+        &self,
+        interface: &Interface,
+        number: DestinationNumber,
+    ) -> Option<&str> {
+        self.loops?.1.prefixes.conflict_at(interface, number)
+    }
+
     /// What may keep a connected consumer from a destination that has no holder.
     pub(crate) fn why_unserved(
         &self,

@@ -36,6 +36,8 @@ pub(super) struct Prefixes {
     pub(super) claims: BTreeMap<SubscriptionKey, Claim>,
     /// When each line is examined next.
     pub(super) due: Deadlines<Instant, PrefixKey>,
+    /// The prefixes whose owner names another receiver than the owner of a shorter one, each with a text for the status.
+    conflicts: BTreeMap<PrefixKey, String>,
 }
 
 /// A subscription to a prefix.
@@ -139,6 +141,58 @@ impl Prefixes {
     ) -> Option<&Subscriber> {
         let serving = self.line_for(interface, number)?.serving?;
         Some(&self.claims[&serving].subscriber)
+    }
+
+    /// The conflict of the longest prefix that covers a destination and has one.
+    pub(super) fn conflict_at(
+        &self,
+        interface: &Interface,
+        number: DestinationNumber,
+    ) -> Option<&str> {
+        if self.conflicts.is_empty() {
+            return None;
+        }
+        PrefixKey::new(interface.destination_name(number), &interface.name)
+            .covering()
+            .find_map(|key| self.conflicts.get(key))
+            .map(String::as_str)
+    }
+
+    /// The receiver that the connected owner of a prefix names.
+    fn receiver_of(&self, key: &str) -> Option<&str> {
+        let receiver = &self.claims[&self.lines.get(key)?.serving?]
+            .subscriber
+            .receiver;
+        (!receiver.is_empty()).then_some(receiver)
+    }
+
+    /// Compares the receivers of a prefix whose owner has changed, and of the longer ones under it, with those above them.
+    ///
+    /// For example, `in/` goes to one laboratory and `in/icu/` to another. While the second gateway restarts, the first
+    /// one gets the orders of `in/icu/`, and sends them to its own laboratory.
+    fn review_conflicts(&mut self, changed: &PrefixKey) {
+        let is_affected = |key: &PrefixKey| key.0.starts_with(&changed.0);
+        let conflict = |key: &PrefixKey| {
+            let receiver = self.receiver_of(&key.0)?;
+            let differs = |outer: &&str| {
+                self.receiver_of(outer)
+                    .is_some_and(|other| other != receiver)
+            };
+            let outer = PrefixKey(key.covering().find(differs)?.to_owned());
+            let text = format!(
+                "the consumers of {}* and {}* name different receivers",
+                outer.parts().1,
+                key.parts().1
+            );
+            Some((key.clone(), text))
+        };
+        let nested = self.lines.range(changed.clone()..).map(|(key, _)| key);
+        let found: Vec<_> = nested
+            .take_while(|key| is_affected(key))
+            .filter_map(conflict)
+            .collect();
+        self.conflicts.retain(|key, _| !is_affected(key));
+        self.conflicts.extend(found);
     }
 
     pub(super) fn owns_any(&self, claim: &Claim) -> bool {
@@ -363,6 +417,7 @@ impl Releaser {
                     self.positions.begin_pass(owner.session, now);
                 }
                 self.offers.review_from(now);
+                self.prefixes.review_conflicts(&key);
             }
         }
     }

@@ -108,6 +108,7 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         | ProblemKind::DeliveryStuck
         | ProblemKind::HeadStuck
         | ProblemKind::ReplyOverdue
+        | ProblemKind::ReceiversDiffer
         | ProblemKind::RepairUnfinished
         | ProblemKind::RepairUnchecked
         | ProblemKind::KeysHeld

@@ -138,6 +138,7 @@ impl Examination<'_> {
             found.extend(self.late_rejections(number, destination));
             found.extend(self.unmatched_rejections(number, destination));
             found.extend(self.overdue_replies(number, destination));
+            found.extend(self.two_receivers(number));
         }
         self.add_standstills(&mut found);
         found.extend(self.dead_letter_cap());
@@ -439,6 +440,14 @@ impl Examination<'_> {
             .filter(|ms| *ms >= UNREADABLE_MS)?;
         let since_ms = self.view.wall_time.0.saturating_sub(lasted_ms);
         Some(Finding::new(ProblemKind::DeliveryStuck, since_ms, 0).because("its position store cannot be read, so lost messages would go unnoticed; check the receiver's database"))
+    }
+
+    fn two_receivers(&self, number: DestinationNumber) -> Option<Finding> {
+        let conflict = self.view.receiver_conflict(self.interface, number)?;
+        Some(Finding {
+            place: Some(DeadLetterPlace::Destination(number)),
+            ..Finding::new(ProblemKind::ReceiversDiffer, 0, 0).because(conflict)
+        })
     }
 
     fn late_rejections(

@@ -1,5 +1,6 @@
 //! Gateways in operation: two for the same interfaces, one address for many, and their health and metrics.
 
+use crate::support::shell::Shell;
 use bytes::Bytes;
 use ordo_client::Message;
 use ordo_demo::lab::{Lab, LabAnswer, LabConfig};
@@ -339,6 +340,44 @@ async fn the_next_sender_is_not_kept_waiting_by_a_hundred_that_say_nothing() {
     })
     .await;
     assert_eq!(code, "AA");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_warns_while_nested_prefixes_go_to_different_laboratories() {
+    let shell = Shell::new().await;
+    let cluster = shell.nodes.cluster().unwrap();
+    let producer = cluster.producer().start().unwrap();
+    let general = Lab::start(LabConfig::default()).await.unwrap();
+    let special = Lab::start(LabConfig::default()).await.unwrap();
+    let serve = async |prefix: &str, lab: &Lab, site: &str| {
+        let settings = format!(
+            "[[send]]\ninterface = '{prefix}*'\naddress = '{}'",
+            lab.address()
+        );
+        let started = gateway(&shell.nodes, &settings).await.unwrap();
+        let interface = format!("{prefix}{site}");
+        create(&cluster, &interface, &[]).await;
+        producer
+            .send(&interface, Message::new(order(site, 1)))
+            .await
+            .unwrap();
+        until(&interface, || filed(lab, site, site) == [1]).await;
+        started
+    };
+    let icu = serve("in/icu/", &special, "A").await;
+    let same_laboratory = serve("in/er/", &general, "B").await;
+    let outer = serve("in/", &general, "C").await;
+
+    shell
+        .until("ordo status | grep -F 'in/icu/A has two receivers at destination default: the consumers of in/* and in/icu/*'")
+        .await;
+    assert!(!shell.ok("ordo status").await.contains("in/er/"));
+    outer.shutdown().await;
+    shell
+        .until("ordo status | grep 'Nothing needs attention'")
+        .await;
+    icu.shutdown().await;
+    same_laboratory.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -120,6 +120,8 @@ public record Problem(
     FAILED_IN_OUTAGE,
     /** One message keeps suspending its destination while others pass. */
     MESSAGE_SUSPENDS_DESTINATION,
+    /** The owners of two prefixes that cover a destination name different receivers. */
+    RECEIVERS_DIFFER,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
   }
