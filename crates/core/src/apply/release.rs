@@ -16,7 +16,7 @@ use crate::ids::Sequence;
 use crate::interface::{FailCause, GivenUp, Status, destination_number};
 use crate::level::FeatureLevel;
 
-const STRANDED: &str = "all destinations to which it was routed have been removed; discard it, or redrive it from its original";
+const STRANDED: &str = "all destinations to which it was routed have been removed, so a retry fails again; route it anew with --from-original (`ordo dlq redrive`, or `ordo resolve edit` for a held key)";
 
 impl InterfaceContext<'_> {
     /// Moves the watermark over every final outcome, and checkpoints over messages that are meant for other

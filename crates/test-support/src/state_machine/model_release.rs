@@ -43,7 +43,7 @@ impl InterfaceModel {
                 .all(|number| self.is_removed(usize::from(*number)))
         {
             // The text is core's own.
-            let reason = "all destinations to which it was routed have been removed; discard it, or redrive it from its original";
+            let reason = "all destinations to which it was routed have been removed, so a retry fails again; route it anew with --from-original (`ordo dlq redrive`, or `ordo resolve edit` for a held key)";
             self.fail(next, FailCause::Rejected, reason);
             return true;
         }

@@ -1,6 +1,7 @@
 //! `ordo interface update` changes what is named, and says what it removes.
 
 use crate::support::shell::Shell;
+use ordo_client::Outcome;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_that_are_not_named_stay_and_removals_are_printed() {
@@ -98,5 +99,39 @@ async fn a_laboratory_is_retired_with_discard_while_the_others_have_messages_and
             0,
             "removed destination his",
         )
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_held_message_for_a_retired_laboratory_is_routed_anew_as_the_status_says() {
+    let shell = Shell::new().await;
+    let cluster = shell.nodes.cluster().unwrap();
+    let route_to = |destination: &'static str| {
+        let route = move |_| Outcome::complete().for_destinations([destination]);
+        cluster.worker().stage_sync("route", route).start().unwrap()
+    };
+    shell
+        .ok("ordo interface create in/a --safe --stage route --stage last --destination old --destination lab &&
+            echo order | ordo produce in/a --key KEY")
+        .await;
+    let router = route_to("old");
+    shell.until("ordo why in/a | grep -w 'stage last'").await;
+    router.drain().await.unwrap();
+    shell
+        .ok("ordo interface update in/a --remove-destination old")
+        .await;
+
+    let _router = route_to("lab");
+    let _last = shell.start("ordo work --stage last --exec cat");
+    shell
+        .until("ordo status | grep -e '--from-original.*`ordo resolve edit` for a held key'")
+        .await;
+    shell
+        .ok("ordo resolve in/a edit --key KEY --from-original")
+        .await;
+    let _receiver = shell.start("ordo consume in/a --destination lab --exec 'xargs >>got'");
+    shell.until("grep -qx order got").await;
+    shell
+        .until("ordo status | grep 'Nothing needs attention'")
         .await;
 }
