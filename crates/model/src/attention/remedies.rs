@@ -70,7 +70,9 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
         ProblemKind::RepairDiffers => {
             "A destination that was held for the repair stays held. Any other may have wrong orders now."
         }
-        ProblemKind::NoConsumer => "Start the consumer or the gateway of this destination.",
+        ProblemKind::NoConsumer if problem.reason.is_empty() => {
+            "Start the consumer or the gateway of this destination."
+        }
         ProblemKind::ReceiversDiffer => {
             "Messages go to the shorter prefix's receiver whenever the other consumer is away, and until they pause for a minute. \
              Use prefixes that do not overlap, or one destination for each receiver."

@@ -152,6 +152,17 @@ fn the_network_is_blamed_only_if_nothing_has_answered() {
 }
 
 #[test]
+fn nobody_is_told_to_start_a_consumer_that_is_connected() {
+    let advice =
+        |reason| Problem::new(found(ProblemKind::NoConsumer, 1, reason), "", NOW_MS).advice;
+    assert!(advice("").starts_with("Start the consumer"));
+    assert_eq!(
+        advice("the owner of its prefix has not subscribed to it"),
+        ""
+    );
+}
+
+#[test]
 fn what_follows_from_a_lost_quorum_is_not_listed_separately() {
     let reports = [
         "node 1 knows no leader",
