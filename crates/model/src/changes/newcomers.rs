@@ -3,8 +3,10 @@
 //! A gateway's new interface copies its template. One that is created after the plan and before the template's change would
 //! keep the old settings, and might never deliver to a new destination.
 
-use ordo_client::Admin;
+use std::collections::BTreeSet;
+
 use ordo_client::proto::InterfaceConfig;
+use ordo_client::{Admin, CallError, Reason};
 
 use super::{Action, ChangePlan, Options, Report};
 
@@ -20,15 +22,16 @@ impl ChangePlan {
         if report.dry_run || report.updated == 0 {
             return;
         }
-        let rest = async {
-            let mut newcomers = admin.all_interfaces(&options.prefix).await?;
-            newcomers.retain(|interface| !self.edited.contains(&interface.name));
-            let mut plan = Self::edited(newcomers, options, edit);
-            // An edit does not apply to a copy of the changed template, which is no failure.
-            plan.settled = Report::default();
-            plan.run(admin, false, &|_| {}).await
-        };
-        let rest = match rest.await {
+        let mut edited = self.edited.clone();
+        let mut rest = edit_others(admin, options, &edit, &mut edited, report).await;
+        // The gateway passes the template's change on too, once, and may have come first.
+        if rest
+            .as_ref()
+            .is_ok_and(|rest| rest.has_failure(Reason::ConfigVersion))
+        {
+            rest = edit_others(admin, options, &edit, &mut edited, report).await;
+        }
+        let rest = match rest {
             Ok(rest) => rest,
             Err(error) => {
                 let text =
@@ -43,9 +46,30 @@ impl ChangePlan {
                 );
             }
         };
-        rest.groups.into_iter().for_each(|group| report.add(group));
         report.failed += rest.failed;
         report.failures.extend(rest.failures);
-        report.warnings.extend(rest.warnings);
     }
+}
+
+/// Edits the interfaces that are not in `edited`. Those that it changes are added to that and to `report`, and the result has the
+/// failures.
+async fn edit_others(
+    admin: &Admin,
+    options: &Options,
+    edit: impl Fn(&mut InterfaceConfig) -> Result<(), String>,
+    edited: &mut BTreeSet<String>,
+    report: &mut Report,
+) -> Result<Report, CallError> {
+    let mut newcomers = admin.all_interfaces(&options.prefix).await?;
+    newcomers.retain(|interface| !edited.contains(&interface.name));
+    let mut plan = ChangePlan::edited(newcomers, options, edit);
+    // An edit does not apply to a copy of the changed template, which is no failure.
+    plan.settled = Report::default();
+    let mut rest = plan.run(admin, false, &|_| {}).await?;
+    for group in rest.groups.drain(..) {
+        edited.extend(group.interfaces.iter().cloned());
+        report.add(group);
+    }
+    report.warnings.append(&mut rest.warnings);
+    Ok(rest)
 }

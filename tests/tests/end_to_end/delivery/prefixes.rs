@@ -7,8 +7,10 @@ use ordo_model::controls::{self, Control, ControlSelection};
 use ordo_tests::clients::{create, message};
 use ordo_tests::{Nodes, until};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prefix_is_served_in_order_across_new_and_deleted_interfaces_an_election_and_a_takeover()
@@ -160,7 +162,20 @@ async fn a_hold_and_its_end_cover_interfaces_that_come_after_the_plan_and_name_t
         .unwrap()
         .config
         .unwrap();
-    admin.create_interface("in/e", changed).await.unwrap();
+    admin
+        .create_interface("in/e", changed.clone())
+        .await
+        .unwrap();
+    // The gateway changes one copy of the old template itself, after that has been read for the edit.
+    create(&cluster, "in/f", &[]).await;
+    let overtake = Once::new();
+    let add = |config: &mut InterfaceConfig| {
+        overtake.call_once(|| {
+            let update = admin.update_interface("in/f", 1, changed.clone());
+            block_in_place(|| Handle::current().block_on(update)).unwrap();
+        });
+        add(config)
+    };
     plan.edit_newcomers(&admin, &options, add, &mut report)
         .await;
     assert_eq!(report.summary(), "3 updated");
