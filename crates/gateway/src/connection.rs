@@ -20,6 +20,8 @@ use crate::mllp::{FrameError, MllpCodec, MllpError};
 const READ_BYTES: usize = 8 * 1024;
 /// Most bytes read ahead while a reply is pending; it is done only to notice the end of the connection.
 const AHEAD_BYTES_MAX: usize = 64 * 1024;
+/// Bytes of a frame that count as progress, and so renew its time limit.
+const PROGRESS_BYTES: usize = 64 * 1024;
 /// Default for the silence after which a frame whose FS no CR follows counts as complete.
 pub(crate) const FRAME_END: Duration = Duration::from_millis(250);
 /// Time for which a peer that was sent an error may go on sending before the connection is cut, and the silence
@@ -39,6 +41,9 @@ const PROBES_MAX: u32 = 3;
 pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
+    // A write then ends when its bytes have left, and not when the system has buffered megabytes of them.
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_notsent_lowat(16 * 1024)?;
     let probes = TcpKeepalive::new()
         .with_time(PROBED_AFTER)
         .with_interval(PROBED_EVERY)
@@ -103,8 +108,8 @@ pub(crate) struct Connection<S> {
     stream: S,
     codec: MllpCodec,
     buffer: BytesMut,
-    /// Time at which the current frame began.
-    begun: Option<Instant>,
+    /// When the current frame began or last made progress, and its size then.
+    begun: Option<(Instant, usize)>,
     /// Time at which bytes last arrived.
     received_at: Instant,
     /// Silence that ends a frame that lacks its CR.
@@ -139,7 +144,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Reads the next frame; `None` if the peer has ended its side between frames. Cancel-safe.
     ///
-    /// `idle` ends the wait for a frame's beginning, `frame` bounds the time from there to its end. After a framing error
+    /// `idle` ends the wait for a frame's beginning, `frame` bounds the time for each 64 KiB of it. After a framing error
     /// it may be called again where the connection [is understood](Self::is_understood).
     pub(crate) async fn read(
         &mut self,
@@ -158,10 +163,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 return Ok(found?);
             }
             let idles = self.buffer.is_empty();
-            if !idles {
-                self.begun.get_or_insert_with(Instant::now);
+            let size = self.buffer.len();
+            if !idles
+                && self
+                    .begun
+                    .is_none_or(|(_, before)| size >= before + PROGRESS_BYTES)
+            {
+                self.begun = Some((Instant::now(), size));
             }
-            let slow = self.begun.map(|begun| begun + frame);
+            let slow = self.begun.map(|(begun, _)| begun + frame);
             let silent = self.received_at + self.frame_end;
             self.buffer.reserve(READ_BYTES);
             let read = read_some(&mut self.stream, &mut self.buffer);
@@ -187,7 +197,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         !self.buffer.is_empty()
     }
 
-    /// Writes one frame, within `limit`.
+    /// Writes one frame, unless the peer takes nothing of it for `limit`.
     pub(crate) async fn write(
         &mut self,
         payload: &[u8],
@@ -203,14 +213,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 unreachable!("encoding writes to memory and judges only its payload")
             }
         }
-        let written = async {
-            self.stream.write_all_buf(&mut frame).await?;
-            self.stream.flush().await
-        };
-        match timeout(limit, written).await {
-            Ok(written) => written.map_err(WriteError::Io),
-            Err(_) => Err(WriteError::Slow(limit)),
+        let slow = |_| WriteError::Slow(limit);
+        while !frame.is_empty() {
+            match timeout(limit, self.stream.write_buf(&mut frame))
+                .await
+                .map_err(slow)?
+            {
+                Ok(0) => return Err(WriteError::Io(io::ErrorKind::WriteZero.into())),
+                written => written.map_err(WriteError::Io)?,
+            };
         }
+        timeout(limit, self.stream.flush())
+            .await
+            .map_err(slow)?
+            .map_err(WriteError::Io)
     }
 
     /// Returns once the peer is gone: when the connection has failed, or `grace` after the peer ended its side. It does
