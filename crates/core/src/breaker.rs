@@ -4,12 +4,14 @@
 //! outcomes are pooled for each *dependency*. The pool is replicated, so that an election does not close a breaker, and
 //! so that each report is judged with all earlier ones counted, even those in the same entry.
 //!
-//! A dependency has no breaker until something fails there. The leader decides when waiting messages are tried again.
+//! A dependency has no breaker until something fails there, or it sends a reply that it owes.
+//! The leader decides when waiting messages are tried again.
 
 mod evidence;
 mod failures;
 
 use crate::ids::{ClusterTime, ConsumerId, DeadLetterKey, InterfaceId};
+use crate::interface::Pace;
 use crate::limits::{BREAKER_KEPT_MS, BREAKERS_MAX};
 use evidence::Evidence;
 use failures::Failures;
@@ -65,7 +67,9 @@ pub struct Breaker {
     pub(crate) unavailable_index: Option<u64>,
     /// True once a message has waited for it. Until then the leader need not hear of messages that pass.
     pub(crate) has_had_waiters: bool,
-    /// The time of the last try that failed.
+    /// How far a receiver has got with the replies that it owes.
+    pub(crate) pace: Pace,
+    /// The time of the last try that failed, or of the last such reply.
     troubled_at: ClusterTime,
 }
 

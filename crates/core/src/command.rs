@@ -24,7 +24,7 @@ pub use decision::{
 pub use delivery::{
     Answer, AnswerKind, CountUnmatched, DismissOverdue, DismissRejections, DismissUnmatched, Grant,
     GrantEnd, GrantPrefix, NoteDelivery, PresentPosition, ReceiverReply, ReplyChanges,
-    ResumeDelivery, SkipDelivery, TrackReplies,
+    ReplyChangesExtension, ResumeDelivery, SkipDelivery, TrackReplies,
 };
 pub use interface::{
     Continue, CreateInterface, DeleteInterface, ForgetFinished, LiftQuarantine,

@@ -37,7 +37,9 @@ mod undelivered;
 mod wait;
 
 pub use activity::{Activity, TimeOrder};
-pub use awaited::{AwaitedReplies, AwaitedReply, ReplyKey};
+pub use awaited::{
+    AwaitedExtension, AwaitedReplies, AwaitedReply, Habits, Pace, ReplyClock, ReplyKey,
+};
 pub use changes::ConfigHistory;
 pub use contents::Contents;
 pub use dead_letter_groups::{

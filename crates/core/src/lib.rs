@@ -58,9 +58,9 @@ pub use command::{
     Operate, Outcome, PresentPosition, ProbeStage, QuarantineInterface, RaiseLevel, ReceiverReply,
     RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces,
     RepairBasis, RepairChange, RepairCopy, RepairMessages, RepairPart, RepairRedrive, RepairStep,
-    ReplyChanges, Report, ReportSource, Reprocess, Resend, ResendMessage, Resolve, ResolveKey,
-    Restore, ResumeDelivery, RunPosition, SetFirstSequence, SetForwarding, SetProducerSequence,
-    SkipDelivery, TrackReplies, UpdateInterface,
+    ReplyChanges, ReplyChangesExtension, Report, ReportSource, Reprocess, Resend, ResendMessage,
+    Resolve, ResolveKey, Restore, ResumeDelivery, RunPosition, SetFirstSequence, SetForwarding,
+    SetProducerSequence, SkipDelivery, TrackReplies, UpdateInterface,
 };
 pub use config::{
     ConfigError, DestinationConfig, InterfaceConfig, OnFailure, StageConfig,
@@ -77,16 +77,16 @@ pub use ids::{
 };
 pub use incarnation::RestorePoint;
 pub use interface::{
-    Activity, Attempts, AwaitedReplies, AwaitedReply, Branch, ConfigHistory, Contents, DeadLetter,
-    DeadLetterSummary, DeadLetters, Decider, Destination, DestinationDetails, DestinationExtension,
-    DestinationReplies, Details, EditStart, FailCause, Gap, GapPhase, GivenUp, HeldKey, Holder,
-    Interface, InterfaceExtras, KeptBody, Lineage, OpenRepairs, OperatorEdit, OperatorHold, Order,
-    OrderItem, OrderRow, Outage, Producer, Quarantine, REPAIR_HOLD_REASON, Receiver, ReceiverAhead,
-    Refused, RejectedMessages, Renumbered, RepairCheck, RepairHold, RepairProgress, RepairVerdict,
-    Repairs, ReplyKey, ReplyKind, Restored, Setbacks, Settlement, Slot, StageLists, StageState,
-    StageUse, Standing, Status, Stopwatch, StoredRepair, SuspectMessage, TimeOrder, Trouble, Try,
-    TryKind, Undelivered, UnfinishedRepair, Unlisted, UnmatchedRejections, Wait, Waiter,
-    WaitingCopy, WaitingPlace,
+    Activity, Attempts, AwaitedExtension, AwaitedReplies, AwaitedReply, Branch, ConfigHistory,
+    Contents, DeadLetter, DeadLetterSummary, DeadLetters, Decider, Destination, DestinationDetails,
+    DestinationExtension, DestinationReplies, Details, EditStart, FailCause, Gap, GapPhase,
+    GivenUp, Habits, HeldKey, Holder, Interface, InterfaceExtras, KeptBody, Lineage, OpenRepairs,
+    OperatorEdit, OperatorHold, Order, OrderItem, OrderRow, Outage, Pace, Producer, Quarantine,
+    REPAIR_HOLD_REASON, Receiver, ReceiverAhead, Refused, RejectedMessages, Renumbered,
+    RepairCheck, RepairHold, RepairProgress, RepairVerdict, Repairs, ReplyClock, ReplyKey,
+    ReplyKind, Restored, Setbacks, Settlement, Slot, StageLists, StageState, StageUse, Standing,
+    Status, Stopwatch, StoredRepair, SuspectMessage, TimeOrder, Trouble, Try, TryKind, Undelivered,
+    UnfinishedRepair, Unlisted, UnmatchedRejections, Wait, Waiter, WaitingCopy, WaitingPlace,
 };
 pub use interface::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace, normalize_reason,

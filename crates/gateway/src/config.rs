@@ -70,7 +70,7 @@
 //!
 //! Beside these: `http = "127.0.0.1:9120"`, where `/healthz`, `/readyz` and `/metrics` are (by default nowhere);
 //! `allow_plaintext = true`, without which every MLLP address must be on loopback or require TLS, and `shutdown_ms`
-//! (10,000), how long messages in flight may take to finish when the gateway stops; `state`, a directory of this gateway's
+//! (35,000), how long messages in flight may take to finish when the gateway stops; `state`, a directory of this gateway's
 //! own in which its list of refused messages survives a restart; without one the list ends with the process;
 //! `min_incarnation` (1), below which no node is used.
 //!
@@ -330,6 +330,10 @@ pub struct SendConfig {
     pub replies: Option<Replies>,
     /// Whether an application reply follows its commits; `None` to go by what it has done.
     pub application_replies: Option<bool>,
+    /// Whether it files messages in the order of its commits, whichever connection brought them; `None` to guess.
+    pub files_in_commit_order: Option<bool>,
+    /// The types of the acknowledgments and responses that it answers; `None` to go by MSH-15 and by what it has done.
+    pub answers: Option<Vec<String>>,
     /// Meaning of AE and CE; `None` for unavailable while error code 206 or 207 may be an outage, and retry otherwise.
     pub on_ae: Option<OnReply>,
     /// Meaning of AR and CR; `None` for unavailable if the error code is 206 or 207, and reject otherwise.
@@ -345,6 +349,25 @@ pub struct SendConfig {
 }
 
 impl SendConfig {
+    /// The keys that are not set, so that the gateway has to learn or guess their values.
+    #[must_use]
+    pub fn guessed(&self) -> Vec<&'static str> {
+        let may_commit = self.application_replies != Some(false);
+        let may_reply = self.webhook.is_none() && self.replies != Some(Replies::Never);
+        [
+            ("replies", self.replies.is_none()),
+            ("application_replies", self.application_replies.is_none()),
+            (
+                "files_in_commit_order",
+                may_commit && self.files_in_commit_order.is_none(),
+            ),
+            ("answers", self.answers.is_none()),
+        ]
+        .into_iter()
+        .filter_map(|(key, is_guessed)| (may_reply && is_guessed).then_some(key))
+        .collect()
+    }
+
     /// Prefix of the interfaces' names, if it receives from several.
     #[must_use]
     pub fn prefix(&self) -> Option<&str> {
@@ -386,7 +409,7 @@ pub enum OnReply {
     Reject,
     /// The receiver is down: the message is sent again after a pause, and no attempt is counted.
     Unavailable,
-    /// Only for AE and CE: the message is delivered if all errors are warnings. Other replies count as without a setting.
+    /// Only for AE: the message is delivered if all errors are warnings. Other replies count as without a setting.
     AcceptWarnings,
 }
 
@@ -493,6 +516,8 @@ impl Default for SendConfig {
             awaits: None,
             replies: None,
             application_replies: None,
+            files_in_commit_order: None,
+            answers: None,
             on_ae: None,
             on_ar: None,
             connection: ConnectionUse::default(),
@@ -517,7 +542,7 @@ impl Default for GatewayConfig {
             stage: Vec::new(),
             inbound: InboundConfig::default(),
             outbound: OutboundConfig::default(),
-            shutdown: Duration::from_secs(10),
+            shutdown: OutboundConfig::default().shutdown(),
             state: None,
         }
     }
@@ -534,6 +559,13 @@ impl Default for InboundConfig {
             refused_interface: None,
             refused_bytes_per_hour: 64 << 20,
         }
+    }
+}
+
+impl OutboundConfig {
+    /// The default of `shutdown_ms`: the time for a reply, and for storing it.
+    fn shutdown(&self) -> Duration {
+        (self.ack + Duration::from_secs(5)).min(Duration::from_secs(600))
     }
 }
 

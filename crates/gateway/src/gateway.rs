@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use ordo_client::{Cluster, Consumer, Producer};
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -21,7 +21,7 @@ use crate::inbound::{
 };
 use crate::metrics::Metrics;
 use crate::outbound::dial::Tcp;
-use crate::outbound::{LateReplies, Reporter, Sender, Shared, budget};
+use crate::outbound::{Address, LateReplies, Reporter, Sender, Shared, budget};
 use crate::refusals::Refusals;
 use crate::refused_frames::RefusedFrames;
 use crate::seams::{Sockets, SystemSockets};
@@ -208,6 +208,7 @@ impl Gateway {
         let has_receivers = !tables.is_empty();
         let reporter = Reporter {
             tables,
+            reply_within: config.outbound.ack_max,
             cluster: cluster.clone(),
             metrics: gateway.metrics.clone(),
             refusals: refusals.clone(),
@@ -245,6 +246,7 @@ impl Gateway {
                 refusals: refusals.clone(),
                 refused_frames: refused_frames.clone(),
                 late: has_receivers.then(|| late.clone()),
+                admin: Some(cluster.admin()),
                 router: gateway.router(listen, cluster)?,
                 limiter: ConnectionLimiter::new(config.inbound.connections),
                 metrics: gateway.metrics.clone(),
@@ -346,7 +348,7 @@ impl Gateway {
             abort: self.abort.clone(),
         };
         let per_prefix = budget::connections_per_prefix(config, sockets.descriptors_max())?;
-        let mut habits: BTreeMap<&str, watch::Sender<_>> = BTreeMap::new();
+        let mut addresses: BTreeMap<&str, Arc<Address>> = BTreeMap::new();
         for ((to, tls), files) in config.send.iter().zip(&tls.send).zip(&tls.send_webhooks) {
             tracing::info!(
                 interface = to.interface,
@@ -383,7 +385,7 @@ impl Gateway {
                 capacity: to
                     .prefix()
                     .map_or(1, |_| to.connections.pool_size().unwrap_or(per_prefix)),
-                habits: habits.entry(&to.address).or_default().clone(),
+                address: Arc::clone(addresses.entry(&to.address).or_default()),
                 shared: shared.clone(),
             };
             self.tasks.spawn(sender.run());

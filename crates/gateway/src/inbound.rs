@@ -98,6 +98,8 @@ pub(crate) struct Inbound<K> {
     pub(crate) refused_frames: Option<RefusedFrames>,
     /// Takes application replies, if the gateway has receivers.
     pub(crate) late: Option<LateReplies>,
+    /// Tells the cluster of messages that are too large; `None` in tests without a cluster.
+    pub(crate) admin: Option<ordo_client::Admin>,
     pub(crate) router: InterfaceRouter<K>,
     pub(crate) limiter: Arc<ConnectionLimiter>,
     pub(crate) metrics: Metrics,

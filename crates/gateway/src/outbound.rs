@@ -2,6 +2,7 @@
 //! subscriptions and the [socket tasks](socket), and carries out what it decides. Replies to messages that are already
 //! settled go to [`late_replies`], which all senders and listeners share. `docs/internals/gateway.md` explains the design.
 
+mod address;
 pub(crate) mod budget;
 pub(crate) mod dial;
 pub(crate) mod directory;
@@ -19,6 +20,7 @@ use ordo_client::Delivery;
 
 use crate::backoff::PROBE_EVERY;
 
+pub(crate) use self::address::Address;
 pub(crate) use self::late_replies::{LateReplies, Reporter};
 pub(crate) use self::sender::{Sender, Shared, answer};
 

@@ -467,6 +467,7 @@ unused! {
     note_delivery NoteDeliveryRequest => NoteDeliveryResponse;
     find_awaited_replies FindAwaitedRepliesRequest => FindAwaitedRepliesResponse;
     track_replies TrackRepliesRequest => TrackRepliesResponse;
+    note_oversized NoteOversizedRequest => NoteOversizedResponse;
     get_producer_sequence GetProducerSequenceRequest => GetProducerSequenceResponse;
     set_producer_sequence SetProducerSequenceRequest => SetProducerSequenceResponse;
     delete_interface DeleteInterfaceRequest => DeleteInterfaceResponse;

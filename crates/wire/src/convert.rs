@@ -342,5 +342,6 @@ pub fn reply_to_proto(reply: &ordo_core::ReceiverReply) -> v1::ReceiverReply {
         is_rejection: false,
         awaited: None,
         habits: None,
+        is_missing: false,
     }
 }

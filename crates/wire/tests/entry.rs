@@ -607,6 +607,16 @@ fn decisions() -> impl Strategy<Value = Command> {
                 answers_unasked: Some(false),
                 replies_later: Some(true),
                 abandoned_through: Sequence(6),
+                extension: ordo_core::ReplyChangesExtension {
+                    receiver_hash: Some(id),
+                    habits: ordo_core::Habits {
+                        is_replying_set: Some(false),
+                        answers_acks: Some(true),
+                        ..Default::default()
+                    },
+                    next_within_ms: 10,
+                    missing: Sequence(11),
+                },
             };
             let track = ordo_core::TrackReplies {
                 interface,

@@ -7,8 +7,8 @@ use crate::bounded_reason;
 use crate::error::CallError;
 use ordo_wire::v1::{
     AwaitingMessages, DestinationState, DismissRejectionsRequest, DismissRejectionsResponse,
-    FindAwaitedRepliesRequest, MarkReceivedRequest, NoteDeliveryRequest, ReplyQuery,
-    ResumeDeliveryRequest, SkipDeliveryRequest, TrackRepliesRequest,
+    FindAwaitedRepliesRequest, MarkReceivedRequest, NoteDeliveryRequest, NoteOversizedRequest,
+    ReplyQuery, ResumeDeliveryRequest, SkipDeliveryRequest, TrackRepliesRequest,
 };
 
 impl Admin {
@@ -147,6 +147,18 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn track_replies(&self, request: TrackRepliesRequest) -> Result<(), CallError> {
+        self.call(Kind::Repeatable, request).await.map(drop)
+    }
+
+    /// Has the status show that a gateway, which takes at most `limit_bytes`, has refused a message for its size.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Nodes before version 0.7 refuse it.
+    pub async fn note_oversized(&self, interface: &str, limit_bytes: u32) -> Result<(), CallError> {
+        let request = NoteOversizedRequest {
+            interface: interface.to_owned(),
+            limit_bytes,
+        };
         self.call(Kind::Repeatable, request).await.map(drop)
     }
 

@@ -2,11 +2,12 @@
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{DismissOverdue, ReplyChanges, TrackReplies};
-use crate::ids::DestinationNumber;
-use crate::interface::{AwaitedReplies, AwaitedReply};
+use crate::ids::{DestinationNumber, Sequence};
+use crate::interface::{AwaitedReplies, AwaitedReply, Pace};
 use crate::level::FeatureLevel;
 use crate::limits::{OWED_REPLIES_MAX, UNOWED_REPLIES_MAX};
 use crate::reply::{Refusal, Reply};
+use std::ops::RangeInclusive;
 
 impl CommandContext<'_> {
     pub(super) fn track_replies(&mut self, command: &TrackReplies) -> Result<Reply, Refusal> {
@@ -14,6 +15,7 @@ impl CommandContext<'_> {
         let mut context = self.interface(command.interface)?;
         let destination = context.known_destination(command.destination)?;
         let checkpoint = destination.checkpoint;
+        let dependency = destination.dependency;
         // After a restore, a sequence may be another message's.
         if !(context.interface.incarnation.first_epoch()..=destination.epoch)
             .contains(&command.epoch)
@@ -26,8 +28,29 @@ impl CommandContext<'_> {
         let now = context.clock.cluster_time;
         let unowed_max =
             (UNOWED_REPLIES_MAX / context.interfaces.max(1)).clamp(1, OWED_REPLIES_MAX);
+        let changes = &command.changes;
+        let is_level_8 = context.level >= FeatureLevel::V8;
+        let next_by = now.after_ms(changes.extension.next_within_ms.into());
+        let mut pace = None;
         context.change_awaited(command.destination, |awaited| {
-            awaited.change(&command.changes);
+            if is_level_8 {
+                let owed = changes
+                    .closed
+                    .iter()
+                    .filter(|closed| awaited.owes(**closed));
+                let reached = owed
+                    .filter_map(|closed| Some(awaited.get(*closed)?.due))
+                    .max();
+                pace = reached.map(|reached| Pace { reached, next_by });
+                if let Some(pace) = pace {
+                    awaited.extension.pace.advance(pace);
+                }
+                awaited.change_habits(changes);
+                awaited.change_missing(changes, checkpoint);
+            } else {
+                awaited.set_habits(changes);
+            }
+            awaited.change(changes);
             awaited.abandoned_through = awaited.abandoned_through.min(checkpoint);
             // The acknowledgment may have been refused.
             if let Some((sequence, key, due_after_ms)) = command.awaited
@@ -43,6 +66,9 @@ impl CommandContext<'_> {
                 awaited.add(reply, due_after_ms > 0, unowed_max);
             }
         });
+        if let Some(pace) = pace {
+            context.troubled(dependency).pace.advance(pace);
+        }
         Ok(Reply::Done)
     }
 
@@ -50,12 +76,16 @@ impl CommandContext<'_> {
         self.check_level(FeatureLevel::V7, "dismissing overdue replies")?;
         let mut context = self.interface(command.interface)?;
         context.known_destination(command.destination)?;
-        let now = context.clock.cluster_time;
+        let destination = &context.interface.destinations[usize::from(command.destination.0)];
+        let clock = context
+            .breakers
+            .reply_clock(destination, context.clock.cluster_time);
         let mut dismissed = 0;
         context.change_awaited(command.destination, |awaited| {
-            dismissed = awaited.overdue(now);
-            let listed = awaited.listed_overdue(now).len();
+            dismissed = awaited.overdue(clock);
+            let listed = awaited.requested_overdue(clock);
             awaited.requested.drain(..listed);
+            awaited.extension.missing = Vec::new();
             awaited.unlisted = 0;
         });
         Ok(Reply::Dismissed { dismissed, left: 0 })
@@ -83,9 +113,94 @@ impl InterfaceContext<'_> {
 }
 
 impl AwaitedReplies {
-    fn change(&mut self, changes: &ReplyChanges) {
+    fn set_habits(&mut self, changes: &ReplyChanges) {
         self.answers_unasked = changes.answers_unasked.unwrap_or(self.answers_unasked);
         self.replies_later = changes.replies_later.unwrap_or(self.replies_later);
+    }
+
+    /// Changes the habits in such a way that each reply stays owed or not, as it was at its commit.
+    ///
+    /// The exception is a backlog behind the first reply. If 1 to 60 are committed and the reply to 51 shows the habit,
+    /// then 52 to 60 are owed, and 1 to 50 are not: the receiver may have been replaced before 51.
+    fn change_habits(&mut self, changes: &ReplyChanges) {
+        let moved_through = self.extension.moved_through;
+        let answered = changes.closed.iter().max().copied();
+        if answered.is_some_and(|sequence| sequence <= moved_through) {
+            return;
+        }
+        let earlier = self.extension.receiver_hash;
+        let receiver = changes.extension.receiver_hash.unwrap_or(earlier);
+        let has_moved = earlier != 0 && earlier != receiver;
+        let newest = self.newest();
+        let given = changes.extension.habits;
+        let is_turned_off =
+            changes.replies_later == Some(false) && given.is_replying_set == Some(true);
+        let forgives = if self.replies_later {
+            is_turned_off && !has_moved
+        } else {
+            has_moved || changes.replies_later == Some(true)
+        };
+        if forgives {
+            self.make_optional(moved_through.next()..=answered.unwrap_or(newest));
+        }
+        if has_moved {
+            self.extension.moved_through = moved_through.max(newest);
+        }
+        self.extension.receiver_hash = receiver;
+        self.set_habits(changes);
+        let habits = &mut self.extension.habits;
+        for (habit, value) in [
+            (&mut habits.is_answering_set, given.is_answering_set),
+            (&mut habits.is_replying_set, given.is_replying_set),
+            (&mut habits.replies_at_listener, given.replies_at_listener),
+            (&mut habits.answers_acks, given.answers_acks),
+            (&mut habits.answers_responses, given.answers_responses),
+        ] {
+            *habit = value.unwrap_or(*habit);
+        }
+    }
+
+    fn newest(&self) -> Sequence {
+        let lasts = self
+            .requested
+            .back()
+            .into_iter()
+            .chain(self.optional.back());
+        lasts.map(|reply| reply.sequence).max().unwrap_or_default()
+    }
+
+    fn make_optional(&mut self, sequences: RangeInclusive<Sequence>) {
+        let is_meant = |reply: &AwaitedReply| sequences.contains(&reply.sequence);
+        self.optional
+            .extend(self.requested.iter().copied().filter(is_meant));
+        self.requested.retain(|reply| !is_meant(reply));
+        self.optional
+            .make_contiguous()
+            .sort_by_key(|reply| reply.sequence);
+        self.optional
+            .drain(..self.optional.len().saturating_sub(OWED_REPLIES_MAX));
+    }
+
+    fn change_missing(&mut self, changes: &ReplyChanges, checkpoint: Sequence) {
+        let missing = &mut self.extension.missing;
+        for closed in &changes.closed {
+            if let Ok(place) = missing.binary_search(closed) {
+                missing.remove(place);
+            }
+        }
+        let sequence = changes.extension.missing;
+        if (Sequence(1)..=checkpoint).contains(&sequence)
+            && let Err(place) = missing.binary_search(&sequence)
+        {
+            missing.insert(place, sequence);
+        }
+        if missing.len() > OWED_REPLIES_MAX {
+            missing.remove(0);
+            self.unlisted += 1;
+        }
+    }
+
+    fn change(&mut self, changes: &ReplyChanges) {
         self.abandoned_through = self.abandoned_through.max(changes.abandoned_through);
         for sequence in &changes.doubtful {
             if let Some((list, place)) = self.find(*sequence) {
@@ -100,14 +215,10 @@ impl AwaitedReplies {
     }
 
     fn add(&mut self, mut reply: AwaitedReply, is_requested: bool, unowed_max: usize) {
-        let mut newest = self
-            .requested
-            .back()
-            .into_iter()
-            .chain(self.optional.back());
-        if newest.any(|last| last.sequence >= reply.sequence) {
+        if self.newest() >= reply.sequence {
             return;
         }
+        let owed = if is_requested { self.listed_owed() } else { 0 };
         let is_owed = is_requested && self.replies_later;
         let list = if is_requested {
             &mut self.requested
@@ -124,62 +235,9 @@ impl AwaitedReplies {
             unowed_max
         });
         list.drain(..excess);
-        if is_owed {
-            self.unlisted += excess as u64;
-        }
+        self.unlisted += excess.min(owed) as u64;
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::ids::{ClusterTime, Sequence};
-
-    fn with_requested(count: u64, replies_later: bool) -> AwaitedReplies {
-        let mut awaited = AwaitedReplies {
-            replies_later,
-            ..Default::default()
-        };
-        for number in 1..=count {
-            let reply = AwaitedReply {
-                sequence: Sequence(number),
-                key: Default::default(),
-                due: ClusterTime(number),
-                is_doubtful: false,
-            };
-            awaited.add(reply, true, 16);
-            awaited.add(reply, true, 16);
-        }
-        awaited
-    }
-
-    #[test]
-    fn only_an_owed_reply_is_missed_beyond_the_cap() {
-        let count = OWED_REPLIES_MAX as u64 + 3;
-        let owed = with_requested(count, true);
-        assert_eq!((owed.owed(), owed.overdue(ClusterTime(0))), (count, 3));
-        let unowed = with_requested(count, false);
-        assert_eq!(
-            (unowed.requested.len(), unowed.overdue(ClusterTime(count))),
-            (16, 0)
-        );
-    }
-
-    #[test]
-    fn a_reply_is_overdue_from_its_time_or_its_abandonment_until_it_comes() {
-        let mut awaited = with_requested(3, true);
-        assert_eq!(
-            (awaited.overdue(ClusterTime(1)), awaited.is_waiting()),
-            (1, true)
-        );
-        awaited.change(&ReplyChanges {
-            abandoned_through: Sequence(3),
-            closed: vec![Sequence(2)],
-            ..Default::default()
-        });
-        assert_eq!(
-            (awaited.overdue(ClusterTime(0)), awaited.is_waiting()),
-            (2, false)
-        );
-    }
-}
+mod tests;

@@ -29,7 +29,7 @@ impl InterfaceContext<'_> {
         self.level >= FeatureLevel::V8
     }
 
-    fn troubled(&mut self, dependency: DependencyId) -> &mut Breaker {
+    pub(super) fn troubled(&mut self, dependency: DependencyId) -> &mut Breaker {
         let now = self.clock.cluster_time;
         if let Some(removed) = self.breakers.make_room(dependency, now) {
             self.delete(Key::Breaker(removed));

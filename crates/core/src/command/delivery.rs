@@ -267,6 +267,21 @@ pub struct ReplyChanges {
     pub replies_later: Option<bool>,
     /// The replies that are owed through this sequence are overdue from now on.
     pub abandoned_through: Sequence,
+    /// The default below feature level 8.
+    pub extension: ReplyChangesExtension,
+}
+
+/// What feature level 8 has added to [`ReplyChanges`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReplyChangesExtension {
+    /// The receiver that has the habits, if the consumer names it.
+    pub receiver_hash: Option<u64>,
+    /// The new values, where there are any.
+    pub habits: crate::Habits<Option<bool>>,
+    /// Time after the closed replies for which those to later messages are not overdue.
+    pub next_within_ms: u32,
+    /// A message whose reply is overdue at once, or zero.
+    pub missing: Sequence,
 }
 
 /// Records that an operator has dealt with the overdue replies.

@@ -25,6 +25,7 @@ const CONNECTION_ALLOWED: &str = "\"keep\" or \"per_message\"";
 const UNKNOWN_ALLOWED: &str =
     "\"refuse\" or { template = \"the name of an interface\", cap = a number }";
 const CHARSET_ALLOWED: &str = "the name of a character set other than UTF-16, such as \"ISO IR87\", \"8859/1\" or \"Shift_JIS\"";
+const ANSWERS_ALLOWED: &str = "a list of message types, such as [\"ORL\", \"ACK\"]";
 const IDENTITY_ALLOWED: &str = "\"control_id\", \"control_id_and_time\", \"content\" or \"none\"";
 const IGNORED_ALLOWED: &str = "a list of fields, such as [\"MSH-7\"], except MSH-1 and MSH-2";
 const HEADERS_ALLOWED: &str =
@@ -46,6 +47,7 @@ pub(super) fn read(layer: Layer) -> (GatewayConfig, Vec<Problem>) {
         &mut config.allow_plaintext,
         "true or false",
     );
+    let has_shutdown = root.has("shutdown_ms");
     set_time(&mut root, "shutdown_ms", &mut config.shutdown);
     config.state = root.get("state", "a directory");
     config.http = root.get("http", ADDRESS_ALLOWED);
@@ -66,6 +68,9 @@ pub(super) fn read(layer: Layer) -> (GatewayConfig, Vec<Problem>) {
         .collect();
     read_inbound(inbound, &mut config.inbound);
     read_outbound(outbound, &mut config.outbound);
+    if !has_shutdown {
+        config.shutdown = config.outbound.shutdown();
+    }
     (config, reader.into_problems())
 }
 
@@ -116,6 +121,17 @@ fn read_send(i: usize, mut table: Table<'_>) -> SendConfig {
         &mut send.application_replies,
         "true or false",
     );
+    table.set(
+        "files_in_commit_order",
+        &mut send.files_in_commit_order,
+        "true or false",
+    );
+    table.set("answers", &mut send.answers, ANSWERS_ALLOWED);
+    let is_type =
+        |name: &&String| name.len() == 3 && name.bytes().all(|byte| byte.is_ascii_uppercase());
+    if let Some(name) = send.answers.iter().flatten().find(|name| !is_type(name)) {
+        table.invalid("answers", format!("{name:?}"), ANSWERS_ALLOWED);
+    }
     table.set("on_ae", &mut send.on_ae, ON_AE_ALLOWED);
     table.set("on_ar", &mut send.on_ar, ON_REPLY_ALLOWED);
     if send.on_ar == Some(OnReply::AcceptWarnings) {

@@ -47,6 +47,8 @@ await = "application"
 on_ae = "reject"
 replies = "always"
 application_replies = false
+files_in_commit_order = true
+answers = ["ORL"]
 on_ar = "unavailable"
 connection = "per_message"
 
@@ -106,6 +108,8 @@ fn every_key_is_read() {
         on_ae: Some(OnReply::Reject),
         replies: Some(Replies::Always),
         application_replies: Some(false),
+        files_in_commit_order: Some(true),
+        answers: Some(vec!["ORL".to_owned()]),
         on_ar: Some(OnReply::Unavailable),
         interface: "RAD".to_owned(),
         destination: "archive".to_owned(),
@@ -173,7 +177,7 @@ fn the_defaults_are_those_the_documentation_shows() {
     assert_eq!(config.inbound, InboundConfig::default());
     assert_eq!(config.listen[0].messages, MessageConfig::default());
     assert_eq!(config.outbound, OutboundConfig::default());
-    assert_eq!(config.shutdown, Duration::from_secs(10));
+    assert_eq!(config.shutdown, Duration::from_secs(35));
     assert_eq!(
         (config.cluster.len(), config.listen.len(), config.send.len()),
         (3, 1, 1)
@@ -307,7 +311,7 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
         format!("listen[1].ignored is \"MSH-2\"; allowed: {fields}"),
         format!("listen[1].ignored is \"PID\"; allowed: {fields}"),
         "send[0].address is missing; allowed: \"host:port\", or url instead".to_owned(),
-        "send[0].adress is not a key of the configuration; allowed: interface, destination, address, charset, match, await, replies, application_replies, on_ae, on_ar, connection, connections, tls, url, secret_file, authorization_file, content_type, timeout_ms, concurrency, retry_after_ms_max, rejects_max, status, require_outcome, orders_as_json".to_owned(),
+        "send[0].adress is not a key of the configuration; allowed: interface, destination, address, charset, match, await, replies, application_replies, files_in_commit_order, answers, on_ae, on_ar, connection, connections, tls, url, secret_file, authorization_file, content_type, timeout_ms, concurrency, retry_after_ms_max, rejects_max, status, require_outcome, orders_as_json".to_owned(),
         "send[2].match is \"loose\"; allowed: \"strict\", \"lenient\" or \"any\"".to_owned(),
         "send[2].await is \"CA\"; allowed: \"commit\" or \"application\"".to_owned(),
         "send[2].connection is 1; allowed: \"keep\" or \"per_message\"".to_owned(),

@@ -19,13 +19,15 @@ const URL_ALLOWED: &str = "an http or https URL without a user, a password or a 
 const PLAINTEXT_ALLOWED: &str =
     "https, a loopback address, or allow_plaintext = true on a trusted network";
 const STATUS_ALLOWED: &str = "a table that maps statuses from 200 to 599, or classes such as 5xx, to \"ack\", \"retry\", \"reject\", \"unavailable\" or \"hold\"";
-const MLLP_KEYS: [&str; 10] = [
+const MLLP_KEYS: [&str; 12] = [
     "address",
     "charset",
     "match",
     "await",
     "replies",
     "application_replies",
+    "files_in_commit_order",
+    "answers",
     "on_ae",
     "on_ar",
     "connection",

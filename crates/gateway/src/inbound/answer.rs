@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ordo_client::{Accepted, Reason, SendError};
@@ -14,7 +15,7 @@ use ordo_hl7::charset::Reading;
 use ordo_hl7::message::Message;
 use ordo_hl7::msh::{Msh, MshError, from_header, is_segment_end};
 use ordo_hl7::time::Hl7Time;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use super::identity::{canonical, message_id};
@@ -25,6 +26,9 @@ use crate::connection::ReadError;
 use crate::metrics::{Direction, reason};
 use crate::mllp::FrameError;
 use crate::refusals::Refused;
+
+/// Time for which a reply waits while the cluster is told that its message is too large.
+const NOTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// A sender's address, as shown in logs.
 pub(super) type Peer<'a> = &'a (dyn fmt::Display + Sync);
@@ -166,6 +170,10 @@ impl<K: Sink> Inbound<K> {
                 }
                 Err(error) => {
                     self.metrics.refused(interface, reason(&error));
+                    if matches!(&error, SendError::Refused(refusal) if refusal.reason == Reason::TooLarge)
+                    {
+                        self.note_oversized(interface).await;
+                    }
                     replies::outcome(interface, self.messages.identity, &error)
                 }
             };
@@ -297,6 +305,11 @@ impl<K: Sink> Inbound<K> {
         let outcome = replies::of_broken_frame(error);
         let known = self.identified(broken).is_some();
         let header = if known { broken } else { &[] };
+        if matches!(error, ReadError::Frame(FrameError::Oversized { .. })) {
+            let routed = self.identified(broken).map(|msh| self.router.name_of(&msh));
+            self.note_oversized(routed.as_ref().unwrap_or(&self.interface))
+                .await;
+        }
         let refused = self.note(&self.interface, header, &outcome, peer);
         let reply = if known {
             self.reply(
@@ -309,6 +322,19 @@ impl<K: Sink> Inbound<K> {
         };
         self.keep(broken, refused, reply.as_ref());
         reply
+    }
+
+    /// Has the status show a refusal for size, since the sender may not read the reply.
+    async fn note_oversized(&self, interface: &str) {
+        let Some(admin) = &self.admin else { return };
+        let limit = u32::try_from(self.limits.payload_bytes).unwrap_or(u32::MAX);
+        let noted = timeout(NOTED_WITHIN, admin.note_oversized(interface, limit)).await;
+        if !matches!(noted, Ok(Ok(()))) && self.warnings.may_warn(&self.interface) {
+            tracing::warn!(
+                interface = self.interface,
+                "a message was too large, and `ordo status` does not show that"
+            );
+        }
     }
 
     /// Header of a broken frame, if it is complete and names its message. A header cut within MSH-10 would name

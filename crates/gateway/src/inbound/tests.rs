@@ -135,6 +135,7 @@ impl Bench {
             tasks,
             refused_frames: Default::default(),
             late: None,
+            admin: None,
         };
         Self {
             inbound: Arc::new(inbound),

@@ -8,7 +8,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::{DeliveryTryKind, DestinationState, ReceiverHabits};
 use ordo_client::{Admin, CallError, PrefixEvent, PrefixSubscription, SubscribeTo};
-use ordo_wire::awaited::merged_habits;
+use ordo_wire::awaited::{learned_habits, merged_habits, receiver_hash};
 use tokio::time::sleep;
 
 use super::Shared;
@@ -105,7 +105,7 @@ pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStrea
         if let Ok(event) = event {
             return Found::Prefix(event);
         }
-        match list(&shared.admin, prefix, &to.destination).await {
+        match list(&shared.admin, prefix, to).await {
             Ok(listing) => Found::Listed(listing),
             Err(error) => {
                 // A missing leader is reported elsewhere.
@@ -118,15 +118,17 @@ pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStrea
     events.flatten().inspect(log).then(find).boxed()
 }
 
-async fn list(admin: &Admin, prefix: &str, destination: &str) -> Result<Listing, CallError> {
+async fn list(admin: &Admin, prefix: &str, to: &SendConfig) -> Result<Listing, CallError> {
     let mut listing = Listing::default();
     for interface in admin.all_interfaces(prefix).await? {
         if let Some(state) = interface
             .destinations
             .iter()
-            .find(|state| state.name == destination)
+            .find(|state| state.name == to.destination)
         {
-            listing.habits = merged_habits(listing.habits, state.habits.unwrap_or_default());
+            let habits =
+                learned_habits(state.habits.unwrap_or_default(), receiver_hash(&to.address));
+            listing.habits = merged_habits(listing.habits, habits);
             listing.names.insert(interface.name);
         }
     }

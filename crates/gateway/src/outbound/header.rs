@@ -1,6 +1,6 @@
 //! What the header of an outgoing message says about the replies to it.
 
-use ordo_hl7::ack::{AckMode, is_final};
+use ordo_hl7::ack::{AckMode, Verdict, asks_commit, is_final};
 use ordo_hl7::message::Message;
 use ordo_hl7::msh::is_blank;
 
@@ -15,8 +15,8 @@ pub(super) struct Header {
     pub(super) id: Box<[u8]>,
     /// The hash of MSH-3 and MSH-4.
     pub(super) sender: u32,
-    /// It is itself a reply, which nobody needs to answer.
-    pub(super) is_final: bool,
+    /// Set if it is itself a reply, and needs no answer.
+    pub(super) forwarded: Option<Forwarded>,
     /// It asks for no reply that would settle it as accepted.
     pub(super) is_unasked: bool,
     /// True if a reply is expected in case of an error, so that silence says something about the receiver.
@@ -25,6 +25,14 @@ pub(super) struct Header {
     pub(super) asks_commit: bool,
     pub(super) commit: Commit,
     pub(super) follows: Follows,
+}
+
+/// The kinds of replies, of which a receiver may answer one and not the other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Forwarded {
+    Ack,
+    /// Any other message with an MSA, such as an ORL.
+    Response,
 }
 
 /// Effect of a CA.
@@ -71,7 +79,17 @@ impl Header {
             AckMode::of(&msh)
         };
         let declines_commit = matches!(accept, AckMode::Never | AckMode::OnError);
-        let is_final = is_final(&message);
+        let code = msh.message_type().code;
+        let is_answered = match &to.answers {
+            Some(types) => types.iter().any(|answered| answered.as_bytes() == code),
+            None => asks_commit(&message, Verdict::Accept),
+        };
+        let is_final = is_final(&message) && !is_answered;
+        let kind = if code == b"ACK" {
+            Forwarded::Ack
+        } else {
+            Forwarded::Response
+        };
         let (is_unasked, commit) = match to.awaits {
             _ if is_final => (false, Commit::Settles),
             None if accept == AckMode::Original || (declines_commit && asks_application) => {
@@ -93,7 +111,7 @@ impl Header {
         Ok(Self {
             id: msh.field(10).into(),
             sender: party_hash(msh.sending_application(), msh.sending_facility()),
-            is_final,
+            forwarded: is_final.then_some(kind),
             is_unasked,
             expects_errors: !is_final
                 && (accept == AckMode::OnError

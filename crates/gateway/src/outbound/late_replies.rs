@@ -41,6 +41,21 @@ pub(super) struct LateReply {
     pub(super) is_resent: bool,
     /// The sender of a message in flight that it may also mean.
     pub(super) rival: Option<u32>,
+    /// The first messages that were found for it, if that was long after it had come.
+    pub(super) latecomers: Option<Vec<AwaitingMessage>>,
+}
+
+impl LateReply {
+    pub(super) fn new(reply: Reply) -> Self {
+        Self {
+            reply,
+            origin: None,
+            hint: None,
+            is_resent: false,
+            rival: None,
+            latecomers: None,
+        }
+    }
 }
 
 /// The table of the connection on which a reply came, and the interface that has used it last.
@@ -57,13 +72,23 @@ pub(super) struct Hint {
     pub(super) message: AwaitingMessage,
     /// Its sender, if its first reply named that.
     pub(super) addressee: Option<u32>,
-    /// The reply can mean no other.
-    pub(super) is_certain: bool,
-    /// Another recent message has its sender and its control id.
-    pub(super) has_twin: bool,
+    pub(super) evidence: Evidence,
     /// False if the reply would add nothing to its history.
     pub(super) is_news: bool,
     pub(super) was_committed: bool,
+}
+
+/// How strongly a connection ties a reply to one of its messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Evidence {
+    /// The reply names no message, and the connection has carried only this one.
+    Certain,
+    /// No other message there has its control id, and lately no connection was lost and no reply has strayed.
+    Unbroken,
+    /// The reply may also mean a message of another connection or sender.
+    Likely,
+    /// Another message there has its sender and its control id.
+    Twinned,
 }
 
 struct Queued {
@@ -120,11 +145,8 @@ impl LateReplies {
         let _ = self.at_listeners.send(reply.clone());
         let (listener, done) = oneshot::channel();
         let late = LateReply {
-            reply,
-            origin: None,
-            hint: None,
             is_resent,
-            rival: None,
+            ..LateReply::new(reply)
         };
         self.add(late, Some(listener));
         // Nothing is ever sent on it.

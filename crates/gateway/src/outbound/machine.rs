@@ -19,7 +19,10 @@ macro_rules! log {
 
 mod answers;
 mod connections;
+mod flights;
 mod interfaces;
+mod invariants;
+mod receiver;
 mod replies;
 mod rows;
 mod tables;
@@ -29,15 +32,17 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use ordo_client::proto::{ReceiverHabits, ReplyChanges, ReplyQuery, TrackRepliesRequest};
+use ordo_client::proto::{ReplyQuery, TrackRepliesRequest};
 use ordo_client::{Answer, Position, ReceiverReply};
 use tokio::time::Instant;
 
+use self::receiver::Receiver;
 use self::rows::{Interfaces, Rows};
 use self::tables::{Connection, Rank};
+use super::Address;
 use super::header::Header;
 use super::late_replies::LateReply;
-use crate::config::{ConnectionUse, Connections, OutboundConfig, Replies, SendConfig};
+use crate::config::{ConnectionUse, Connections, OutboundConfig, SendConfig};
 use crate::metrics::Metrics;
 
 /// Senders that are remembered for a receiver.
@@ -91,47 +96,6 @@ enum Row {
     Connection(ConnectionId),
 }
 
-/// What the receiver has done so far. The cluster keeps the first two.
-#[derive(Default)]
-struct Receiver {
-    answers_unasked: bool,
-    replies_later: bool,
-    /// It has committed the last message that asked for it.
-    commits: bool,
-    /// It has answered the last forwarded reply.
-    answers_final: bool,
-    /// It sends replies that name no message.
-    is_nameless: bool,
-    /// It has closed a connection shortly after a reply.
-    closes: bool,
-    /// No late reply has come since one was waited for.
-    was_awaited_in_vain: bool,
-    /// The senders of its messages, and those that it has named in its replies to them.
-    senders: BTreeSet<u32>,
-    addressed: BTreeSet<u32>,
-    /// It has done so in a late reply too.
-    addresses_late: bool,
-    /// The last attempt to connect has failed.
-    is_refusing: bool,
-    /// Some interfaces were paused because it could not be reached.
-    was_down: bool,
-    /// The number of messages that it has accepted or refused.
-    answers: u64,
-    /// When the newest message that it has accepted was begun.
-    accepted_begun_at: Option<Instant>,
-    /// The first two messages for which it has reported an internal error since it last accepted one.
-    failing: Vec<Position>,
-    /// The last such error came from its application, about which a commit says nothing.
-    is_application_failing: bool,
-}
-
-impl Receiver {
-    fn has_accepted(&mut self, begun_at: Instant) {
-        self.failing.clear();
-        self.accepted_begun_at = self.accepted_begun_at.max(Some(begun_at));
-    }
-}
-
 pub(super) struct Machine {
     to: Arc<SendConfig>,
     limits: OutboundConfig,
@@ -143,6 +107,7 @@ pub(super) struct Machine {
     rows: Rows,
     connections: BTreeMap<ConnectionId, Connection>,
     receiver: Receiver,
+    address: Arc<Address>,
     /// The interfaces that wait for any connection.
     queue: VecDeque<InterfaceId>,
     free: BTreeSet<(Rank, Instant, ConnectionId)>,
@@ -168,22 +133,18 @@ impl Machine {
         to: Arc<SendConfig>,
         limits: OutboundConfig,
         capacity: usize,
+        address: Arc<Address>,
         metrics: Metrics,
         now: Instant,
     ) -> Self {
-        let receiver = Receiver {
-            answers_unasked: to.replies == Some(Replies::Always),
-            replies_later: to.application_replies == Some(true),
-            commits: to.application_replies == Some(true),
-            ..Receiver::default()
-        };
         Self {
             to,
             limits,
             capacity,
             metrics,
             now,
-            receiver,
+            address,
+            receiver: Receiver::default(),
             interfaces: Interfaces::default(),
             rows: Rows::default(),
             owns_prefix: false,
@@ -223,6 +184,9 @@ impl Machine {
                 None => break,
             }
         }
+        if cfg!(debug_assertions) {
+            self.check_invariants();
+        }
         let dials = [self.dial_at, self.grow_at]
             .into_iter()
             .filter(|at| *at > self.now && !self.queue.is_empty());
@@ -242,68 +206,6 @@ impl Machine {
         self.is_stopping && self.connections.is_empty()
     }
 
-    /// What is known about the receiver.
-    pub(super) fn habits(&self) -> ReceiverHabits {
-        ReceiverHabits {
-            answers_unasked: self.receiver.answers_unasked.then_some(true),
-            replies_later: self.receiver.replies_later.then_some(true),
-        }
-    }
-
-    /// Takes what the receiver was seen to do, unless the configuration says how it replies.
-    pub(super) fn learn(&mut self, habits: ReceiverHabits) {
-        let before = self.habits();
-        self.receiver.answers_unasked |= habits.answers_unasked() && self.to.replies.is_none();
-        self.receiver.replies_later |=
-            habits.replies_later() && self.to.application_replies.is_none();
-        if before == self.habits() {
-            return;
-        }
-        self.receiver.commits |= self.receiver.replies_later;
-        // The others tell the cluster with their next answer.
-        for id in self.interfaces.ids().collect::<Vec<_>>() {
-            if self.interfaces[id].binding.is_some() {
-                self.track(id, 0);
-            }
-        }
-    }
-
-    /// Tells the cluster of new habits, and of the replies that are no longer waited for.
-    fn track(&mut self, id: InterfaceId, abandoned_through: u64) {
-        let changes = ReplyChanges {
-            habits: self.untold_habits(id),
-            abandoned_through,
-            ..Default::default()
-        };
-        if changes != ReplyChanges::default() {
-            self.emit(Output::Track(TrackRepliesRequest {
-                interface: self.interfaces[id].name.to_string(),
-                destination: self.to.destination.clone(),
-                epoch: self.interfaces[id].update.epoch,
-                changes: Some(changes),
-                ..Default::default()
-            }));
-        }
-    }
-
-    /// What the cluster does not know yet, or has otherwise than the configuration.
-    fn untold_habits(&self, id: InterfaceId) -> Option<ReceiverHabits> {
-        let stored = self.interfaces[id].update.habits?;
-        let change = |known: bool, stored: bool| (known != stored).then_some(known);
-        let changes = ReceiverHabits {
-            answers_unasked: change(self.receiver.answers_unasked, stored.answers_unasked()),
-            replies_later: change(self.receiver.replies_later, stored.replies_later()),
-        };
-        (changes != ReceiverHabits::default()).then_some(changes)
-    }
-
-    /// Returns true if the receiver's silence means that it has taken this message.
-    fn is_silence_consent(&self, header: &Header) -> bool {
-        header.is_final
-            || self.to.replies == Some(Replies::Never)
-            || (header.is_unasked && !self.receiver.answers_unasked)
-    }
-
     fn is_one_per_connection(&self) -> bool {
         self.receiver.is_nameless || self.to.connection == ConnectionUse::PerMessage
     }
@@ -321,7 +223,7 @@ impl Machine {
     }
 
     /// Returns true if a time has come, and otherwise has the row looked at then.
-    fn has_come(&mut self, at: Instant, row: Row) -> bool {
+    fn reach_or_wake_at(&mut self, at: Instant, row: Row) -> bool {
         if at <= self.now {
             return true;
         }

@@ -75,14 +75,18 @@ impl Reply {
         self.ack.code == AckCode::CommitAccept && !self.ack.refuses_order
     }
 
+    /// Returns true for an AA or CA that refuses no order. Only those show a receiver's habits.
+    pub(super) fn is_plain_acceptance(&self) -> bool {
+        !self.ack.is_rejection()
+    }
+
     pub(super) fn verdict(&self, to: &SendConfig) -> Verdict {
-        match self.ack.code.verdict() {
-            Verdict::Error
-                if self.ack.has_only_warnings && to.on_ae == Some(OnReply::AcceptWarnings) =>
-            {
-                Verdict::Accept
-            }
-            verdict => verdict,
+        // After a CE, the receiver has not stored the message.
+        let is_warning = self.ack.code == AckCode::ApplicationError && self.ack.has_only_warnings;
+        if is_warning && to.on_ae == Some(OnReply::AcceptWarnings) {
+            Verdict::Accept
+        } else {
+            self.ack.code.verdict()
         }
     }
 

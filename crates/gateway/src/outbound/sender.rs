@@ -8,13 +8,11 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered, SelectAll, unfold};
 use futures_util::{FutureExt, StreamExt};
-use ordo_client::proto::ReceiverHabits;
 use ordo_client::{
     Admin, Answer, ConsumeError, Consumer, Delivery, Held, PrefixEvent, ReceiverReply, RelayEvent,
     Subscription,
 };
-use ordo_wire::awaited::merged_habits;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -25,7 +23,7 @@ use super::late_replies::{LateReplies, persistently};
 use super::machine::{ConnectionId, InterfaceId, Job, Machine, Output};
 use super::resubscribe::Resubscribe;
 use super::socket::{Event, Socket};
-use super::{CUT_OFF, REVOKED, comes_again_within};
+use super::{Address, CUT_OFF, REVOKED, comes_again_within};
 use crate::config::{Await, OutboundConfig, SendConfig};
 use crate::denials::Denials;
 use crate::metrics::{ConnectionGauge, Direction, Metrics, Waiting};
@@ -53,8 +51,7 @@ pub(crate) struct Sender {
     pub(crate) to: Arc<SendConfig>,
     pub(crate) tcp: Arc<Tcp>,
     pub(crate) capacity: usize,
-    /// What all tables with this address know about the receiver.
-    pub(crate) habits: watch::Sender<ReceiverHabits>,
+    pub(crate) address: Arc<Address>,
     pub(crate) shared: Shared,
 }
 
@@ -99,6 +96,7 @@ impl Sender {
             Arc::clone(&self.to),
             self.shared.limits.clone(),
             self.capacity,
+            Arc::clone(&self.address),
             self.shared.metrics.clone(),
             Instant::now(),
         );
@@ -115,8 +113,7 @@ impl Sender {
         let mut subscriptions = SelectAll::new();
         let mut interfaces = interfaces(&self.to, shared);
         let mut elsewhere = shared.late.at_listeners.subscribe();
-        let mut habits = self.habits.subscribe();
-        let mut shared_habits = ReceiverHabits::default();
+        let mut habits = self.address.habits.subscribe();
         let mut stopped = pin!(shared.stop.cancelled().fuse());
         let mut aborted = pin!(shared.abort.cancelled().fuse());
         let mut lapsed = pin!(shared.consumer.lapsed());
@@ -128,7 +125,9 @@ impl Sender {
                 Some((id, event)) = socket_events.recv() => driver.on_socket(id, event),
                 Some((id, event)) = subscriptions.next() => {
                     if habits.has_changed().unwrap_or(false) {
-                        driver.machine().learn(*habits.borrow_and_update());
+                        // The machine writes to the channel, so it must not be borrowed any more.
+                        let learned = *habits.borrow_and_update();
+                        driver.machine().learn(learned);
                     }
                     if let Some(pause) = driver.on_subscription(id, event) {
                         subscriptions.push(self.subscribe(id, &driver.source(id).name, pause));
@@ -163,11 +162,6 @@ impl Sender {
                 timer.set(sleep_until(at).fuse());
             }
             driver.carry_out();
-            if shared_habits != driver.machine.habits() {
-                shared_habits = driver.machine.habits();
-                self.habits
-                    .send_modify(|habits| *habits = merged_habits(*habits, shared_habits));
-            }
         }
     }
 

@@ -40,8 +40,8 @@ pub(super) struct End {
     pub(super) error: Option<String>,
     /// The receiver has refused the TLS handshake, and so has read nothing.
     pub(super) is_refusal: bool,
-    /// A part of a message was written.
-    pub(super) was_writing: bool,
+    /// Set if only a part of a message was written: the frames that arrived meanwhile.
+    pub(super) interrupted: Option<Vec<Bytes>>,
 }
 
 pub(super) struct Socket {
@@ -133,22 +133,36 @@ impl Socket {
                 .connection
                 .write(delivery.payload(), self.limits.ack);
             if let Some(Err(error)) = self.close.run_until_cancelled(writing).await {
-                let mut end = End::failed(&error);
-                // The receiver may have refused the handshake before it closed the connection.
-                if matches!(error, WriteError::Io(_))
-                    && let Ok(read) = timeout(self.limits.silence, session.read()).await
-                    && let Err(refusal) = self.take(session, read).await
-                    && refusal.is_refusal
-                {
-                    end = refusal;
-                }
-                end.was_writing = true;
-                return Err(end);
+                return Err(self.end_of_write(session, &error).await);
             }
             session.is_unanswered = true;
         }
         self.tell(Event::Wrote(may_begin)).await;
         Ok(())
+    }
+
+    /// The receiver may have rejected the message or refused the handshake before it stopped reading.
+    async fn end_of_write(&self, session: &mut Session, error: &WriteError) -> End {
+        let mut end = End::failed(error);
+        let mut frames = Vec::new();
+        while frames.len() < AHEAD_MAX
+            && let Ok(read) = timeout(self.limits.silence, session.read()).await
+        {
+            if let Ok(Some(frame)) = read {
+                frames.push(frame);
+                continue;
+            }
+            if let Err(refusal) = self.take(session, read).await
+                && refusal.is_refusal
+            {
+                end = refusal;
+            }
+            break;
+        }
+        End {
+            interrupted: Some(frames),
+            ..end
+        }
     }
 
     async fn take(

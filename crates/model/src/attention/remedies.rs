@@ -12,6 +12,9 @@ use crate::holds::{HoldAction, HoldSelection};
 use crate::instance;
 use crate::resume::KEEP_OPERATOR_HOLD;
 
+/// How the reason begins if a gateway has refused a message for its size.
+const OVERSIZED: &str = "limited to";
+
 /// A command that can be run as it is.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Remedy {
@@ -96,6 +99,9 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
             "Resolve what blocks the oldest message, add workers, or raise --window."
         }
         ProblemKind::BacklogFull => "Restore the slowest destination, or raise --backlog.",
+        ProblemKind::SenderRefused if problem.reason.starts_with(OVERSIZED) => {
+            "Raise both limits, and have the sender send the message again."
+        }
         ProblemKind::SenderRefused => "The refused messages wait at their sender.",
         ProblemKind::Silent => "Check the sender, and the gateway or producer that it uses.",
         ProblemKind::RestoreHold => {
@@ -112,6 +118,9 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
         }
         ProblemKind::RejectionUnmatched => {
             "These messages may show as delivered. Find them at the receiver, or by the replies in the gateway's refused_interface."
+        }
+        ProblemKind::ReplyOverdue if !problem.reason.is_empty() => {
+            "These messages show as delivered, but the receiver may have lost them. Ask it, and resend what it lacks."
         }
         ProblemKind::ReplyOverdue => {
             "These messages show as delivered, but the receiver may have rejected them, or filed later ones first."
@@ -283,6 +292,13 @@ impl Commands<'_> {
             ProblemKind::Paused => vec![self.for_first("Resume it", "interface resume", "")],
             ProblemKind::SenderRefused => match self.problem.reason.as_str() {
                 "paused" | "draining" => vec![self.for_first("Resume it", "interface resume", "")],
+                reason if reason.starts_with(OVERSIZED) => {
+                    vec![self.for_first(
+                        "Raise the interface's limit",
+                        "interface update",
+                        " --payload-max 16MiB",
+                    )]
+                }
                 "switched back" | "waiting for its first sequence" => {
                     vec![self.for_first("See its state", "interface show", "")]
                 }

@@ -153,6 +153,9 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
         ProblemKind::OrdersExpired => has("expired order"),
         ProblemKind::DeadLetters => has("dead letter") + cause(problem),
         ProblemKind::ReceiversDiffer => format!("{who} {have} two receivers{place}"),
+        ProblemKind::ReplyOverdue if !problem.reason.is_empty() => {
+            has("message") + " that the receiver has not answered"
+        }
         ProblemKind::ReplyOverdue => {
             has("committed message") + " whose application reply is overdue"
         }

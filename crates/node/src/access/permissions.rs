@@ -106,6 +106,7 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/NoteDelivery", Permission::Interfaces(&[Consumer])),
     ("/ordo.v1.AdminService/FindAwaitedReplies", Permission::Interfaces(&[Consumer])),
     ("/ordo.v1.AdminService/TrackReplies", Permission::Interfaces(&[Consumer])),
+    ("/ordo.v1.AdminService/NoteOversized", Permission::Interfaces(&[Producer])),
 
     ("/ordo.v1.StatusService/ListProblems", VIEWER),
     ("/ordo.v1.StatusService/QueryInterfaces", VIEWER),

@@ -38,7 +38,7 @@ impl Releaser {
         let before = queue.served().map(|holder| holder.key);
         let is_new_epoch = !queue.goes_on(interface, destination);
         queue.follow(interface, destination);
-        queue.update_relay(state.level(), interface, destination);
+        queue.update_relay(state.level(), interface, destination, now.cluster);
         queue.list(&mut self.changed);
         if queue.served().map(|holder| holder.key) != before {
             self.check_new_holder(state, key, now);

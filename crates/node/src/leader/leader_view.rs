@@ -92,6 +92,16 @@ impl LeaderView<'_> {
         self.now.cluster
     }
 
+    /// What decides whether a destination's replies are overdue.
+    pub(crate) fn reply_clock(
+        &self,
+        destination: &ordo_core::Destination,
+    ) -> ordo_core::ReplyClock {
+        self.state
+            .breakers()
+            .reply_clock(destination, self.cluster_time())
+    }
+
     /// A recorded time by this node's wall clock, which may have stepped since, in milliseconds since 1970.
     pub(crate) fn time_ms(&self, at: WallTime) -> u64 {
         self.times.translate(at)

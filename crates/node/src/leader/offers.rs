@@ -221,7 +221,7 @@ impl Releaser {
         if has_deliveries(interface, destination)
             || destination
                 .awaited()
-                .is_some_and(|awaited| awaited.is_waiting())
+                .is_some_and(|awaited| awaited.waits_until() > Some(now.cluster))
             || self.prefixes.line_for(interface, key.destination).is_none()
         {
             queue.used_at = Some(now.instant);

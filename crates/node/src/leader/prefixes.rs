@@ -16,7 +16,7 @@ use ordo_core::{
     Command, ConsumerId, DestinationNumber, GrantPrefix, Holder, Interface, InterfaceId, PrefixKey,
     State,
 };
-use ordo_wire::awaited::{habits_to_proto, merged_habits};
+use ordo_wire::awaited::{habits_to_proto, learned_habits, merged_habits, receiver_hash};
 use ordo_wire::lease::{BEGIN_WITHIN, SILENCE_MAX};
 use ordo_wire::v1::{Reason, ReceiverHabits};
 use std::collections::{BTreeMap, BTreeSet};
@@ -381,7 +381,7 @@ impl Prefixes {
                 // A stream that has ended reports that itself.
                 let _ = claim.subscriber.push.send(DeliverPush::Owned {
                     number: subscription.number,
-                    habits: claim.wants_habits.then(|| habits_under(state, &claim.keys)),
+                    habits: claim.wants_habits.then(|| habits_under(state, claim)),
                 });
             }
         }
@@ -468,9 +468,11 @@ impl Releaser {
     }
 }
 
-/// What any destination under these prefixes knows about its receiver.
-fn habits_under(state: &State, keys: &[PrefixKey]) -> ReceiverHabits {
-    let destinations = keys
+/// What any destination under a claim's prefixes has learned about the claim's receiver.
+fn habits_under(state: &State, claim: &Claim) -> ReceiverHabits {
+    let receiver = receiver_hash(&claim.subscriber.receiver);
+    let destinations = claim
+        .keys
         .iter()
         .map(PrefixKey::parts)
         .flat_map(|(name, prefix)| {
@@ -482,6 +484,7 @@ fn habits_under(state: &State, keys: &[PrefixKey]) -> ReceiverHabits {
                 })
         });
     destinations
-        .filter_map(|destination| destination.awaited().map(habits_to_proto))
+        .filter_map(|destination| destination.awaited())
+        .map(|awaited| learned_habits(habits_to_proto(Some(awaited), state.level()), receiver))
         .fold(ReceiverHabits::default(), merged_habits)
 }

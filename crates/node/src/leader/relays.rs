@@ -3,7 +3,7 @@
 
 use super::delivery_queue::DeliveryQueue;
 use super::frames::DeliverPush;
-use ordo_core::{Destination, FeatureLevel, Interface, Status};
+use ordo_core::{ClusterTime, Destination, FeatureLevel, Interface, Status};
 use ordo_wire::awaited::habits_to_proto;
 use ordo_wire::v1::{HoldConfirmation, RelayReport, RelayUpdate};
 
@@ -21,6 +21,7 @@ impl DeliveryQueue {
         level: FeatureLevel,
         interface: &Interface,
         destination: &Destination,
+        now: ClusterTime,
     ) {
         let Some(active) = &mut self.active else {
             return;
@@ -37,6 +38,7 @@ impl DeliveryQueue {
             if is_marker { head.0 } else { 0 }
         };
         let awaited = destination.awaited();
+        let waits_until = awaited.and_then(|awaited| awaited.waits_until());
         let update = RelayUpdate {
             subscription: active.subscription.number,
             epoch: active.epoch.0,
@@ -46,9 +48,10 @@ impl DeliveryQueue {
             withdrawn_sequence: relay
                 .update
                 .map_or_else(withdrawn, |first| first.withdrawn_sequence),
-            habits: (level >= FeatureLevel::V7)
-                .then(|| awaited.map(habits_to_proto).unwrap_or_default()),
-            owes_replies: awaited.is_some_and(|awaited| awaited.is_waiting()),
+            habits: (level >= FeatureLevel::V7).then(|| habits_to_proto(awaited, level)),
+            owes_replies: waits_until.is_some(),
+            replies_due_at_ms: waits_until.unwrap_or_default().0,
+            sent_at_ms: 0,
             has_failed_last: destination.extension.failures_in_a_row > 0,
             is_switched_back: interface.forwarding,
         };
@@ -58,8 +61,12 @@ impl DeliveryQueue {
                 .iter()
                 .find(|subscriber| subscriber.key == active.subscription)
         {
+            let sent_at_ms = if update.owes_replies { now.0 } else { 0 };
             // A stream that has ended reports that itself.
-            let _ = holder.push.send(DeliverPush::Update(update));
+            let _ = holder.push.send(DeliverPush::Update(RelayUpdate {
+                sent_at_ms,
+                ..update
+            }));
         }
     }
 

@@ -216,7 +216,7 @@ impl Releaser {
             // watched for silence, so `settle` is not needed.
             Some((interface, destination)) if queue.goes_on(interface, destination) => {
                 queue.count(destination, &mut self.acknowledged, now.instant);
-                queue.update_relay(state.level(), interface, destination);
+                queue.update_relay(state.level(), interface, destination, now.cluster);
                 if queue.acknowledge(interface, destination) {
                     queue.list(&mut self.changed);
                 }

@@ -490,13 +490,19 @@ impl Examination<'_> {
         destination: &Destination,
     ) -> Option<Finding> {
         let awaited = destination.awaited()?;
-        let now = self.view.cluster_time();
-        let count = awaited.overdue(now);
-        let oldest = awaited.listed_overdue(now).next();
+        let clock = self.view.reply_clock(destination);
+        let count = awaited.overdue(clock);
+        let oldest = awaited.listed_overdue(clock).next();
+        let mut finding = Finding::new(ProblemKind::ReplyOverdue, 0, 0).counting(count);
+        if let Some(first) = awaited.extension.missing.first() {
+            finding = finding.because(&format!(
+                "the first is #{first}; it has answered such messages before (see send.answers), or has reset their connection"
+            ));
+        }
         (count > 0).then(|| Finding {
             place: Some(DeadLetterPlace::Destination(number)),
-            head: (oldest.map_or(Sequence::ZERO, |reply| reply.sequence), 0),
-            ..Finding::new(ProblemKind::ReplyOverdue, 0, 0).counting(count)
+            head: (oldest.unwrap_or_default(), 0),
+            ..finding
         })
     }
 
@@ -584,7 +590,8 @@ impl Examination<'_> {
     fn refused_sender(&self) -> Option<Finding> {
         let interface = self.interface;
         let config = &self.interface.config;
-        let (reason, lasting) = self.view.admission?.of(interface.id)?.refusing()?;
+        let admitted = self.view.admission?.of(interface.id)?;
+        let (reason, lasting) = admitted.refusing()?;
         let is_halted = interface.dead_letters.len() as u64 > self.dead_letters_allowed;
         let state = match reason {
             v1::Reason::Paused if interface.forwarding => "switched back",
@@ -594,6 +601,11 @@ impl Examination<'_> {
             v1::Reason::Paused if config.paused => "paused",
             v1::Reason::Paused if config.draining => "draining",
             v1::Reason::NodeFull if !is_halted => "short of capacity",
+            v1::Reason::TooLarge => &format!(
+                "limited to {} bytes by the gateway's inbound.payload_bytes and to {} by --payload-max,",
+                admitted.gateway_bytes_max(),
+                config.payload_bytes_max
+            ),
             _ => return None,
         };
         let lasting_ms = u64::try_from(lasting.as_millis()).ok()?;

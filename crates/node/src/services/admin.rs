@@ -306,6 +306,15 @@ impl Admin {
         respond(self.consumer.track(request).await)
     }
 
+    async fn note_oversized(
+        &self,
+        request: Request<v1::NoteOversizedRequest>,
+    ) -> Answer<v1::NoteOversizedResponse> {
+        Caller::of(&request).check(&request.get_ref().interface)?;
+        let producer = Producer::new(Arc::clone(&self.reader.context));
+        respond(producer.note_oversized(request.into_inner()).await)
+    }
+
     async fn init_cluster(
         &self,
         request: Request<v1::InitClusterRequest>,

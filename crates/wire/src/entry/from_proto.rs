@@ -166,7 +166,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 awaited: c
                     .awaited
                     .map(|awaited| awaited_from_proto(Sequence(c.awaited_sequence), awaited)),
-                changes: changes_from_proto(c.changes.unwrap_or_default()),
+                changes: changes_from_proto(c.changes.unwrap_or_default(), FeatureLevel::LATEST),
             })),
             From::DismissOverdue(c) => Command::DismissOverdue(DismissOverdue {
                 interface: interface(&c.interface_id)?,

@@ -315,3 +315,112 @@ async fn replies_that_are_lost_with_a_connection_are_overdue_until_they_come_or_
     assert_eq!(seen, ["1", "2", "3"]);
     second.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn silence_after_earlier_answers_is_a_problem_until_the_receiver_is_replaced() {
+    let shell = Shell::new().await;
+    shell
+        .ok("ordo interface create RAD --destination lis")
+        .await;
+    let producer = shell.nodes.cluster().unwrap().producer().start().unwrap();
+    let send = async |id: u64| {
+        let response =
+            format!("MSH|^~\\&|LIS|LAB|HIS|WARD|20240101||ORL^O22|{id}|P|2.5\rMSA|AA|9\r");
+        producer.send("RAD", Message::new(response)).await.unwrap();
+    };
+    let start = async |lab: &ScriptedLab| {
+        let settings = format!(
+            "send = [{{ interface = 'RAD', destination = 'lis', address = '{}' }}]\noutbound.silence_ms = 10",
+            lab.address()
+        );
+        gateway(&shell.nodes, &settings).await.unwrap()
+    };
+    let hanging = ScriptedLab::start(|order| match order.control_id.as_str() {
+        "silent" => vec![],
+        id => vec![reply_to(id, "AA", "")],
+    });
+    let hanging = hanging.await.unwrap();
+    let first = start(&hanging).await;
+    let admin = shell.nodes.cluster().unwrap().admin();
+    let destination = async || {
+        admin
+            .get_interface("RAD")
+            .await
+            .unwrap()
+            .destinations
+            .remove(0)
+    };
+    // A reply that comes after its message was settled reaches the cluster with the next message.
+    let sent = std::cell::Cell::new(0);
+    eventually("the habit to be learned", async || {
+        sent.update(|count| count + 1);
+        send(sent.get()).await;
+        destination().await.habits?.answers_responses
+    })
+    .await;
+    shell
+        .says("ordo why RAD", 0, "ORL; send.answers replaces that guess")
+        .await;
+    let silent = "MSH|^~\\&|LIS|LAB|HIS|WARD|20240101||ORL^O22|silent|P|2.5\rMSA|AA|9\r";
+    let lost = producer
+        .send("RAD", Message::new(silent))
+        .await
+        .unwrap()
+        .sequence;
+    shell
+        .until(&format!(
+            "ordo status | grep 'has not answered.*#{lost};.*send.answers'"
+        ))
+        .await;
+    first.shutdown().await;
+
+    let never = ScriptedLab::start(|_| vec![]).await.unwrap();
+    let second = start(&never).await;
+    send(0).await;
+    let state = eventually("the next delivery", async || {
+        Some(destination().await).filter(|state| state.checkpoint > lost)
+    })
+    .await;
+    assert_eq!(
+        (
+            state.overdue_replies,
+            state.habits.unwrap().answers_responses
+        ),
+        (1, None)
+    );
+    shell
+        .ok("ordo delivery dismiss RAD --destination lis --overdue")
+        .await;
+    assert_eq!(destination().await.overdue_replies, 0);
+    second.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_is_too_large_for_either_limit_shows_in_the_status() {
+    let shell = Shell::new().await;
+    shell
+        .ok("ordo interface create A --payload-max 1000; ordo interface create B")
+        .await;
+    let settings = "listen = [{ address = '127.0.0.1:0', interface = '{MSH-4}' }]\ninbound.payload_bytes = 4000";
+    let gateway = gateway(&shell.nodes, settings).await.unwrap();
+    let send = async |ward: &str, bytes: usize| {
+        let order = format!(
+            "MSH|^~\\&|HIS|{ward}|LIS|LAB|20240101||ORU^R01|1|P|2.5\rOBX|{}\r",
+            "A".repeat(bytes)
+        );
+        let mut sender = Sender::connect(gateway.listening()[0]).await.unwrap();
+        sender.send(&order.into()).await.unwrap().0
+    };
+    assert_eq!(
+        [send("A", 2_000).await, send("B", 5_000).await],
+        ["AR", "AR"]
+    );
+    for (ward, limit) in [("A", 1_000), ("B", 1 << 20)] {
+        shell.until(&format!("ordo status --prefix {ward} | grep 'limited to 4000 bytes.*inbound.payload_bytes.* {limit} '")).await;
+    }
+    shell
+        .ok("ordo status --prefix A | grep -o 'ordo interface update A.*' | sh")
+        .await;
+    assert_eq!(send("A", 2_000).await, "AA");
+    gateway.shutdown().await;
+}

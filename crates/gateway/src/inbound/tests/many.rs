@@ -110,6 +110,7 @@ pub(super) fn many_into<K: Sink>(
         tasks,
         refused_frames: Default::default(),
         late: None,
+        admin: None,
     };
     Many {
         inbound,

@@ -2,7 +2,7 @@
 
 use ordo_client::proto::{AwaitingMessage, AwaitingMessages, ReplyQuery};
 
-use super::{LateReply, WITHDRAWN};
+use super::{Evidence, LateReply, WITHDRAWN};
 use crate::config::SendConfig;
 
 /// Lookups for a reply whose message the cluster does not await: its acknowledgment may be under way. That is about 13 s.
@@ -21,6 +21,33 @@ pub(super) enum Meaning {
     Unknown,
 }
 
+/// What the cluster says of the message to which a reply's connection points.
+#[derive(Clone, Copy, PartialEq)]
+enum Hinted {
+    /// There is no such message.
+    None,
+    Listed,
+    /// Its acknowledgment may be under way.
+    Expected,
+    /// It awaits no reply.
+    Finished,
+}
+
+fn is_same(one: &AwaitingMessage, other: &AwaitingMessage) -> bool {
+    is_same_destination(one, other) && one.sequence == other.sequence
+}
+
+fn is_same_destination(one: &AwaitingMessage, other: &AwaitingMessage) -> bool {
+    one.interface_id == other.interface_id && one.destination == other.destination
+}
+
+/// Keeps only the preferred messages, if there are any.
+fn prefer(messages: &mut Vec<AwaitingMessage>, is_preferred: impl Fn(&AwaitingMessage) -> bool) {
+    if messages.iter().any(&is_preferred) {
+        messages.retain(is_preferred);
+    }
+}
+
 pub(super) fn covers(table: &SendConfig, message: &AwaitingMessage) -> bool {
     let has_interface = match table.prefix() {
         Some(prefix) => message.interface.starts_with(prefix),
@@ -35,7 +62,10 @@ pub(super) fn is_withdrawn(message: &AwaitingMessage) -> bool {
 
 impl LateReply {
     pub(super) fn query(&self) -> ReplyQuery {
-        let certain = self.hint.as_ref().filter(|hint| hint.is_certain);
+        let certain = self
+            .hint
+            .as_ref()
+            .filter(|hint| hint.evidence == Evidence::Certain);
         match certain.and_then(|hint| hint.message.awaited) {
             Some(awaited) => ReplyQuery {
                 id_hash: awaited.id_hash,
@@ -50,92 +80,163 @@ impl LateReply {
             && message.awaited.unwrap_or_default().sender_hash == self.reply.addressee
     }
 
-    /// Keeps the messages that went to this reply's receiver, and that its header does not rule out.
-    pub(super) fn narrow(
-        &self,
+    /// Keeps the messages with the best evidence, the likeliest first. `address_of` is `None` for a message whose receiver
+    /// cannot have sent the reply.
+    pub(super) fn narrow<'a>(
+        &mut self,
         found: &mut AwaitingMessages,
-        is_ours: impl Fn(&AwaitingMessage) -> bool,
+        lookups: u32,
+        address_of: impl Fn(&AwaitingMessage) -> Option<&'a str>,
     ) {
+        let key = |message: &AwaitingMessage| message.awaited.unwrap_or_default();
         let messages = &mut found.messages;
         // The cluster lists the named ones first.
         let has_all_named = messages.last().is_some_and(|last| !self.names(last));
-        messages.retain(is_ours);
-        let is_of_replier = |message: &AwaitingMessage| {
-            message.awaited.unwrap_or_default().replier_hash == self.reply.replier
-        };
-        if self.origin.is_none() && self.reply.replier != 0 && messages.iter().any(is_of_replier) {
-            messages.retain(|message| is_of_replier(message) || is_withdrawn(message));
+        messages.retain(|message| address_of(message).is_some());
+        let all = messages.clone();
+        // A copy stands in for its overdue original.
+        messages.retain(|message| {
+            let is_copy = |other: &AwaitingMessage| {
+                is_same_destination(other, message)
+                    && other.sequence > message.sequence
+                    && key(other).sender_hash == key(message).sender_hash
+            };
+            !(message.is_overdue && all.iter().any(is_copy))
+        });
+        if self.origin.is_none() {
+            let is_of_replier = |message: &AwaitingMessage| {
+                self.reply.replier != 0 && key(message).replier_hash == self.reply.replier
+            };
+            if messages.iter().any(is_of_replier) {
+                messages.retain(|message| is_of_replier(message) || is_withdrawn(message));
+            }
+            let owing: Vec<_> = messages
+                .iter()
+                .filter(|message| message.is_owed)
+                .map(&address_of)
+                .collect();
+            prefer(messages, |message| owing.contains(&address_of(message)));
         }
         // If its commit named somebody else, this addressee is not one that the receiver puts into all replies.
         if messages
             .iter()
-            .any(|message| self.names(message) && !message.awaited.unwrap_or_default().is_addressed)
+            .any(|message| self.names(message) && !key(message).is_addressed)
         {
             messages.retain(|message| self.names(message));
         }
-        found.more &= !(has_all_named && messages.iter().any(|message| self.names(message)));
+        let has_named = messages.iter().any(|message| self.names(message));
+        found.more &= !(has_all_named && has_named);
         messages.sort_by_key(is_withdrawn);
+        if let Some(hint) = &self.hint {
+            let is_hinted = |message: &AwaitingMessage| is_same(message, &hint.message);
+            let names_other = hint.addressee != Some(self.reply.addressee)
+                && messages.iter().any(|message| {
+                    !is_hinted(message)
+                        && self.names(message)
+                        && hint.addressee.is_some() == key(message).is_addressed
+                });
+            let is_unbroken = hint.evidence == Evidence::Unbroken && hint.is_news && !names_other;
+            if hint.evidence == Evidence::Certain || is_unbroken || !self.reply.is_of_application()
+            {
+                messages.retain(is_hinted);
+                found.more = false;
+            } else if names_other && !messages.iter().any(is_hinted) {
+                messages.retain(|message| self.names(message));
+                self.hint = None;
+            } else {
+                messages.sort_by_key(|message| !is_hinted(message));
+            }
+        } else if lookups > LOOKUPS_SETTLED && !has_named && !messages.is_empty() {
+            let latecomers = self.latecomers.get_or_insert_with(|| messages.clone());
+            messages.retain(|message| latecomers.iter().any(|first| is_same(first, message)));
+        }
     }
 
-    /// `found` has the messages of this reply's receiver. `is_alone` says that this receiver gets only one interface.
+    /// Decides about the [narrowed](Self::narrow) messages. `is_alone` says that the receiver gets only one interface.
+    /// The first row that fits applies; `tests.rs` has an example for each.
     pub(super) fn meaning(&self, found: AwaitingMessages, lookups: u32, is_alone: bool) -> Meaning {
-        let reply = &self.reply;
-        let mut messages = found.messages;
-        let mut more = found.more;
-        let is_named = |message: &AwaitingMessage| self.names(message);
-        let may_wait = lookups < LOOKUPS_MAX;
-        let has_unlisted = self.rival.is_some() || (self.is_resent && !is_alone);
-        let mut has_rival =
-            self.rival == Some(reply.addressee) || (has_unlisted && !messages.iter().all(is_named));
-        if let Some(hint) = &self.hint {
-            let hinted = hint.message.clone();
-            let is_hinted = |message: &AwaitingMessage| {
-                message.interface_id == hinted.interface_id
-                    && message.destination == hinted.destination
-                    && message.sequence == hinted.sequence
-            };
-            if hint.is_certain || !reply.is_of_application() {
-                messages.retain(is_hinted);
-                more = false;
-            }
-            let names_other = hint.addressee != Some(reply.addressee)
-                && messages.iter().any(|message| {
-                    is_named(message)
-                        && hint.addressee.is_some()
-                            == message.awaited.unwrap_or_default().is_addressed
-                });
-            let may_be_other =
-                !is_alone && !hint.is_certain && hint.addressee != Some(reply.addressee);
-            if let Some(place) = messages.iter().position(is_hinted) {
-                messages.swap(0, place);
-            } else if names_other {
-                messages.retain(is_named);
-            } else if (hinted.awaited.is_some() && may_wait && !more)
-                || (may_be_other && lookups < LOOKUPS_SETTLED)
+        let AwaitingMessages { mut messages, more } = found;
+        let hint = self.hint.as_ref();
+        let hinted = match hint {
+            None => Hinted::None,
+            Some(hint)
+                if messages
+                    .first()
+                    .is_some_and(|first| is_same(first, &hint.message)) =>
             {
-                return Meaning::Open;
-            } else if messages.is_empty() && !more && hint.is_news {
-                return Meaning::One(hinted);
-            } else if messages.is_empty() && !more {
-                return Meaning::Repetition;
-            } else {
-                has_rival = true;
-                if hinted.awaited.is_some() && more {
-                    messages.insert(0, hinted);
-                }
+                Hinted::Listed
             }
-        }
-        let is_plain =
-            messages.iter().all(is_named) && self.hint.as_ref().is_some_and(|hint| !hint.has_twin);
-        match &messages[..] {
-            [] if may_wait => Meaning::Open,
-            [] => Meaning::Unknown,
-            // The acknowledgment of another message with this id may be under way.
+            Some(hint) if hint.message.awaited.is_some() => Hinted::Expected,
+            Some(_) => Hinted::Finished,
+        };
+        let are_named = messages.iter().all(|message| self.names(message));
+        let is_plain = hint.is_some_and(|hint| match hint.evidence {
+            Evidence::Certain => true,
+            Evidence::Unbroken
+                if hint.is_news && hinted == Hinted::Listed && messages.len() == 1 =>
+            {
+                true
+            }
+            Evidence::Twinned => false,
+            _ if messages.is_empty() => hint.addressee == Some(self.reply.addressee),
+            _ => are_named,
+        });
+        let has_unlisted = self.rival.is_some() || (self.is_resent && !is_alone);
+        let has_rival =
+            more || self.rival == Some(self.reply.addressee) || (has_unlisted && !are_named);
+        let may_wait = lookups < LOOKUPS_MAX;
+        let own = hint.map(|hint| hint.message.clone());
+        match (hinted, &messages[..], own) {
+            // The acknowledgment of its own message may be under way.
+            (Hinted::Expected, ..) if may_wait && !more => Meaning::Open,
+            (Hinted::None, [], _) if may_wait => Meaning::Open,
+            (Hinted::None, [], _) => Meaning::Unknown,
+            // So may that of another interface's message with this control id.
             _ if !is_alone && !is_plain && lookups < LOOKUPS_SETTLED => Meaning::Open,
-            [only] if !more && !has_rival && !only.is_doubtful => Meaning::One(messages.remove(0)),
+            // The message may have been written after the reply came. If so, its own reply ends its wait first.
+            _ if !is_alone && self.latecomers.is_some() && may_wait => Meaning::Open,
+            (Hinted::Expected, _, Some(own)) if more => {
+                messages.insert(0, own);
+                Meaning::Several(messages)
+            }
+            (_, [], Some(own)) if hint.is_some_and(|hint| hint.is_news) => Meaning::One(own),
+            (_, [], _) => Meaning::Repetition,
+            (Hinted::None | Hinted::Listed, [only], _) if !has_rival && !only.is_doubtful => {
+                Meaning::One(messages.remove(0))
+            }
             _ => Meaning::Several(messages),
         }
     }
+}
+
+/// Counts a reply against the messages that it may mean, and returns for each whether its wait ends.
+///
+/// Owed replies that cannot be told apart end their waits together, with the last of them. For example, wards A and B both
+/// wait for a reply to id 7. The first reply only marks A's message as doubtful, and the second ends both waits.
+pub(super) fn count(messages: &[AwaitingMessage]) -> Vec<Counted> {
+    let mut uncounted = (0..messages.len())
+        .filter(|place| messages[*place].is_owed && !messages[*place].is_doubtful);
+    let first = uncounted.next();
+    let is_last = uncounted.next().is_none();
+    let has_owed = messages.iter().any(|message| message.is_owed);
+    let count = |(place, message): (usize, &AwaitingMessage)| {
+        if (message.is_owed && is_last) || (!has_owed && place == 0) {
+            Counted::Closed
+        } else if message.is_doubtful || (message.is_owed && Some(place) != first) {
+            Counted::Unchanged
+        } else {
+            Counted::Doubtful
+        }
+    };
+    messages.iter().enumerate().map(count).collect()
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Counted {
+    Unchanged,
+    /// A reply may have been its own, so it gets none in its history.
+    Doubtful,
+    Closed,
 }
 
 #[cfg(test)]

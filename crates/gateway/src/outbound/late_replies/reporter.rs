@@ -14,7 +14,9 @@ use tokio::sync::{Semaphore, broadcast, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::matching::{LOOKUPS_MAX, LOOKUPS_SETTLED, Meaning, covers, is_withdrawn};
+use super::matching::{
+    Counted, LOOKUPS_MAX, LOOKUPS_SETTLED, Meaning, count, covers, is_withdrawn,
+};
 use super::{
     BROADCAST_MAX, LateReplies, LateReply, PAUSE_MAX, PAUSE_MIN, QUEUED_BYTES_MAX, Queued,
     persistently,
@@ -35,6 +37,8 @@ const TRACKING_LEVEL: u32 = 7;
 pub(crate) struct Reporter {
     /// The gateway's tables for MLLP.
     pub(crate) tables: Vec<Arc<SendConfig>>,
+    /// Time after which an owed reply is overdue.
+    pub(crate) reply_within: Duration,
     pub(crate) cluster: Cluster,
     pub(crate) metrics: Metrics,
     pub(crate) refusals: Refusals,
@@ -170,7 +174,7 @@ impl Reporter {
                 if is_closed && queued.lookups > LOOKUPS_SETTLED {
                     queued.lookups = LOOKUPS_MAX;
                 }
-                reports.push(self.report(&queued.late, found, queued.lookups));
+                reports.push(self.report(&mut queued.late, found, queued.lookups));
             }
             let are_done = join_all(reports).await;
             for (mut queued, is_done) in
@@ -188,23 +192,35 @@ impl Reporter {
         }
     }
 
-    /// The tables whose receiver may have sent a reply.
-    fn tables_of<'a>(&'a self, late: &'a LateReply) -> impl Iterator<Item = &'a SendConfig> {
-        self.tables.iter().map(Arc::as_ref).filter(|table| {
-            late.origin
-                .as_ref()
-                .is_none_or(|origin| origin.to.address == table.address)
-        })
-    }
-
     /// Returns false if the reply has to be looked up again.
-    async fn report(&self, late: &LateReply, mut found: AwaitingMessages, lookups: u32) -> bool {
-        let table_of = |message: &_| self.tables_of(late).find(|table| covers(table, message));
-        late.narrow(&mut found, |message| table_of(message).is_some());
-        let is_alone = self
-            .tables_of(late)
-            .enumerate()
-            .all(|(earlier, table)| earlier == 0 && table.prefix().is_none());
+    async fn report(
+        &self,
+        late: &mut LateReply,
+        mut found: AwaitingMessages,
+        lookups: u32,
+    ) -> bool {
+        let address = late.origin.as_ref().map(|origin| origin.to.address.clone());
+        let may_have_replied = |table: &&SendConfig| {
+            address
+                .as_ref()
+                .is_none_or(|address| *address == table.address)
+        };
+        let tables: Vec<_> = self
+            .tables
+            .iter()
+            .map(Arc::as_ref)
+            .filter(may_have_replied)
+            .collect();
+        let table_of =
+            |message: &AwaitingMessage| tables.iter().copied().find(|table| covers(table, message));
+        late.narrow(&mut found, lookups, |message| {
+            // An earlier receiver of the destination may owe the reply, whatever is set for the present one.
+            let may_take = |table: &&SendConfig| {
+                address.is_some() || message.is_owed || table.application_replies != Some(false)
+            };
+            Some(table_of(message).filter(may_take)?.address.as_str())
+        });
+        let is_alone = tables.len() <= 1 && tables.iter().all(|table| table.prefix().is_none());
         let reply = &late.reply;
         let (messages, is_matched) = match late.meaning(found, lookups, is_alone) {
             Meaning::Open => return false,
@@ -241,29 +257,33 @@ impl Reporter {
         if !is_stored {
             self.report_unmatched(reply, to, &first.interface).await;
         }
-        // One message fewer awaits a reply, even if it is not known which. The others then get no reply in their histories.
-        for rival in messages[1..].iter().filter(|rival| !rival.is_doubtful) {
-            let changes = ReplyChanges {
-                doubtful: vec![rival.sequence],
-                ..Default::default()
-            };
-            self.track(rival, changes).await;
-        }
-        if first.awaited.is_some() && !reply.only_commits() {
-            let shows_habit = to.application_replies.is_none()
-                && !is_withdrawn(first)
-                && !reply.is_rejection(to)
-                && late.hint.as_ref().is_none_or(|hint| hint.was_committed);
-            let habits = ReceiverHabits {
-                replies_later: shows_habit.then_some(true),
-                answers_unasked: None,
-            };
-            let changes = ReplyChanges {
-                closed: vec![first.sequence],
-                habits: Some(habits),
-                ..Default::default()
-            };
-            self.track(first, changes).await;
+        let shows_habit = to.application_replies != Some(false)
+            && reply.is_plain_acceptance()
+            && messages.iter().all(|message| {
+                table_of(message).is_some_and(|table| table.address == to.address)
+                    && (messages.len() == 1 || message.is_owed)
+            })
+            && !is_withdrawn(first)
+            && late.hint.as_ref().is_none_or(|hint| hint.was_committed);
+        let habits = ReceiverHabits {
+            replies_later: (to.application_replies.is_none()).then_some(true),
+            replies_at_listener: (late.origin.is_none() && to.files_in_commit_order != Some(false))
+                .then_some(true),
+            ..Default::default()
+        };
+        for (message, counted) in messages.iter().zip(count(&messages)) {
+            let mut changes = ReplyChanges::default();
+            match counted {
+                Counted::Doubtful => changes.doubtful.push(message.sequence),
+                Counted::Closed if message.awaited.is_some() && !reply.only_commits() => {
+                    changes.closed.push(message.sequence);
+                    changes.next_within_ms =
+                        u32::try_from(self.reply_within.as_millis()).unwrap_or(u32::MAX);
+                    changes.habits = shows_habit.then_some(habits);
+                }
+                Counted::Closed | Counted::Unchanged => continue,
+            }
+            self.track(message, changes).await;
         }
         true
     }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ordo_client::proto::{AwaitedReply, ReceiverHabits};
+use ordo_client::proto::AwaitedReply;
 use ordo_client::{Answer, Position, ReceiverReply};
 use ordo_hl7::ack::Verdict;
 
-use super::tables::{Binding, Flight, Outcome};
+use super::tables::{Binding, Expects, Flight, Outcome, Progress};
 use super::{InterfaceId, Job, Machine, Output, Row};
 use crate::backoff::Backoff;
 use crate::config::{OnReply, Replies};
@@ -24,6 +25,17 @@ const SUSPECT_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A pause with less than this left is not worth ending.
 const RESUMED_FROM: Duration = Duration::from_secs(2);
 
+/// What a try without a reply means for its message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// It cannot have reached the receiver.
+    Unsent,
+    /// It may have, so the next try is a repeat.
+    Sent,
+    /// It may have, and is not sent again until an operator decides.
+    Held,
+}
+
 impl Machine {
     /// Answers with the receiver's reply, or with its silence.
     pub(super) fn settle(&mut self, id: InterfaceId, reply: Option<Reply>) {
@@ -31,13 +43,11 @@ impl Machine {
         let Some((job, flight)) = interface.job.take().zip(interface.flight.take()) else {
             return;
         };
-        interface.is_suspect = false;
-        interface.unanswered = None;
+        interface.tries.is_suspect = false;
+        interface.tries.unanswered = None;
+        interface.is_cut = false;
         self.metrics
             .acknowledged(&interface.name, self.now - flight.begun_at);
-        if job.header.is_final {
-            self.receiver.answers_final = reply.is_some();
-        }
         let outcome = match &reply {
             None => Outcome::Silent,
             Some(reply) if reply.verdict(&self.to) != Verdict::Accept => Outcome::Refused,
@@ -53,23 +63,27 @@ impl Machine {
         self.record(id, &flight, reply.as_ref(), outcome, awaited);
         if outcome == Outcome::Committed || (outcome == Outcome::Accepted && job.header.asks_commit)
         {
-            self.receiver.commits = outcome == Outcome::Committed;
+            self.receiver.commits = Some(outcome == Outcome::Committed);
         }
         match reply {
-            Some(reply) if outcome == Outcome::Refused => {
-                self.refuse(id, &job, &reply, flight.is_reported)
-            }
+            Some(reply) if outcome == Outcome::Refused => self.refuse(id, &job, &reply, &flight),
             reply => self.accept(id, &flight, reply, awaited),
         }
         if may_be_unfiled {
-            let is_owed = self.receiver.replies_later
-                && awaited.is_some_and(|awaited| awaited.due_after_ms > 0);
+            let expects = if self.replies_later()
+                && awaited.is_some_and(|awaited| awaited.due_after_ms > 0)
+            {
+                self.interfaces[id].replies_due_at = Some(self.now + self.limits.ack_max);
+                Expects::Owed
+            } else if outcome == Outcome::Committed && job.header.follows == Follows::Requested {
+                Expects::Requested
+            } else {
+                Expects::Nothing
+            };
             self.interfaces[id].binding = Some(Binding {
                 sequence: job.position.sequence,
                 since: self.now,
-                is_requested: outcome == Outcome::Committed
-                    && job.header.follows == Follows::Requested,
-                is_owed,
+                expects,
             });
             if let Some(connection) = self.connections.get_mut(&flight.connection) {
                 connection.bound.insert(id);
@@ -80,18 +94,16 @@ impl Machine {
     /// Takes a skip marker. If its message was written, returns what keeps a reply to that from being taken for another's.
     pub fn skip(&mut self, id: InterfaceId, position: Position) -> Option<ReceiverReply> {
         self.withdraw(id);
-        let header = self.interfaces[id].unanswered.take()?;
+        let header = self.interfaces[id].tries.unanswered.take()?;
         let awaited = AwaitedReply {
             replier_hash: WITHDRAWN,
             is_addressed: header.sender != 0 && !self.receiver.addressed.is_empty(),
             due_after_ms: 0,
             ..self.awaited_after(id, &header, None)?
         };
-        (self.receiver.commits && self.interfaces[id].current == Some(position)).then(|| {
-            ReceiverReply {
-                awaited: Some(awaited),
-                ..Default::default()
-            }
+        (self.commits() && self.interfaces[id].current == Some(position)).then(|| ReceiverReply {
+            awaited: Some(awaited),
+            ..Default::default()
         })
     }
 
@@ -102,8 +114,11 @@ impl Machine {
         header: &Header,
         commit: Option<&Reply>,
     ) -> Option<AwaitedReply> {
-        let may_come =
-            header.follows != Follows::Never || (self.receiver.replies_later && !header.is_final);
+        let may_come = match header.forwarded {
+            Some(_) => self.usually_answers(header),
+            None if commit.is_some() && self.to.application_replies == Some(false) => false,
+            None => header.follows != Follows::Never || self.replies_later(),
+        };
         let due_after = if header.follows == Follows::Requested {
             self.limits.ack_max
         } else {
@@ -152,8 +167,12 @@ impl Machine {
             connection.awaiting.remove(place);
             // A slow receiver gets to the later messages only now.
             for later in &connection.awaiting[place..] {
-                if let Some(flight) = &mut self.interfaces[*later].flight {
-                    flight.since = Some(self.now);
+                if let Some(since) = self.interfaces[*later]
+                    .flight
+                    .as_mut()
+                    .and_then(|flight| flight.since())
+                {
+                    *since = self.now;
                 }
             }
         }
@@ -172,17 +191,16 @@ impl Machine {
         let mut note = None;
         if let Some(reply) = &reply {
             let is_unfiled = reply.only_commits()
-                && self.receiver.is_application_failing
+                && self.address.is_application_failing.load(Relaxed)
                 && flight.job.header.follows != Follows::Never;
-            if !is_unfiled && !flight.job.header.is_final {
-                self.receiver.has_accepted(flight.begun_at);
+            if !is_unfiled && flight.job.header.forwarded.is_none() {
+                self.address.note_acceptance(flight.begun_at);
             }
-            self.learn(ReceiverHabits {
-                answers_unasked: Some(flight.job.header.is_unasked),
-                replies_later: None,
-            });
+            if reply.is_plain_acceptance() {
+                self.learn_from_acceptance(&flight.job.header);
+            }
             // The remark of a CA stands after a plain AA.
-            let mut said = std::iter::once(reply).chain(&flight.commit);
+            let mut said = std::iter::once(reply).chain(flight.commit());
             if let Some(remarked) = said.find(|said| !said.body.is_empty()) {
                 kept = ReceiverReply {
                     code: reply.to_proto(&self.to).code,
@@ -199,22 +217,25 @@ impl Machine {
         }
         kept.is_absent = reply.is_none();
         kept.is_implied = kept.is_absent && flight.job.header.expects_errors;
-        kept.is_late = flight.is_reported;
+        kept.is_missing = kept.is_absent && self.usually_answers(&flight.job.header);
+        kept.is_late = flight.is_reported();
         kept.awaited = awaited;
-        kept.habits = self.untold_habits(id);
+        kept.habits = self.untold_habits(id, awaited.is_some());
         self.emit(Output::Accept(id, note, kept));
     }
 
-    fn refuse(&mut self, id: InterfaceId, job: &Job, reply: &Reply, is_late: bool) {
+    fn refuse(&mut self, id: InterfaceId, job: &Job, reply: &Reply, flight: &Flight) {
         let mut pause_max = self.limits.pause_max;
         let meaning = match (reply.verdict(&self.to), self.to.on_ae, self.to.on_ar) {
             (Verdict::Reject, _, Some(meaning)) => meaning,
             (Verdict::Reject, ..) if reply.ack.is_outage => OnReply::Unavailable,
             (Verdict::Reject, ..) => OnReply::Reject,
             (_, None | Some(OnReply::AcceptWarnings), _)
-                if reply.ack.is_outage && self.may_be_outage(id, job) =>
+                if reply.ack.is_outage && self.count_internal_error(id, job) =>
             {
-                self.receiver.is_application_failing = reply.is_of_application();
+                self.address
+                    .is_application_failing
+                    .store(reply.is_of_application(), Relaxed);
                 pause_max = SUSPECT_PAUSE_MAX;
                 OnReply::Unavailable
             }
@@ -228,7 +249,7 @@ impl Machine {
                 let reason = format!("{address}: message #{sequence}: {}", reply.sentence());
                 // It has said that it did not take the message, so sending it again is no repeat.
                 Answer::unavailable(
-                    self.next_pause(id, job.has_breaker, false).min(pause_max),
+                    self.count_failure(id, job, Failure::Unsent).min(pause_max),
                     reason,
                 )
             }
@@ -241,32 +262,32 @@ impl Machine {
             self.answers_again(id);
         }
         let reply = ReceiverReply {
-            is_late,
+            is_late: flight.is_reported(),
             ..reply.to_proto(&self.to)
         };
         self.emit(Output::Answer(id, answer, Some(reply)));
     }
 
-    /// Judges an internal error. It is the message's fault if the receiver has accepted another one since the last try, or
-    /// if no other message has had one for five minutes.
-    fn may_be_outage(&mut self, id: InterfaceId, job: &Job) -> bool {
+    /// Counts an internal error, and returns true if it may be an outage. It is the message's fault if the receiver has
+    /// accepted another one since the last try, or if no other message has had the error for five minutes.
+    fn count_internal_error(&mut self, id: InterfaceId, job: &Job) -> bool {
         let interface = &mut self.interfaces[id];
-        let receiver = &mut self.receiver;
-        let (first, last) = interface.internal_errors.unwrap_or((self.now, self.now));
-        interface.internal_errors = Some((first, self.now));
-        if receiver.failing.len() < 2 && !receiver.failing.contains(&job.position) {
-            receiver.failing.push(job.position);
-        }
+        let (first, last) = interface
+            .tries
+            .internal_errors
+            .unwrap_or((self.now, self.now));
+        interface.tries.internal_errors = Some((first, self.now));
         // The gateway before this one may have given up the first such message.
-        let is_first = receiver.failing.len() == 1
-            && (interface.has_predecessor || !interface.update.has_failed_last);
-        receiver.accepted_begun_at <= Some(last) && !(is_first && self.now >= first + SUSPECT_FOR)
+        let is_first = self.address.count_error(job.position) == 1
+            && (interface.tries.has_predecessor || !interface.update.has_failed_last);
+        !(self.address.has_accepted_after(last) || (is_first && self.now >= first + SUSPECT_FOR))
     }
 
-    /// Answers a try that got no reply. `sent` says that the message may have reached the receiver.
-    pub(super) fn fail(&mut self, id: InterfaceId, reason: &str, sent: bool) {
+    /// Answers a try that got no reply.
+    pub(super) fn fail(&mut self, id: InterfaceId, reason: &str, failure: Failure) {
+        let sent = failure != Failure::Unsent;
         let answered_through = self.home(id).map(|(_, home)| home.answered_through);
-        let is_unserved = answered_through == Some(0) && !self.interfaces[id].is_suspect;
+        let is_unserved = answered_through == Some(0) && !self.interfaces[id].tries.is_suspect;
         if self.is_pool() && is_unserved && !self.healthy.is_empty() {
             // The receiver may serve fewer connections than it accepts.
             self.grow_at = self.now + self.limits.pause_max + self.limits.ack_max;
@@ -276,7 +297,7 @@ impl Machine {
         let Some(job) = &interface.job else { return };
         let repeats = job.repeats.saturating_add(1);
         let is_often = sent && repeats >= self.limits.repeats_max;
-        if is_often && !std::mem::replace(&mut interface.is_alarmed, true) {
+        if is_often && !std::mem::replace(&mut interface.tries.is_alarmed, true) {
             self.metrics.repeat_alarm(&interface.name);
             log!(
                 error,
@@ -286,14 +307,21 @@ impl Machine {
                 "a message was resent repeats_max times without a response; later messages wait until the receiver responds or an operator acts"
             );
         }
-        let hold = is_often && self.limits.hold_after_repeats;
-        self.report(id, with_address(&self.to.address, reason), sent, hold);
+        let failure = if is_often && self.limits.hold_after_repeats {
+            Failure::Held
+        } else {
+            failure
+        };
+        self.report(id, with_address(&self.to.address, reason), failure);
     }
 
     /// Answers a delivery for which there is no connection.
     pub(super) fn pause(&mut self, id: InterfaceId, reason: &str) {
-        let has_breaker = self.has_breaker(id);
-        let after = self.report(id, with_address(&self.to.address, reason), false, false);
+        let has_breaker = self.interfaces[id]
+            .job
+            .as_ref()
+            .is_some_and(|job| job.has_breaker);
+        let after = self.report(id, with_address(&self.to.address, reason), Failure::Unsent);
         // With the breaker, it is the leader that resumes the interface.
         if !has_breaker {
             self.interfaces[id].paused_until = Some(self.now + after);
@@ -304,7 +332,7 @@ impl Machine {
     /// Holds a message that the receiver has committed, and whose application owes the reply that would settle it.
     pub(super) fn hold_committed(&mut self, id: InterfaceId, what: &str) {
         let interface = &mut self.interfaces[id];
-        interface.repeats_waited = u32::MAX;
+        interface.tries.repeats_waited = u32::MAX;
         self.metrics.unanswered(&interface.name);
         log!(
             error,
@@ -315,32 +343,33 @@ impl Machine {
         let reason = format!(
             "committed, unanswered: the receiver committed the message (CA) {what}; it is not resent automatically"
         );
-        self.report(id, reason, true, true);
+        self.report(id, reason, Failure::Held);
     }
 
     /// Answers that the receiver is unavailable, and returns the pause.
-    fn report(&mut self, id: InterfaceId, reason: String, sent: bool, hold: bool) -> Duration {
-        let after = self.next_pause(id, self.has_breaker(id), sent);
+    fn report(&mut self, id: InterfaceId, reason: String, failure: Failure) -> Duration {
+        let Some(job) = self.interfaces[id].job.take() else {
+            return Duration::ZERO;
+        };
+        let after = self.count_failure(id, &job, failure);
         self.stop_awaiting(id);
-        self.interfaces[id].job = None;
+        self.pass_on_doubted(id);
         if let Some(flight) = &mut self.interfaces[id].flight {
-            flight.is_reported = true;
-            flight.is_held |= hold;
+            let commit = flight.commit().cloned();
+            if failure == Failure::Held {
+                flight.progress = Progress::Held { commit };
+            } else if !flight.is_reported() {
+                flight.progress = Progress::Failed { commit };
+            }
         }
-        self.pass_on_provisional(id);
         let answer = Answer::Unavailable {
             after,
-            sent,
-            hold,
+            sent: failure != Failure::Unsent,
+            hold: failure == Failure::Held,
             reason,
         };
         self.emit(Output::Answer(id, answer, None));
         after
-    }
-
-    fn has_breaker(&self, id: InterfaceId) -> bool {
-        let job = self.interfaces[id].job.as_ref();
-        job.is_some_and(|job| job.has_breaker)
     }
 
     fn answers_again(&mut self, id: InterfaceId) {
@@ -364,7 +393,7 @@ impl Machine {
     }
 
     /// Counts a failure, and returns the pause after it.
-    fn next_pause(&mut self, id: InterfaceId, has_breaker: bool, sent: bool) -> Duration {
+    fn count_failure(&mut self, id: InterfaceId, job: &Job, failure: Failure) -> Duration {
         let interface = &mut self.interfaces[id];
         self.metrics.unavailable(&interface.name);
         let earlier = interface.failures;
@@ -374,8 +403,9 @@ impl Machine {
         }
         let answers_others = self.receiver.answers > interface.answers_before;
         let pause = self.backoff().after(earlier);
-        if has_breaker {
-            self.backoff().under_breaker(pause, answers_others, sent)
+        if job.has_breaker {
+            self.backoff()
+                .under_breaker(pause, answers_others, failure != Failure::Unsent)
         } else {
             pause
         }

@@ -6,11 +6,12 @@ use std::time::Duration;
 use ordo_hl7::msh::is_blank;
 use tokio::time::Instant;
 
-use super::tables::{Connection, Flight, Outcome, Phase, Rank, Sent};
+use super::answers::Failure;
+use super::flights::{CLOSED, PARTING_SILENCES};
+use super::tables::{Connection, Flight, Outcome, Phase, Progress, Rank, Sent};
 use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row};
 use crate::config::Replies;
 use crate::outbound::BEGIN_AGAIN;
-use crate::outbound::header::Commit;
 use crate::outbound::reply::significant;
 use crate::outbound::socket::End;
 
@@ -26,11 +27,8 @@ const PENDING_MAX: usize = 64;
 const UNTRACKED_MAX: usize = 1_024;
 /// Time after a reply within which receivers that want one connection for each message close it.
 const SHORTLY: Duration = Duration::from_secs(1);
-/// Multiple of `silence_ms` for which the first late reply of a receiver is waited for.
-pub(super) const PARTING_SILENCES: u32 = 10;
 /// A suspect message gets a working connection at every so many tries, in case the receiver serves no new one.
 const SUSPECT_TRIES: u32 = 4;
-const CLOSED: &str = "the receiver closed the connection";
 const REPLACED: &str = "no acknowledgement before the connection was replaced";
 
 /// Whether a reply to a message could be told from all others on a connection.
@@ -68,7 +66,10 @@ impl Machine {
         };
         let is_awaited = interface.listens_to(&sent);
         if is_awaited && let Some(flight) = &mut interface.flight {
-            flight.since = Some(now);
+            flight.progress = Progress::Written {
+                since: now,
+                unrecognized: None,
+            };
             if !is_written {
                 interface.flight = None;
                 return self.postpone(owner, BEGIN_AGAIN);
@@ -76,10 +77,17 @@ impl Machine {
             if flight.job.repeats > 0 {
                 self.metrics.repeated(&interface.name);
             }
-            interface.orphaned_at = None;
-            interface.unanswered = Some(sent.job.header.clone());
-            interface.repeats_waited = flight.job.repeats;
-            interface.late_at = interface.late_at.min(Some(now + self.limits.ack));
+            interface.tries.orphaned_at = None;
+            interface.tries.unanswered = Some(sent.job.header.clone());
+            interface.tries.repeats_waited = flight.job.repeats;
+            // The write may have taken minutes.
+            let late_at = now + self.limits.ack;
+            interface.late_at = Some(
+                interface
+                    .late_at
+                    .filter(|at| *at > now)
+                    .map_or(late_at, |at| at.min(late_at)),
+            );
         }
         if !is_written {
             return;
@@ -103,32 +111,35 @@ impl Machine {
 
     /// The socket has ended, or was never connected.
     pub fn ended(&mut self, id: ConnectionId, end: &End) {
+        for frame in end.interrupted.iter().flatten() {
+            self.received_while_writing(id, frame);
+        }
         self.unlist(id);
         let now = self.now;
         let connection = self.connection(id);
         let phase = connection.phase;
         let has_worked = connection.answered_through > 0;
         let is_first = connection.count == 1;
-        let is_shortly = connection.replied_at.is_some_and(|at| now < at + SHORTLY);
+        let is_own_end = matches!(phase, Phase::Closing(_));
+        let is_shortly = !is_own_end && connection.replied_at.is_some_and(|at| now < at + SHORTLY);
         let awaiting = connection.awaiting.clone();
         let writing = connection.writing.take();
         let reason = match phase {
             Phase::Closing(reason) => Some(reason),
             _ => end.error.as_deref(),
         };
-        self.receiver.closes |= is_shortly && !matches!(phase, Phase::Closing(_));
+        self.receiver.closes |= is_shortly;
         for interface in awaiting {
-            self.interfaces[interface].is_suspect |=
-                has_worked && !matches!(phase, Phase::Closing(_));
+            self.interfaces[interface].tries.is_suspect |= has_worked && !is_own_end;
             self.cut_off(interface, reason, end, is_first);
         }
         if let Some(sent) = writing
             && self.interfaces[sent.interface].listens_to(&sent)
         {
             self.interfaces[sent.interface].flight = None;
-            if end.was_writing || !has_worked {
+            if end.interrupted.is_some() || !has_worked {
                 // No receiver takes a frame without its end as a message.
-                self.fail(sent.interface, reason.unwrap_or(CLOSED), false);
+                self.fail(sent.interface, reason.unwrap_or(CLOSED), Failure::Unsent);
             }
             self.mark(Row::Interface(sent.interface));
         }
@@ -138,11 +149,20 @@ impl Machine {
         if let Some(at) = connection.wake_at {
             self.timers.remove(&(at, Row::Connection(id)));
         }
-        for interface in connection.bound {
-            self.interfaces[interface].orphaned_at = Some(now);
+        if let Some(first) = connection.recent.front()
+            && connection.count <= 2
+        {
+            self.interfaces[first.interface].is_cut |=
+                is_shortly && first.flight == connection.answered_through;
+        }
+        if end.error.is_some() && !is_own_end {
+            self.report_unread(&connection);
+        }
+        if connection.recent.iter().any(Sent::is_pending) {
+            self.tangle();
         }
         let mut waiting = connection.queue;
-        let is_unused = connection.count == 0 && !matches!(phase, Phase::Closing(_));
+        let is_unused = connection.count == 0 && !has_worked && !is_own_end;
         if is_unused {
             if phase == Phase::Dialing {
                 self.dialing -= 1;
@@ -165,33 +185,6 @@ impl Machine {
         }
     }
 
-    /// Decides about a message whose connection has ended while it waited.
-    fn cut_off(&mut self, id: InterfaceId, reason: Option<&str>, end: &End, is_first: bool) {
-        let Some(flight) = &self.interfaces[id].flight else {
-            return;
-        };
-        // A receiver that has not read everything resets the connection. After earlier messages, an end is a failure.
-        let is_consent =
-            reason.is_none() && is_first && self.is_silence_consent(&flight.job.header);
-        if flight.commit.is_some() && flight.job.header.commit == Commit::Waits {
-            self.hold_committed(id, "and had not answered when the connection ended");
-        } else if flight.commit.is_some() || is_consent {
-            self.settle(id, flight.commit.clone());
-        } else if flight.provisional.is_none() || reason.is_some() || !is_first {
-            let reason = match (reason, &flight.unrecognized) {
-                (Some(reason), _) => reason.to_owned(),
-                (None, Some(unrecognized)) => {
-                    format!("{unrecognized}; then {CLOSED}")
-                }
-                (None, None) => {
-                    format!("{CLOSED} without an acknowledgement")
-                }
-            };
-            self.interfaces[id].orphaned_at = Some(self.now);
-            self.fail(id, &reason, !end.is_refusal);
-        }
-    }
-
     pub fn close_all(&mut self, reason: &'static str) {
         for id in self.connections.keys().copied().collect::<Vec<_>>() {
             self.close(id, reason);
@@ -210,11 +203,13 @@ impl Machine {
     pub(super) fn drain(&mut self, id: ConnectionId) {
         match self.connection(id).phase {
             Phase::Dialing => self.close(id, REPLACED),
-            Phase::Open => {
-                self.connection(id).phase = Phase::Draining;
+            phase @ (Phase::Open | Phase::Spent) => {
+                self.connection(id).phase = Phase::Draining {
+                    is_spent: phase.is_spent(),
+                };
                 self.mark(Row::Connection(id));
             }
-            Phase::Draining | Phase::Closing(_) => {}
+            Phase::Draining { .. } | Phase::Closing(_) => {}
         }
     }
 
@@ -225,7 +220,12 @@ impl Machine {
             && connection.awaiting.contains(&id)
         {
             connection.awaiting.retain(|other| *other != id);
-            connection.is_spent |= connection.answered_through < flight.number;
+            match &mut connection.phase {
+                _ if connection.answered_through >= flight.number => {}
+                Phase::Draining { is_spent } => *is_spent = true,
+                Phase::Closing(_) => {}
+                open => *open = Phase::Spent,
+            }
             self.mark(Row::Connection(flight.connection));
         }
     }
@@ -275,7 +275,8 @@ impl Machine {
             return true;
         }
         let free = self.free.first().copied();
-        let is_suspect = interface.is_suspect && !interface.failures.is_multiple_of(SUSPECT_TRIES);
+        let is_suspect =
+            interface.tries.is_suspect && !interface.failures.is_multiple_of(SUSPECT_TRIES);
         let is_attractive = free.is_some_and(|(rank, _, free)| {
             let connection = &self.connections[&free];
             rank < Rank::Spent
@@ -301,13 +302,6 @@ impl Machine {
         true
     }
 
-    /// Returns true if replies have become owed since the interface got in line for any connection.
-    fn must_wait(&self, id: InterfaceId) -> bool {
-        self.interfaces[id].update.owes_replies
-            && self.receiver.replies_later
-            && !self.limits.affinity.is_zero()
-    }
-
     pub(super) fn examine_connection(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get(&id) else {
             return;
@@ -320,15 +314,17 @@ impl Machine {
         }
         self.unlist(id);
         let connection = &self.connections[&id];
-        if !matches!(connection.phase, Phase::Open | Phase::Draining) {
+        if matches!(connection.phase, Phase::Dialing | Phase::Closing(_)) {
             return;
         }
         let awaiting = connection.awaiting.len();
         let stalled_at = connection.used_at + self.limits.ack;
         let is_busy = connection.writing.is_some()
-            || (awaiting > 0 && is_last_awaited && !self.has_come(stalled_at, Row::Connection(id)));
+            || (awaiting > 0
+                && is_last_awaited
+                && !self.reach_or_wake_at(stalled_at, Row::Connection(id)));
         let connection = &self.connections[&id];
-        let rank = if connection.is_spent {
+        let rank = if connection.phase.is_spent() {
             Rank::Spent
         } else if awaiting > 0 && is_last_awaited && !is_busy {
             Rank::Stalled
@@ -339,6 +335,8 @@ impl Machine {
         };
         if rank < Rank::Spent {
             self.healthy.insert(id);
+        } else if rank == Rank::Stalled {
+            self.receiver.silent_since = self.receiver.silent_since.max(Some(connection.used_at));
         }
         if is_busy {
             return;
@@ -346,9 +344,13 @@ impl Machine {
         let unread = connection.recent.iter().filter(|sent| {
             sent.flight > connection.answered_through && sent.outcome == Outcome::Unanswered
         });
-        if connection.phase == Phase::Draining {
-            if awaiting == 0 || !self.is_stopping {
-                self.close_if_drained(id);
+        if matches!(connection.phase, Phase::Draining { .. }) {
+            let is_pending = self.may_bring_reply(connection);
+            if (awaiting == 0 || !self.is_stopping)
+                && self.reach_or_wake_at(self.drained_at(connection), Row::Connection(id))
+            {
+                self.receiver.was_awaited_in_vain |= is_pending;
+                self.close(id, REPLACED);
             }
         } else if rank == Rank::Stalled && unread.count() >= AWAITING_MAX {
             // The receiver is not reading it.
@@ -360,38 +362,40 @@ impl Machine {
         }
     }
 
-    /// Many receivers reply only on the connection that brought the message, and some serve only one connection.
-    fn close_if_drained(&mut self, id: ConnectionId) {
-        let connection = &self.connections[&id];
+    fn may_bring_reply(&self, connection: &Connection) -> bool {
+        let is_unfiled = |sent: &Sent| sent.is_pending() || connection.may_be_unread(sent);
+        !connection.bound.is_empty()
+            && !self.habits().replies_at_listener()
+            && connection.recent.iter().any(is_unfiled)
+    }
+
+    /// When a connection may be closed. Many receivers reply only on the connection that brought the message.
+    fn drained_at(&self, connection: &Connection) -> Instant {
         let limits = &self.limits;
-        // A forwarded reply has been given no time at all.
-        let is_unfiled = |sent: &Sent| {
-            sent.is_pending()
-                || (sent.job.header.is_final
-                    && sent.outcome == Outcome::Silent
-                    && sent.flight > connection.answered_through)
-        };
-        let is_pending = !connection.bound.is_empty() && connection.recent.iter().any(is_unfiled);
         let since = |bound: &InterfaceId| Some(self.interfaces[*bound].binding?.since);
         let last_bound = connection.bound.iter().filter_map(since).max();
-        let mut patience = if !is_pending {
+        let mut patience = if !self.may_bring_reply(connection) {
             Duration::ZERO
-        } else if self.receiver.replies_later {
+        } else if self.replies_later() {
             limits.affinity.max(limits.silence)
         } else if self.is_stopping || self.receiver.was_awaited_in_vain {
             limits.silence
         } else {
             limits.silence * PARTING_SILENCES
         };
-        let is_reusable = !self.is_one_per_connection() && !connection.is_spent;
+        let is_reusable = !self.is_one_per_connection() && !connection.phase.is_spent();
         if is_reusable && !self.is_stopping && self.ours > 0 {
             patience = patience.max(limits.affinity);
         }
-        let until = last_bound.map_or(self.now, |since| connection.quiet_since(since) + patience);
-        if self.has_come(until, Row::Connection(id)) {
-            self.receiver.was_awaited_in_vain |= is_pending;
-            self.close(id, REPLACED);
-        }
+        last_bound.map_or(self.now, |since| connection.quiet_since(since) + patience)
+    }
+
+    /// Returns true if a connection has been idle since another one fell silent, and can be replaced at no cost.
+    fn may_be_dead(&self, connection: &Connection) -> bool {
+        connection.replied_at.max(Some(connection.used_at)) < self.receiver.silent_since
+            && connection.awaiting.is_empty()
+            && !(self.replies_later() && self.may_bring_reply(connection))
+            && self.drained_at(connection) <= self.now
     }
 
     fn serve(&mut self, id: ConnectionId, next: InterfaceId, rank: Rank) {
@@ -405,7 +409,7 @@ impl Machine {
             match self.fit(&self.connections[&id], &job, rank) {
                 Fit::Never => return self.drain(id),
                 Fit::Busy => self.postpone(next, SHORTLY),
-                Fit::From(at) if self.has_come(at, Row::Connection(id)) => {
+                Fit::From(at) if self.reach_or_wake_at(at, Row::Connection(id)) => {
                     self.write(id, next, job)
                 }
                 Fit::From(_) => return,
@@ -421,7 +425,7 @@ impl Machine {
         let Some(last) = connection.recent.back() else {
             return Fit::From(self.now);
         };
-        if connection.is_spent {
+        if connection.phase.is_spent() || self.may_be_dead(connection) {
             return Fit::Never;
         }
         // A slow receiver is given its time, and sees nothing twice.
@@ -495,14 +499,7 @@ impl Machine {
             connection: id,
             job,
             begun_at,
-            since: None,
-            commit: None,
-            provisional: None,
-            question: None,
-            unrecognized: None,
-            is_reported: false,
-            is_held: false,
-            late: None,
+            progress: Progress::Writing,
         }));
         self.emit(Output::Write(id, owner));
     }

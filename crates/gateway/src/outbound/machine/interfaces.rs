@@ -2,19 +2,17 @@
 
 use std::time::Duration;
 
-use ordo_client::proto::RelayUpdate;
+use ordo_client::proto::{RelayUpdate, ReplyChanges};
 use ordo_client::{GrantState, Standing};
+use ordo_wire::awaited::{learned_habits, receiver_hash};
+use tokio::time::Instant;
 
-use super::connections::PARTING_SILENCES;
-use super::tables::{Connection, Phase};
+use super::tables::{Connection, Expects, Phase, Progress, Tries};
 use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row, SENDERS_MAX};
-use crate::outbound::header::Commit;
 use crate::outbound::{REVOKED, is_withdrawn, with_address};
 
 /// Time after which a delivery without an answer is a problem in the status.
 const LATE_AFTER: Duration = Duration::from_secs(35);
-/// Time for which a forwarded reply waits, only to notice a connection that has ended.
-const FINAL_SILENCE: Duration = Duration::from_millis(20);
 /// Pause before the cluster is asked again to abandon the owed replies.
 const ABANDON_AGAIN: Duration = Duration::from_secs(5);
 
@@ -34,22 +32,48 @@ impl Machine {
             GrantState::Waiting { .. } | GrantState::Ended => interface.is_ours = false,
         }
         let is_ours = interface.is_ours;
-        if before.owes_replies && !update.owes_replies {
-            interface.not_before = None;
-            if interface.binding.is_some_and(|binding| binding.is_owed) {
-                self.unbind(id);
-            }
-        }
         self.ours = self.ours + usize::from(is_ours) - usize::from(was_ours);
         let is_granted = matches!(grant, GrantState::Granted { .. });
         if !is_ours && (was_ours || (is_granted && !before.is_switched_back)) {
             self.leave(id, is_granted);
         }
-        self.learn(update.habits.unwrap_or_default());
-        if before.habits != update.habits && update.owes_replies {
-            self.track(id, 0);
+        self.learn(learned_habits(
+            update.habits.unwrap_or_default(),
+            receiver_hash(&self.to.address),
+        ));
+        if before != update {
+            self.follow_replies(id, before);
         }
         self.mark(Row::Interface(id));
+    }
+
+    /// Takes a change of what the receiver owes.
+    fn follow_replies(&mut self, id: InterfaceId, before: RelayUpdate) {
+        let shortly = self.short_wait();
+        let interface = &mut self.interfaces[id];
+        let update = interface.update;
+        let due_in = match update.replies_due_at_ms {
+            0 => self.limits.ack_max,
+            due_at_ms => Duration::from_millis(due_at_ms.saturating_sub(update.sent_at_ms)),
+        };
+        interface.replies_due_at = Some(self.now + due_in);
+        let is_newest_answered = (before.owes_replies && !update.owes_replies)
+            || update.replies_due_at_ms < before.replies_due_at_ms;
+        if is_newest_answered {
+            interface.not_before = None;
+        }
+        match interface.binding {
+            Some(binding) if is_newest_answered && binding.expects == Expects::Owed => {
+                self.receiver.was_awaited_in_vain &= self.now >= binding.since + shortly;
+                self.unbind(id);
+            }
+            // The replies are to messages of an earlier gateway's connections.
+            None if update.owes_replies && interface.home.is_none() => self.tangle(),
+            _ => {}
+        }
+        if before.habits != update.habits && update.owes_replies {
+            self.track(id, ReplyChanges::default());
+        }
     }
 
     /// Frees the receiver's connections for whoever delivers an interface now.
@@ -71,7 +95,7 @@ impl Machine {
         if !may_drain {
             self.unbind(id);
             self.interfaces[id].home = None;
-            self.interfaces[id].orphaned_at = None;
+            self.interfaces[id].tries.orphaned_at = None;
         }
     }
 
@@ -93,7 +117,7 @@ impl Machine {
     }
 
     fn abandon_flight(&mut self, id: InterfaceId) {
-        self.pass_on_provisional(id);
+        self.pass_on_doubted(id);
         self.stop_awaiting(id);
         self.interfaces[id].flight = None;
     }
@@ -105,16 +129,13 @@ impl Machine {
         }
         let interface = &mut self.interfaces[id];
         if interface.current != Some(job.position) {
-            interface.has_predecessor = interface
-                .current
-                .is_some_and(|before| before.sequence + 1 == job.position.sequence);
-            interface.current = Some(job.position);
-            interface.repeats_waited = 0;
-            interface.internal_errors = None;
-            interface.doubted = None;
-            interface.unanswered = (job.repeats > 0).then(|| job.header.clone());
-            interface.is_suspect = false;
-            interface.is_alarmed = false;
+            let before = interface.current.replace(job.position);
+            interface.tries = Tries {
+                has_predecessor: before
+                    .is_some_and(|before| before.sequence + 1 == job.position.sequence),
+                unanswered: (job.repeats > 0).then(|| job.header.clone()),
+                ..Tries::default()
+            };
             interface.job = None;
         }
         if interface.job.is_none() {
@@ -146,8 +167,16 @@ impl Machine {
             interface.late_at = None;
             return;
         }
+        // A write has its own limit, on the lack of progress.
+        if interface
+            .flight
+            .as_ref()
+            .is_some_and(|flight| matches!(flight.progress, Progress::Writing))
+        {
+            return;
+        }
         let late_at = *interface.late_at.get_or_insert(self.now + LATE_AFTER);
-        if !self.has_come(late_at, Row::Interface(id)) {
+        if !self.reach_or_wake_at(late_at, Row::Interface(id)) {
             return;
         }
         self.interfaces[id].late_at = Some(self.now + LATE_AFTER);
@@ -163,90 +192,26 @@ impl Machine {
         self.emit(Output::Delay(id, with_address(&self.to.address, cause)));
     }
 
-    /// Ends a try whose time is up, or whose reply came while the cluster had not delivered the message again.
-    fn examine_flight(&mut self, id: InterfaceId) {
-        let interface = &mut self.interfaces[id];
-        let Some((flight, _)) = interface.flight.as_mut().zip(interface.job.as_ref()) else {
-            return;
-        };
-        if let Some(reply) = flight.late.take() {
-            return self.settle(id, Some(reply));
-        }
-        if flight.is_reported {
-            if flight.commit.is_some() && !flight.is_held {
-                self.hold_committed(id, "and has not answered since");
-            }
-            return;
-        }
-        let Some(flight) = &self.interfaces[id].flight else {
-            return;
-        };
-        let Some(since) = flight.since else { return };
-        let header = &flight.job.header;
-        let limits = &self.limits;
-        let awaits_application = flight.commit.is_some() && header.commit == Commit::Waits;
-        let is_taken = flight.commit.is_some()
-            || flight.provisional.is_some()
-            || self.is_silence_consent(header);
-        let patience = if awaits_application && !self.is_stopping {
-            limits.ack
-        } else if flight.provisional.is_some() && !(header.asks_commit && self.receiver.commits) {
-            Duration::ZERO
-        } else if header.is_final && self.receiver.answers_final {
-            limits.silence * PARTING_SILENCES
-        } else if header.is_final {
-            limits.silence.min(FINAL_SILENCE)
-        } else if is_taken {
-            limits.silence
-        } else if flight.unrecognized.is_some() {
-            limits.ack
-        } else {
-            limits.ack_max.max(limits.ack)
-        };
-        if !self.has_come(since + patience, Row::Interface(id)) {
-            return;
-        }
-        let Some(flight) = &mut self.interfaces[id].flight else {
-            return;
-        };
-        if awaits_application {
-            self.hold_committed(id, &format!("and has not answered within {patience:?}"));
-        } else if let Some(reply) = &flight.provisional {
-            if flight.question.is_none() {
-                self.numbered += 1;
-                flight.question = Some(self.numbered);
-                let query = reply.query();
-                self.emit(Output::FindRivals(id, self.numbered, query));
-            }
-        } else if is_taken {
-            let reply = flight.commit.take();
-            self.settle(id, reply);
-        } else {
-            let reason = match &flight.unrecognized {
-                Some(unrecognized) => {
-                    format!("{unrecognized}; nothing else arrived within {patience:?}")
-                }
-                None => format!("no acknowledgement within {patience:?}"),
-            };
-            let repeats = flight.job.repeats;
-            self.interfaces[id].repeats_waited = repeats + 1;
-            self.interfaces[id].is_suspect = false;
-            self.fail(id, &reason, true);
-        }
-    }
-
     /// Puts an interface in line for a connection, unless its message could overtake an earlier one there.
     fn enqueue(&mut self, id: InterfaceId) {
         if let Some(at) = self.interfaces[id].not_before
-            && !self.has_come(at, Row::Interface(id))
+            && !self.reach_or_wake_at(at, Row::Interface(id))
         {
             return;
         }
         if let Some(home) = self.bound_to(id) {
+            // Otherwise, two backlogs would keep a connection to themselves.
+            if self.free.is_empty()
+                && !self.may_dial()
+                && self.healthy.contains(&home)
+                && let Some(waiting) = self.queue.pop_front()
+            {
+                self.assign(waiting, home);
+            }
             self.interfaces[id].is_queued = true;
             return self.assign(id, home);
         }
-        if self.waits_for_first_reply(id) || self.waits_for_gone_connection(id) {
+        if self.wait_for_gone_connection(id) {
             return;
         }
         self.unbind(id);
@@ -281,59 +246,110 @@ impl Machine {
         let (home, connection) = self.home(id)?;
         let affinity = self.limits.affinity;
         let is_bound = interface.flight.is_some()
-            || connection.is_spent
-            || (interface.update.owes_replies && !affinity.is_zero())
+            || connection.phase.is_spent()
+            || (interface.is_owed(self.now) && !affinity.is_zero())
             || interface.binding.is_some_and(|binding| {
-                !binding.is_owed && self.now < connection.quiet_since(binding.since) + affinity
+                binding.expects != Expects::Owed
+                    && self.now < connection.quiet_since(binding.since) + affinity
             });
         is_bound.then_some(home)
     }
 
-    /// Gives a receiver whose connection has ended after a commit the time to show that it sends application replies.
-    fn waits_for_first_reply(&mut self, id: InterfaceId) -> bool {
-        let interface = &self.interfaces[id];
-        let stored = interface.update.habits;
-        let is_unknown = self.to.application_replies.is_none()
-            && !self.receiver.was_awaited_in_vain
-            && stored.is_some_and(|habits| !habits.replies_later());
-        let binding = match interface.binding {
-            Some(binding) if binding.is_requested && is_unknown => binding,
-            _ => return false,
-        };
-        let patience = (self.limits.silence * PARTING_SILENCES).min(self.limits.affinity);
-        self.receiver.was_awaited_in_vain =
-            self.has_come(binding.since + patience, Row::Interface(id));
-        !self.receiver.was_awaited_in_vain
+    /// Returns true if the receiver files and replies for each connection apart, so that replies are lost with one.
+    fn is_tied(&self, id: InterfaceId) -> bool {
+        let is_untied = self.interfaces[id].is_cut || self.receiver.learned.replies_at_listener();
+        self.replies_later() && !self.to.files_in_commit_order.unwrap_or(is_untied)
     }
 
-    /// Waits for the replies that are owed on a connection that is gone, also for an earlier copy of this very message.
-    fn waits_for_gone_connection(&mut self, id: InterfaceId) -> bool {
-        let interface = &mut self.interfaces[id];
-        let Some(job) = &interface.job else {
-            return false;
+    /// Until when a message on another connection could overtake those whose application replies have not come.
+    ///
+    /// The wait counts from the receiver's last commit or reply for the interface. It is `affinity_ms` for a tied
+    /// receiver. Any other gets a short wait, and none while its replies take longer than that.
+    fn overtakes_until(&self, id: InterfaceId) -> Option<Instant> {
+        let interface = &self.interfaces[id];
+        let patience = if self.is_tied(id) {
+            self.limits.affinity
+        } else if self.receiver.was_awaited_in_vain || self.to.files_in_commit_order == Some(true) {
+            Duration::ZERO
+        } else {
+            self.short_wait()
         };
-        let is_owed = interface.update.owes_replies;
-        if !self.receiver.replies_later
-            || self.limits.affinity.is_zero()
-            || (!is_owed && job.repeats <= interface.repeats_waited)
-        {
-            return false;
-        }
-        let abandoned_through = job.position.sequence - 1;
-        let until = *interface.orphaned_at.get_or_insert(self.now) + self.limits.affinity;
-        if !self.has_come(until, Row::Interface(id)) {
+        let owed = interface
+            .replies_due_at
+            .filter(|due_at| {
+                interface.update.owes_replies && self.now < *due_at && self.replies_later()
+            })
+            .map(|due_at| {
+                self.now
+                    + (due_at - self.now)
+                        .saturating_sub(self.limits.ack_max.saturating_sub(patience))
+            });
+        let is_unknown = self.to.application_replies.is_none()
+            && interface
+                .update
+                .habits
+                .is_some_and(|stored| !stored.replies_later());
+        let first = interface
+            .binding
+            .filter(|binding| is_unknown && binding.expects == Expects::Requested)
+            .map(|binding| binding.since + patience.min(self.short_wait()));
+        let has_copy = self.replies_later()
+            && interface.job.as_ref()?.repeats > interface.tries.repeats_waited;
+        let copy = has_copy.then(|| interface.tries.orphaned_at.unwrap_or(self.now) + patience);
+        owed.max(first).max(copy).filter(|until| *until > self.now)
+    }
+
+    /// Returns true if replies have become owed since the interface got in line for any connection.
+    pub(super) fn must_wait(&self, id: InterfaceId) -> bool {
+        self.interfaces[id].is_owed(self.now)
+            && (self.must_abandon(id) || self.overtakes_until(id).is_some())
+    }
+
+    fn must_abandon(&self, id: InterfaceId) -> bool {
+        self.interfaces[id].is_owed(self.now) && self.is_tied(id) && !self.limits.affinity.is_zero()
+    }
+
+    /// Returns true if the interface has to wait for the replies to what went out on a connection that is gone.
+    fn wait_for_gone_connection(&mut self, id: InterfaceId) -> bool {
+        self.interfaces[id]
+            .tries
+            .orphaned_at
+            .get_or_insert(self.now);
+        if let Some(until) = self.overtakes_until(id) {
+            self.reach_or_wake_at(until, Row::Interface(id));
             // Some receivers reply on whichever connection they have.
-            if self.connections.is_empty() && self.may_dial() && !self.is_one_per_connection() {
+            if self.is_tied(id)
+                && self.connections.is_empty()
+                && self.may_dial()
+                && !self.is_one_per_connection()
+            {
                 self.dial(id);
             }
             return true;
         }
-        if is_owed {
+        let interface = &self.interfaces[id];
+        if self.must_abandon(id) {
             // The message goes out once the cluster has raised the problem.
-            self.track(id, abandoned_through);
+            let abandoned_through = interface
+                .current
+                .map_or(0, |position| position.sequence - 1);
+            self.track(
+                id,
+                ReplyChanges {
+                    abandoned_through,
+                    ..Default::default()
+                },
+            );
             self.postpone(id, ABANDON_AGAIN);
+            return true;
         }
-        is_owed
+        self.receiver.was_awaited_in_vain |= match interface.binding.map(|binding| binding.expects)
+        {
+            Some(Expects::Owed) => interface.is_owed(self.now),
+            Some(Expects::Requested) => !self.replies_later(),
+            Some(Expects::Nothing) | None => false,
+        };
+        false
     }
 
     pub(super) fn postpone(&mut self, id: InterfaceId, pause: Duration) {
@@ -348,7 +364,7 @@ impl Machine {
             && let Some(connection) = self.connections.get_mut(&home)
         {
             connection.bound.remove(&id);
-            if connection.phase == Phase::Draining {
+            if matches!(connection.phase, Phase::Draining { .. }) {
                 self.mark(Row::Connection(home));
             }
         }

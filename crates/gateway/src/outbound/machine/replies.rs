@@ -4,15 +4,16 @@
 use std::sync::Arc;
 
 use ordo_client::proto::{AwaitingMessage, ReceiverHabits};
-use ordo_hl7::ack::AckError;
+use ordo_hl7::ack::{AckError, Verdict};
 use ordo_hl7::msh::is_blank;
 
-use super::tables::{Outcome, Sent};
+use super::tables::{Outcome, Progress, Sent};
 use super::{ConnectionId, InterfaceId, Machine, Output, Row, SENDERS_MAX};
 use crate::config::Match;
 use crate::outbound::header::Commit;
-use crate::outbound::late_replies::{Hint, LateReply, Origin};
+use crate::outbound::late_replies::{Evidence, Hint, LateReply, Origin};
 use crate::outbound::reply::{LENIENT, Reply, is_alike, mismatch};
+use crate::outbound::socket::End;
 
 impl Machine {
     /// Takes a frame, or the reason why some bytes are none.
@@ -34,20 +35,36 @@ impl Machine {
         let is_pending = |place: &&usize| recent[**place].is_pending() && reply.is_of_application();
         let is_in_flight = |place: &&usize| {
             let sent = &recent[**place];
-            self.interfaces[sent.interface]
-                .flight
-                .as_ref()
-                .is_some_and(|flight| flight.number == sent.flight && flight.late.is_none())
+            let flight = self.interfaces[sent.interface].flight.as_ref();
+            flight.is_some_and(|flight| {
+                flight.number == sent.flight
+                    && !matches!(flight.progress, Progress::Answered { .. })
+            })
+        };
+        let evidence = |place: usize| {
+            let sender = |place: &usize| recent[*place].job.header.sender;
+            match places.len() {
+                _ if is_nameless => Evidence::Certain,
+                1 if self.receiver.tangled_until < Some(self.now) => Evidence::Unbroken,
+                _ if places
+                    .iter()
+                    .any(|other| *other != place && sender(other) == sender(&place)) =>
+                {
+                    Evidence::Twinned
+                }
+                _ => Evidence::Likely,
+            }
         };
         if let Some(&place) = places.iter().find(is_pending) {
-            self.follow_up(id, place, reply, is_nameless);
+            let evidence = evidence(place);
+            self.follow_up(id, place, reply, evidence);
         } else if let Some(&place) = places.iter().find(is_in_flight) {
             self.reply_in_flight(id, place, reply);
         } else if let [place] = places[..] {
-            self.follow_up(id, place, reply, is_nameless);
+            let evidence = evidence(place);
+            self.follow_up(id, place, reply, evidence);
         } else {
-            let is_expected =
-                !places.is_empty() || (self.receiver.commits && reply.is_of_application());
+            let is_expected = !places.is_empty() || (self.commits() && reply.is_of_application());
             if !is_expected {
                 let why = match recent.back() {
                     Some(last) => mismatch(&reply, &last.job.header.id, self.to.matching),
@@ -59,10 +76,33 @@ impl Machine {
         }
     }
 
+    /// Takes a frame that came before a write failed. A rejection that names the message settles it.
+    pub(super) fn received_while_writing(&mut self, id: ConnectionId, frame: &[u8]) {
+        let connection = &self.connections[&id];
+        if let Some(sent) = &connection.writing
+            && self.interfaces[sent.interface].listens_to(sent)
+            && let Ok(reply) = Reply::read(frame, self.to.charset)
+            && reply.verdict(&self.to) != Verdict::Accept
+        {
+            let is_named = |sent: &Sent| is_alike(&reply.ack.control_id, &sent.job.header.id);
+            let has_rival = connection
+                .recent
+                .iter()
+                .any(|earlier| earlier.is_pending() && is_named(earlier));
+            if !has_rival && (is_named(sent) || self.to.matching == Match::Any) {
+                let owner = sent.interface;
+                let flight = sent.flight;
+                self.connection(id).answered_through = flight;
+                return self.conclude(owner, reply);
+            }
+        }
+        self.received(id, Ok(frame));
+    }
+
     /// Takes an application reply that came to a listener. It settles a message that the same system has committed.
     pub fn received_elsewhere(&mut self, reply: Reply) {
         let meant = self.interfaces.ids().filter_map(|id| {
-            let commit = self.interfaces[id].flight.as_ref()?.commit.as_ref()?;
+            let commit = self.interfaces[id].flight.as_ref()?.commit()?;
             (commit.query() == reply.query() && commit.replier == reply.replier).then_some(id)
         });
         if let [id] = meant.take(2).collect::<Vec<_>>()[..] {
@@ -92,7 +132,7 @@ impl Machine {
         if places.is_empty() && matching != Match::Strict {
             places = named(is_alike);
         }
-        let may_be_stray = self.receiver.commits && reply.is_of_application();
+        let may_be_stray = self.commits() && reply.is_of_application();
         if places.is_empty()
             && (matching == Match::Any || (matching == Match::Lenient && is_blank(msa_2)))
         {
@@ -110,11 +150,22 @@ impl Machine {
             };
             places.retain(|place| !is_for_other(&connection.recent[*place]));
         }
+        // A message that is resent because its reply is overdue stands in for the original.
+        if let Some(&newest) = places.last() {
+            let is_replaced = |sent: &Sent| {
+                sent.interface == connection.recent[newest].interface
+                    && sent.is_pending()
+                    && sent.begun_at + self.limits.ack_max <= self.now
+            };
+            places.retain(|place| *place == newest || !is_replaced(&connection.recent[*place]));
+        }
         (places, false)
     }
 
     fn reply_in_flight(&mut self, id: ConnectionId, place: usize, reply: Reply) {
-        let now = self.now;
+        let since = self.now;
+        let commits = self.commits();
+        let replies_later = self.replies_later();
         let connection = self.connections.get_mut(&id).expect("it has just received");
         let sent = &mut connection.recent[place];
         let owner = sent.interface;
@@ -122,33 +173,45 @@ impl Machine {
             return;
         };
         let header = &flight.job.header;
-        let is_first = flight.commit.is_none();
-        let stray = flight.provisional.take();
-        flight.question = None;
-        let is_provisional = is_first
-            && ((header.asks_commit && self.receiver.commits)
-                || (self.receiver.replies_later && ![0, header.sender].contains(&reply.addressee)))
+        let is_first = flight.commit().is_none();
+        let stray = match &flight.progress {
+            Progress::Doubted { reply, .. } => Some(reply.clone()),
+            _ => None,
+        };
+        let is_doubted = is_first
+            && ((header.asks_commit && commits)
+                || (replies_later && ![0, header.sender].contains(&reply.addressee)))
             && reply.is_of_application()
-            && !flight.is_reported;
+            && !flight.is_reported();
         let is_open = reply.only_commits()
             && (header.commit == Commit::Waits
-                || (header.commit == Commit::SettlesAlone && !flight.is_reported));
-        if is_first {
-            flight.since = Some(now);
-        }
-        if is_first && !is_provisional {
+                || (header.commit == Commit::SettlesAlone && !flight.is_reported()));
+        if is_first && !is_doubted {
             sent.is_addressed = reply.addressee == header.sender && header.sender != 0;
             if sent.is_addressed && self.receiver.addressed.len() < SENDERS_MAX {
                 self.receiver.addressed.insert(header.sender);
             }
             connection.answered_through = connection.answered_through.max(flight.number);
         }
-        if is_provisional {
-            flight.provisional = Some(reply);
-        } else if is_open {
-            flight.commit.get_or_insert(reply);
-        } else {
-            self.conclude(owner, reply);
+        match &mut flight.progress {
+            progress if is_doubted => {
+                *progress = Progress::Doubted {
+                    since,
+                    reply,
+                    question: None,
+                }
+            }
+            _ if !is_open => self.conclude(owner, reply),
+            Progress::Failed { commit } | Progress::Held { commit } => {
+                *commit = commit.take().or(Some(reply))
+            }
+            Progress::Committed { .. } => {}
+            progress => {
+                *progress = Progress::Committed {
+                    since,
+                    commit: reply,
+                }
+            }
         }
         if let Some(stray) = stray {
             self.pass_on(id, stray, None);
@@ -156,17 +219,20 @@ impl Machine {
         self.mark(Row::Interface(owner));
     }
 
-    /// Takes the senders of the other messages that a provisional reply may mean.
-    pub fn found_rivals(&mut self, id: InterfaceId, question: u64, senders: &[u32]) {
+    /// Takes the senders of the other messages that a doubted reply may mean.
+    pub fn found_rivals(&mut self, id: InterfaceId, asked: u64, senders: &[u32]) {
+        let replies_later = self.replies_later();
         let Some(interface) = self.interfaces.get_mut(id) else {
             return;
         };
-        let flight = match &mut interface.flight {
-            Some(flight) if flight.question == Some(question) => flight,
-            _ => return,
-        };
-        let Some(reply) = &flight.provisional else {
+        let Some(flight) = &interface.flight else {
             return;
+        };
+        let reply = match &flight.progress {
+            Progress::Doubted {
+                reply, question, ..
+            } if *question == Some(asked) => reply.clone(),
+            _ => return,
         };
         let header = &flight.job.header;
         // The other message may have had this acceptance already.
@@ -178,22 +244,30 @@ impl Machine {
         // If the next copy gets such a reply too, it is no coincidence.
         let is_doubtful = !senders.is_empty()
             && header.asks_commit
-            && self.receiver.replies_later
-            && *interface.doubted.get_or_insert(flight.number) == flight.number;
-        if is_for_other || is_doubtful {
-            flight.unrecognized =
-                Some("the reply may mean another message with this control id".to_owned());
-            self.pass_on_provisional(id);
-            self.mark(Row::Interface(id));
-        } else if let Some(reply) = flight.provisional.take() {
-            self.conclude(id, reply);
+            && replies_later
+            && *interface.tries.doubted.get_or_insert(flight.number) == flight.number;
+        if !is_for_other && !is_doubtful {
+            return self.conclude(id, reply);
         }
+        self.pass_on_doubted(id);
+        if self.home(id).is_none() {
+            self.cut_off(id, None, &End::default(), false);
+        }
+        self.mark(Row::Interface(id));
     }
 
-    pub(super) fn pass_on_provisional(&mut self, id: InterfaceId) {
+    /// Treats a doubted reply as a late one, so that the message in flight goes on waiting for its own.
+    pub(super) fn pass_on_doubted(&mut self, id: InterfaceId) {
         if let Some(flight) = &mut self.interfaces[id].flight
-            && let Some(reply) = flight.provisional.take()
+            && let Progress::Doubted { since, reply, .. } = &flight.progress
         {
+            let reply = reply.clone();
+            let unrecognized =
+                Some("the reply may mean another message with this control id".to_owned());
+            flight.progress = Progress::Written {
+                since: *since,
+                unrecognized,
+            };
             let rival = Some(flight.job.header.sender);
             self.report_late(id, reply, None, rival);
         }
@@ -205,22 +279,19 @@ impl Machine {
         if interface.job.is_some() {
             self.settle(id, Some(reply));
         } else if let Some(flight) = &mut interface.flight {
-            flight.late = Some(reply);
-            if flight.is_held {
+            let commit = flight.commit().cloned().map(Box::new);
+            if let Progress::Held { .. } =
+                std::mem::replace(&mut flight.progress, Progress::Answered { reply, commit })
+            {
                 self.emit(Output::EndHold(id));
             }
         }
     }
 
     /// Takes a reply to a recent message that no longer waits for one.
-    fn follow_up(&mut self, id: ConnectionId, place: usize, reply: Reply, is_certain: bool) {
+    fn follow_up(&mut self, id: ConnectionId, place: usize, reply: Reply, evidence: Evidence) {
         let is_rejection = reply.is_rejection(&self.to);
         let connection = self.connections.get_mut(&id).expect("it has just received");
-        let header = &connection.recent[place].job.header;
-        let is_twin = |sent: &&Sent| {
-            sent.job.header.sender == header.sender && sent.job.header.id == header.id
-        };
-        let has_twin = connection.recent.iter().filter(is_twin).count() > 1;
         let sent = &mut connection.recent[place];
         let before = sent.outcome;
         let is_news = sent.digest != Some(reply.ack.digest)
@@ -241,17 +312,16 @@ impl Machine {
                 sequence: position.sequence,
                 epoch: sent.job.epoch,
                 awaited: if is_last { sent.awaited.take() } else { None },
-                is_doubtful: false,
+                ..Default::default()
             },
             addressee: sent.is_addressed.then_some(sent.job.header.sender),
-            is_certain,
-            has_twin,
+            evidence,
             is_news,
             was_committed: before == Outcome::Committed,
         };
         if !is_news {
             self.metrics.surplus_replies(&hint.message.interface, 1);
-            if self.receiver.commits && reply.is_of_application() {
+            if self.commits() && reply.is_of_application() {
                 self.pass_on(id, reply, Some(hint));
             }
             return;
@@ -264,16 +334,19 @@ impl Machine {
         } else {
             Outcome::Accepted
         };
-        self.receiver.answers_final |= sent.job.header.is_final;
-        if hint.was_committed && !is_rejection {
-            self.receiver.has_accepted(sent.begun_at);
-        }
         self.receiver.addresses_late |= hint.addressee == Some(reply.addressee);
-        let was_unasked = before == Outcome::Silent && sent.job.header.is_unasked;
-        self.learn(ReceiverHabits {
-            answers_unasked: Some(was_unasked && !is_rejection),
-            replies_later: Some(hint.was_committed && !is_rejection),
-        });
+        if hint.was_committed && !is_rejection {
+            self.address.note_acceptance(sent.begun_at);
+        }
+        if reply.is_plain_acceptance() && before == Outcome::Silent {
+            let header = sent.job.header.clone();
+            self.learn_from_acceptance(&header);
+        } else if reply.is_plain_acceptance() && hint.was_committed {
+            self.learn(ReceiverHabits {
+                replies_later: Some(true),
+                ..Default::default()
+            });
+        }
         let binding = self.interfaces[owner].binding;
         if is_last && binding.is_some_and(|binding| binding.sequence == position.sequence) {
             self.unbind(owner);
@@ -303,13 +376,15 @@ impl Machine {
             interface: Arc::clone(&self.interfaces[id].name),
         };
         self.receiver.was_awaited_in_vain &= hint.is_none();
+        if reply.is_of_application() && !hint.as_ref().is_some_and(|hint| hint.is_news) {
+            self.tangle();
+        }
         if hint.is_some() || !reply.only_commits() {
             self.emit(Output::Late(Box::new(LateReply {
-                reply,
                 origin: Some(origin),
                 hint,
-                is_resent: false,
                 rival,
+                ..LateReply::new(reply)
             })));
         }
     }
@@ -319,15 +394,17 @@ impl Machine {
         let connection = self.connections.get_mut(&id).expect("it has just received");
         let user = connection.user;
         self.metrics.surplus_replies(&self.interfaces[user].name, 1);
-        if !std::mem::replace(&mut connection.has_surplus, true) {
+        connection.ignored += 1;
+        if connection.ignored == 1 {
             log!(warn, self, user, %why,
                 "ignoring a reply that settles no message; further ones on this connection are counted but not logged"
             );
         }
         if let Some(&last) = connection.awaiting.last()
             && let Some(flight) = &mut self.interfaces[last].flight
+            && let Progress::Written { unrecognized, .. } = &mut flight.progress
         {
-            flight.unrecognized = Some(why);
+            *unrecognized = Some(why);
             self.mark(Row::Interface(last));
         }
     }

@@ -19,9 +19,11 @@ pub(super) struct Interface {
     /// As far as is known, it is this gateway's to deliver.
     pub(super) is_ours: bool,
     pub(super) update: RelayUpdate,
+    /// When the newest reply that the receiver owes is overdue.
+    pub(super) replies_due_at: Option<Instant>,
     /// The delivery that awaits an answer.
     pub(super) job: Option<Box<Job>>,
-    /// The time at which that becomes a problem, until it has.
+    /// When the status is next told that the delivery takes long.
     pub(super) late_at: Option<Instant>,
     pub(super) flight: Option<Box<Flight>>,
     /// It is in the machine's queue or in a connection's.
@@ -30,29 +32,39 @@ pub(super) struct Interface {
     /// The connection of its last message.
     pub(super) home: Option<ConnectionId>,
     pub(super) binding: Option<Binding>,
-    /// Since when the receiver may be filing what came on a connection that is gone.
-    pub(super) orphaned_at: Option<Instant>,
-    /// Copies of the current message whose replies were already waited for.
-    pub(super) repeats_waited: u32,
+    /// The receiver has closed the connection of its last answered message, and had answered no other there.
+    pub(super) is_cut: bool,
     /// Failed tries since the receiver last answered one.
     pub(super) failures: u32,
-    /// The number of the receiver's answers before the first of those.
+    /// The number of the receiver's answers before the first failed try.
     pub(super) answers_before: u64,
-    /// Its message has broken a connection that worked.
-    pub(super) is_suspect: bool,
     /// The end of a pause for which the receiver could not be reached.
     pub(super) paused_until: Option<Instant>,
-    /// When the receiver first and last reported an internal error for the current message.
+    /// The message that was delivered last, and how its tries have gone.
+    pub(super) current: Option<Position>,
+    pub(super) tries: Tries,
+    pub(super) wake_at: Option<Instant>,
+}
+
+/// What the tries of one message have shown.
+#[derive(Default)]
+pub(super) struct Tries {
+    /// This gateway has also had the message before it.
+    pub(super) has_predecessor: bool,
+    /// Its header, while a copy of it has had no reply.
+    pub(super) unanswered: Option<Header>,
+    /// Since when the receiver may be filing a copy that came on a connection that is gone.
+    pub(super) orphaned_at: Option<Instant>,
+    /// The number of copies whose replies were already waited for.
+    pub(super) repeats_waited: u32,
+    /// It has broken a connection that worked.
+    pub(super) is_suspect: bool,
+    /// It was logged as repeated too often.
+    pub(super) is_alarmed: bool,
+    /// When the receiver first and last reported an internal error for it.
     pub(super) internal_errors: Option<(Instant, Instant)>,
     /// The first flight whose reply was not taken, because it could also mean another message.
     pub(super) doubted: Option<u64>,
-    /// The header of the current message, while a copy of it has had no reply.
-    pub(super) unanswered: Option<Header>,
-    /// The message that the counts above are about, and whether this gateway has seen the one before it.
-    pub(super) current: Option<Position>,
-    pub(super) has_predecessor: bool,
-    pub(super) is_alarmed: bool,
-    pub(super) wake_at: Option<Instant>,
 }
 
 impl Interface {
@@ -71,7 +83,14 @@ impl Interface {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.flight.as_ref().is_none_or(|flight| flight.is_reported)
+        self.flight
+            .as_ref()
+            .is_none_or(|flight| flight.is_reported())
+    }
+
+    /// Returns true if the receiver owes a reply that is not overdue.
+    pub(super) fn is_owed(&self, now: Instant) -> bool {
+        self.update.owes_replies && self.replies_due_at > Some(now)
     }
 
     /// Returns true if the cluster keeps the awaited replies.
@@ -85,10 +104,17 @@ impl Interface {
 pub(super) struct Binding {
     pub(super) sequence: u64,
     pub(super) since: Instant,
-    /// It is committed, and asks for an application reply.
-    pub(super) is_requested: bool,
-    /// The cluster says when its reply has come.
-    pub(super) is_owed: bool,
+    pub(super) expects: Expects,
+}
+
+/// Whether an application reply is expected for a settled message. That is decided at its commit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Expects {
+    Nothing,
+    /// The message asks for one, but the receiver is not known to send any.
+    Requested,
+    /// The cluster says when it has come.
+    Owed,
 }
 
 /// The last try of an interface's message.
@@ -97,22 +123,69 @@ pub(super) struct Flight {
     pub(super) connection: ConnectionId,
     pub(super) job: Job,
     pub(super) begun_at: Instant,
-    /// Since when the receiver has had time for its next reply; `None` while the message is being written.
-    pub(super) since: Option<Instant>,
-    /// A CA that has not settled it.
-    pub(super) commit: Option<Reply>,
-    /// An application reply that is another message's if a commit follows it, or if the cluster says so.
-    pub(super) provisional: Option<Reply>,
-    /// The number of that question.
-    pub(super) question: Option<u64>,
-    /// Why the last thing that the receiver said was not taken.
-    pub(super) unrecognized: Option<String>,
-    /// The cluster was told that the try has failed, but a reply still counts until the next one.
-    pub(super) is_reported: bool,
-    /// That answer has put the destination on hold.
-    pub(super) is_held: bool,
-    /// Such a reply.
-    pub(super) late: Option<Reply>,
+    pub(super) progress: Progress,
+}
+
+/// The phases of a try. `since` is the time from which the receiver has had time for its next reply.
+pub(super) enum Progress {
+    Writing,
+    /// `unrecognized` says why the last thing that the receiver sent was not taken.
+    Written {
+        since: Instant,
+        unrecognized: Option<String>,
+    },
+    /// A CA has come that does not settle the message yet.
+    Committed {
+        since: Instant,
+        commit: Reply,
+    },
+    /// An application reply has come in place of a commit. It is another message's if a commit follows, or if the cluster
+    /// says so when asked the numbered question.
+    Doubted {
+        since: Instant,
+        reply: Reply,
+        question: Option<u64>,
+    },
+    /// The cluster was told that the try has failed. A reply still counts until the next try.
+    Failed {
+        commit: Option<Reply>,
+    },
+    /// The cluster was told to hold the destination. A reply ends that hold.
+    Held {
+        commit: Option<Reply>,
+    },
+    /// A reply has come after the failure was reported. It settles the message when that is delivered again.
+    Answered {
+        reply: Reply,
+        commit: Option<Box<Reply>>,
+    },
+}
+
+impl Flight {
+    pub(super) fn is_reported(&self) -> bool {
+        matches!(
+            self.progress,
+            Progress::Failed { .. } | Progress::Held { .. } | Progress::Answered { .. }
+        )
+    }
+
+    pub(super) fn commit(&self) -> Option<&Reply> {
+        match &self.progress {
+            Progress::Committed { commit, .. } => Some(commit),
+            Progress::Failed { commit } | Progress::Held { commit } => commit.as_ref(),
+            Progress::Answered { commit, .. } => commit.as_deref(),
+            _ => None,
+        }
+    }
+
+    pub(super) fn since(&mut self) -> Option<&mut Instant> {
+        match &mut self.progress {
+            Progress::Written { since, .. }
+            | Progress::Committed { since, .. }
+            | Progress::Doubted { since, .. } => Some(since),
+            _ => None,
+        }
+    }
 }
 
 pub(super) struct Connection {
@@ -135,9 +208,8 @@ pub(super) struct Connection {
     pub(super) used_at: Instant,
     pub(super) replied_at: Option<Instant>,
     pub(super) replied_late_at: Option<Instant>,
-    /// It takes no further message, but stays open until one needs its place.
-    pub(super) is_spent: bool,
-    pub(super) has_surplus: bool,
+    /// The number of frames that have settled nothing.
+    pub(super) ignored: u64,
     /// Its key among the free connections.
     pub(super) free: Option<(Rank, Instant)>,
     pub(super) wake_at: Option<Instant>,
@@ -147,10 +219,23 @@ pub(super) struct Connection {
 pub(super) enum Phase {
     Dialing,
     Open,
+    /// A message has had no reply here. It takes no further one, but stays open until one needs its place.
+    Spent,
     /// It is closed once nothing more is expected on it.
-    Draining,
+    Draining {
+        is_spent: bool,
+    },
     /// With the reason for the messages that still wait there.
     Closing(&'static str),
+}
+
+impl Phase {
+    pub(super) fn is_spent(self) -> bool {
+        matches!(
+            self,
+            Self::Spent | Self::Draining { is_spent: true } | Self::Closing(_)
+        )
+    }
 }
 
 /// The order in which free connections are taken.
@@ -178,11 +263,17 @@ impl Connection {
             used_at: now,
             replied_at: None,
             replied_late_at: None,
-            is_spent: false,
-            has_surplus: false,
+            ignored: 0,
             free: None,
             wake_at: None,
         }
+    }
+
+    /// Returns true for a forwarded reply after which the receiver has answered nothing here.
+    pub(super) fn may_be_unread(&self, sent: &Sent) -> bool {
+        sent.job.header.forwarded.is_some()
+            && sent.outcome == Outcome::Silent
+            && sent.flight > self.answered_through
     }
 
     /// The time from which a binding that began at `since` counts. It lasts while the receiver works through its queue.

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use ordo_client::proto::RelayUpdate;
+use ordo_client::proto::{ReceiverHabits, RelayUpdate};
 use ordo_client::{GrantState, Uuid};
+
+mod waits;
 
 use super::*;
 use crate::config::GatewayConfig;
@@ -44,6 +46,7 @@ impl Script {
             to,
             config.outbound,
             capacity,
+            Arc::default(),
             Metrics::new(),
             Instant::now(),
         );
@@ -88,6 +91,7 @@ impl Script {
                     self.machine.ended(connection, &End::default());
                     "close"
                 }
+                Output::Accept(_, _, reply) if reply.is_missing => "missing",
                 Output::Accept(..) | Output::Answer(_, Answer::Ack, _) => "accept",
                 Output::Answer(_, Answer::Retry { .. }, _) => "retry",
                 Output::Answer(_, Answer::Reject { .. }, _) => "reject",
@@ -101,6 +105,9 @@ impl Script {
                     if request.changes.as_ref().unwrap().abandoned_through > 0 =>
                 {
                     "abandon"
+                }
+                Output::Track(request) if request.changes.as_ref().unwrap().missing > 0 => {
+                    "missing"
                 }
                 Output::Track(..) => continue,
                 Output::FindRivals(id, question, _) => {
@@ -195,6 +202,7 @@ fn the_reply_and_the_settings_decide_the_answer() {
             "retry",
         ),
         ("on_ae = 'accept_warnings'", "AE|1", "retry"),
+        ("on_ae = 'accept_warnings'", "CE|1\rERR|||102|W", "retry"),
         ("on_ae = 'retry'", "AE|1\rERR|||207|E", "retry"),
         ("on_ae = 'reject'", "AE|1", "reject"),
         ("on_ar = 'reject'", "AR|1\rERR|||207|E", "reject"),
@@ -249,6 +257,7 @@ fn only_an_unrequested_acceptance_ends_the_trust_in_silence() {
     for (settings, msa, expected) in [
         ("", "AA|1", ""),
         ("", "AR|1", "accept"),
+        ("on_ae = 'accept_warnings'", "AE|1\rERR|||102|W", "accept"),
         ("replies = 'as_requested'", "AA|1", "accept"),
     ] {
         let mut script = Script::new(settings);
@@ -365,7 +374,25 @@ fn a_receiver_that_answers_forwarded_replies_is_given_time_to_file_them() {
     assert_eq!(script.deliver(0, 2, FORWARDED), "");
     assert_eq!(script.reply(0, "AA|1"), "late close dial write");
     assert_eq!(script.wait(9), "");
-    assert_eq!(script.wait(1), "accept");
+    assert_eq!(script.wait(1), "missing");
+}
+
+#[test]
+fn forwarded_replies_before_a_reset_are_reported_and_later_ones_are_given_time() {
+    let mut script = Script::new("");
+    for sequence in 1..=3 {
+        script.deliver(0, sequence, FORWARDED);
+        assert_eq!(script.wait(20), "accept");
+    }
+    let reset = End {
+        error: Some("reset".to_owned()),
+        ..End::default()
+    };
+    script.machine.ended(script.connections[0], &reset);
+    assert_eq!(script.outputs(), "missing");
+    script.deliver(0, 4, FORWARDED);
+    script.machine.now += Duration::from_millis(999);
+    assert_eq!([script.outputs(), script.wait(1)], ["", "accept"]);
 }
 
 #[test]
@@ -412,35 +439,6 @@ fn a_reply_that_names_a_ward_is_about_no_other_wards_message() {
 }
 
 #[test]
-fn an_unknown_receiver_that_commits_and_closes_is_waited_for_once() {
-    let mut script = Script::new("");
-    script.deliver(0, 1, "AL|AL");
-    script.reply(0, "CA|1");
-    script.hang_up(0);
-    assert_eq!(script.deliver(0, 2, "AL|AL"), "");
-    assert_eq!(script.wait(10), "dial write");
-    script.reply(0, "CA|2");
-    script.hang_up(0);
-    assert_eq!(script.deliver(0, 3, "AL|AL"), "dial write");
-}
-
-#[test]
-fn the_next_message_waits_for_owed_replies_until_the_cluster_has_raised_the_problem() {
-    let mut script = Script::new("application_replies = true");
-    script.update(
-        0,
-        RelayUpdate {
-            owes_replies: true,
-            ..Default::default()
-        },
-    );
-    assert_eq!(script.deliver(0, 2, "AL|AL"), "dial");
-    assert_eq!(script.wait(29), "");
-    assert_eq!(script.wait(1), "abandon");
-    assert_eq!(script.update(0, RelayUpdate::default()), "write");
-}
-
-#[test]
 fn an_internal_error_is_an_outage_for_five_minutes_and_without_a_limit_at_the_next_message() {
     let mut script = Script::new("");
     for (sequence, seconds, expected) in [
@@ -457,6 +455,65 @@ fn an_internal_error_is_an_outage_for_five_minutes_and_without_a_limit_at_the_ne
     script.deliver(1, 1, "");
     script.reply(1, "AA|1");
     assert_eq!(script.internal_error(0, 2), "retry");
+}
+
+#[test]
+fn an_acceptance_by_another_table_for_the_address_shows_that_there_is_no_outage() {
+    let mut script = Script::new("");
+    let mut other = Script::new("");
+    other.machine.address = Arc::clone(&script.machine.address);
+    assert_eq!(script.internal_error(0, 1), "unavailable");
+    other.wait(1);
+    other.deliver(0, 1, "");
+    other.reply(0, "AA|1");
+    assert_eq!(script.internal_error(0, 1), "retry");
+}
+
+#[test]
+fn a_rejection_during_the_write_belongs_to_its_message() {
+    for (msa, expected) in [
+        ("AR|1", "reject"),
+        ("AA|1", "late unavailable"),
+        ("AR|2", "late unavailable"),
+    ] {
+        let mut script = Script::new("");
+        script.machine.deliver(0, script.job(0, 1, ""));
+        script.machine.advance();
+        script.machine.connected(1);
+        script.machine.advance();
+        script.machine.outputs.clear();
+        assert_eq!(script.wait(3_600), "");
+        let frame = format!("MSH|^~\\&|LIS|LAB|||1||ACK|1|P|2.5\rMSA|{msa}\r");
+        let end = End {
+            interrupted: Some(vec![frame.into()]),
+            ..End::default()
+        };
+        script.machine.ended(1, &end);
+        assert_eq!(script.outputs(), expected, "{msa}");
+    }
+}
+
+#[test]
+fn a_forwarded_reply_waits_if_it_asks_or_the_setting_says_so() {
+    for (settings, kind, expected) in [
+        ("", "ORL|1|P|2.5", "accept"),
+        ("", "ACK|1|P|2.5|||AL|NE", ""),
+        ("answers = ['ORL']", "ORL|1|P|2.5", ""),
+        ("answers = ['ORL']", "ACK|1|P|2.5|||AL|NE", "accept"),
+    ] {
+        let mut script = Script::new(settings);
+        let payload = format!("MSH|^~\\&|LIS|LAB|HIS|W0|1||{kind}{FORWARDED}\r");
+        let header = Header::read(payload.as_bytes(), &script.machine.to).unwrap();
+        script.machine.deliver(
+            0,
+            Job {
+                header,
+                ..script.job(0, 1, "")
+            },
+        );
+        script.outputs();
+        assert_eq!(script.wait(20), expected, "{settings}: {kind}");
+    }
 }
 
 #[test]

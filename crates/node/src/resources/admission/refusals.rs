@@ -11,6 +11,8 @@ use tokio::time::Instant;
 const WAITS_FOR: Duration = Duration::from_secs(600);
 /// The same for capacity, which returns without a change that would end the record.
 const WAITS_FOR_CAPACITY: Duration = Duration::from_secs(30);
+/// Time for which a message that was refused for its size is shown. Its sender may never try again.
+const OVERSIZED_FOR: Duration = Duration::from_secs(3_600);
 /// Time for which refusals for capacity are ordinary back-pressure.
 const BACK_PRESSURE: Duration = Duration::from_secs(5);
 
@@ -22,6 +24,8 @@ pub(super) struct Refusals {
     latest: Instant,
     /// The interface's last sequence at the latest one.
     sequence: u64,
+    /// The limit of the gateway that has refused a message for its size.
+    gateway_bytes_max: u32,
 }
 
 impl InterfaceView {
@@ -29,9 +33,22 @@ impl InterfaceView {
     pub(crate) fn note_refusal(&self, refusal: &Transient) {
         let reason = refusal.reason;
         let is_noted = matches!(reason, Reason::Paused | Reason::NodeFull);
-        if !is_noted || self.is_ingest_held.load(Ordering::Relaxed) {
-            return;
+        if is_noted && !self.is_ingest_held.load(Ordering::Relaxed) {
+            self.note(reason, 0);
         }
+    }
+
+    /// Notes that a gateway with this limit has refused a message for its size.
+    pub(crate) fn note_oversized(&self, gateway_bytes_max: u32) {
+        self.note(Reason::TooLarge, gateway_bytes_max);
+    }
+
+    pub(crate) fn gateway_bytes_max(&self) -> u32 {
+        self.refusals()
+            .map_or(0, |refusals| refusals.gateway_bytes_max)
+    }
+
+    fn note(&self, reason: Reason, gateway_bytes_max: u32) {
         let now = Instant::now();
         let mut refusals = self.refusals();
         let before =
@@ -41,6 +58,7 @@ impl InterfaceView {
             first: before.map_or(now, |refusals| refusals.first),
             latest: now,
             sequence: self.last.load(Ordering::Acquire),
+            gateway_bytes_max,
         });
     }
 
@@ -49,7 +67,7 @@ impl InterfaceView {
         let refusals = self
             .refusals()
             .filter(|refusals| self.continues(refusals))?;
-        (refusals.reason == Reason::Paused || refusals.latest - refusals.first >= BACK_PRESSURE)
+        (refusals.reason != Reason::NodeFull || refusals.latest - refusals.first >= BACK_PRESSURE)
             .then(|| (refusals.reason, refusals.first.elapsed()))
     }
 
@@ -62,6 +80,7 @@ impl InterfaceView {
         match refusals.reason {
             // Messages that were admitted before the pause may still get their sequences.
             Reason::Paused => quiet < WAITS_FOR,
+            Reason::TooLarge => quiet < OVERSIZED_FOR,
             _ => {
                 quiet < WAITS_FOR_CAPACITY && refusals.sequence == self.last.load(Ordering::Acquire)
             }

@@ -138,6 +138,7 @@ classify! {
     NoteDeliveryResponse {}
     FindAwaitedRepliesResponse { results }
     TrackRepliesResponse {}
+    NoteOversizedResponse {}
     InitClusterResponse { cluster_id }
     GetClusterStatusResponse {
         state_agreement not_ready membership_changing due_index log_sync_age_ms configured_voters
@@ -205,9 +206,12 @@ classify! {
         losses held_keys failures_in_a_row ahead received_through operator_hold operator_holds late_rejections
         unmatched_rejections owed_replies overdue_replies habits hold_confirmation behind repair_hold
     }
-    ReceiverHabits { answers_unasked replies_later }
+    ReceiverHabits {
+        answers_unasked replies_later receiver_hash is_answering_set is_replying_set replies_at_listener answers_acks
+        answers_responses
+    }
     AwaitingMessages { messages more }
-    AwaitingMessage { interface interface_id destination sequence epoch awaited is_doubtful }
+    AwaitingMessage { interface interface_id destination sequence epoch awaited is_doubtful is_owed is_overdue }
     AwaitedReply { id_hash sender_hash replier_hash is_addressed due_after_ms }
     OperatorHold { since_ms reason is_of_repair }
     Quarantine { invariant sentence log_index at_ms }

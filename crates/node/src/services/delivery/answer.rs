@@ -171,6 +171,7 @@ fn command_of(
             .is_some_and(|reply| reply.is_rejection);
     let awaited = answer.reply.as_ref().and_then(|reply| reply.awaited);
     let habits = answer.reply.as_ref().and_then(|reply| reply.habits);
+    let is_missing = answer.reply.as_ref().is_some_and(|reply| reply.is_missing);
     if let Some(reply) = &mut answer.reply {
         reply.is_implied &= level >= FeatureLevel::V8;
     }
@@ -194,17 +195,21 @@ fn command_of(
         }
         if sequence > granted.checkpoint
             && level >= FeatureLevel::V7
-            && (awaited.is_some() || habits.is_some())
+            && (awaited.is_some() || habits.is_some() || is_missing)
         {
             notes.push(Command::TrackReplies(Box::new(TrackReplies {
                 interface,
                 destination,
                 epoch: given,
                 awaited: awaited.map(|awaited| awaited_from_proto(sequence, awaited)),
-                changes: changes_from_proto(v1::ReplyChanges {
-                    habits,
-                    ..Default::default()
-                }),
+                changes: changes_from_proto(
+                    v1::ReplyChanges {
+                        habits,
+                        missing: if is_missing { sequence.0 } else { 0 },
+                        ..Default::default()
+                    },
+                    level,
+                ),
             })));
         }
         granted.checkpoint = granted.checkpoint.max(sequence);

@@ -1,7 +1,7 @@
 //! The fields that stand before a row of version [`WITH_LEVEL_8`].
 
 use super::{WITH_LEVEL_8, decode_below_level_8, prepend_fields};
-use ordo_core::{DependencyId, Key, Row, Standing};
+use ordo_core::{AwaitedExtension, DependencyId, Destination, Key, Row, Standing};
 
 /// Puts them before an encoded row, if it has any.
 pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
@@ -17,11 +17,16 @@ pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
                 &destination.extension.standing,
                 destination.stores_positions,
                 destination.is_acknowledged_before_restore,
+                awaited_extension(destination),
             );
             prepend_fields(WITH_LEVEL_8, &fields, out);
         }
         _ => {}
     }
+}
+
+fn awaited_extension(destination: &Destination) -> Option<&AwaitedExtension> {
+    Some(&destination.awaited()?.extension).filter(|fields| **fields != AwaitedExtension::default())
 }
 
 fn has_any(row: &Row) -> bool {
@@ -31,6 +36,7 @@ fn has_any(row: &Row) -> bool {
         Row::Destination(destination) => {
             destination.dependency != DependencyId::default()
                 || destination.stores_positions
+                || awaited_extension(destination).is_some()
                 || destination.is_acknowledged_before_restore
                 || destination.extension.standing != Standing::default()
         }
@@ -44,13 +50,20 @@ pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
     let mut standing = Standing::default();
     let mut stores_positions = false;
     let mut is_before_restore = false;
+    let mut awaited: Option<AwaitedExtension> = None;
     let rest;
     match key {
         Key::Stage(..) => (standing, rest) = postcard::take_from_bytes(bytes).ok()?,
         Key::Slot(..) => (standing.waiter, rest) = postcard::take_from_bytes(bytes).ok()?,
         _ => {
             (
-                (dependency, standing, stores_positions, is_before_restore),
+                (
+                    dependency,
+                    standing,
+                    stores_positions,
+                    is_before_restore,
+                    awaited,
+                ),
                 rest,
             ) = postcard::take_from_bytes(bytes).ok()?
         }
@@ -62,6 +75,9 @@ pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
         Row::Destination(destination) => {
             let mut details = destination.details.take().unwrap_or_default();
             details.extension.standing = standing;
+            if let Some(extension) = awaited {
+                details.extension.replies.awaited.as_mut()?.extension = extension;
+            }
             destination.details = details.boxed();
             destination.dependency = dependency;
             destination.stores_positions = stores_positions;

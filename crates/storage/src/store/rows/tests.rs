@@ -748,9 +748,13 @@ proptest! {
             }
             Row::Destination(row) if row.attempts % 8 == 3 => {
                 let reply = ordo_core::AwaitedReply { sequence: Sequence(3), key: Default::default(), due: ClusterTime(9), is_doubtful: true };
-                let awaited = ordo_core::AwaitedReplies { requested: [reply].into(), unlisted: 2, ..Default::default() };
-                row.details.get_or_insert_default().extension.replies.awaited = Some(Box::new(awaited));
+                let mut awaited = ordo_core::AwaitedReplies { requested: [reply].into(), unlisted: 2, ..Default::default() };
                 version = 10;
+                if row.attempts % 16 == 3 {
+                    awaited.extension.missing.push(Sequence(2));
+                    version = 12;
+                }
+                row.details.get_or_insert_default().extension.replies.awaited = Some(Box::new(awaited));
             }
             Row::Destination(row) if row.attempts % 4 == 1 => {
                 let open = ordo_core::UnmatchedRejections { count: 2, since: WallTime(9), reason: "AR".to_owned(), ids: vec![5] };

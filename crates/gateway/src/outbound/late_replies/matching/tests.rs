@@ -1,92 +1,142 @@
 use ordo_client::proto::AwaitedReply;
 
 use super::*;
-use crate::outbound::late_replies::Hint;
+use crate::outbound::late_replies::{Hint, Origin};
 use crate::outbound::reply::{Reply, party_hash};
 
-/// A message of this ward, with the replier of its commit; 0 if it had none.
-fn message(destination: &str, ward: &str, replier_hash: u32) -> AwaitingMessage {
+/// Reads a message such as `A1`: its ward and its sequence. The laboratory has committed it, named the ward, and owes a
+/// reply. After a colon, `u` says that the commit named no ward, `w` that the message was withdrawn, `o` that its reply is
+/// overdue, `d` that it is doubtful, and `n` that no reply is owed. With `a` it went to an archive that has committed it
+/// under the laboratory's name, and with `f` to a receiver that cannot have replied.
+fn message(text: &str) -> AwaitingMessage {
+    let has = |flag: char| text[2..].contains(flag);
     let awaited = AwaitedReply {
-        sender_hash: party_hash(b"HIS", ward.as_bytes()),
-        replier_hash,
-        is_addressed: replier_hash != 0,
+        sender_hash: party_hash(b"HIS", &text.as_bytes()[..1]),
+        replier_hash: if has('w') {
+            WITHDRAWN
+        } else {
+            party_hash(b"LIS", b"LAB")
+        },
+        is_addressed: !has('u'),
         ..Default::default()
     };
+    let destination = [('a', "archive"), ('f', "foreign")]
+        .into_iter()
+        .find(|(flag, _)| has(*flag));
     AwaitingMessage {
-        destination: destination.to_owned(),
+        interface_id: text.as_bytes()[..1].to_vec().into(),
+        destination: destination.map_or("lis", |(_, name)| name).to_owned(),
+        sequence: text[1..2].parse().unwrap(),
         awaited: Some(awaited),
+        is_doubtful: has('d'),
+        is_overdue: has('o'),
+        is_owed: !"wan".chars().any(has),
         ..Default::default()
     }
 }
 
-/// The laboratory's reply to ward A, at a listener.
-fn rejection() -> LateReply {
-    let reply = Reply::read(b"MSH|^~\\&|LIS|LAB|HIS|A|1||ACK|1|P|2.5\rMSA|AR|1\r", None).unwrap();
-    LateReply {
-        reply,
-        origin: None,
-        hint: None,
-        is_resent: false,
-        rival: None,
+fn messages(text: &str) -> Vec<AwaitingMessage> {
+    text.split_whitespace().map(message).collect()
+}
+
+/// A rejection that names this ward. With evidence, it came on the connection of ward A's message 1.
+fn rejection(ward: &str, evidence: Option<Evidence>) -> LateReply {
+    let frame = format!("MSH|^~\\&|LIS|LAB|HIS|{ward}|1||ACK|1|P|2.5\rMSA|AR|1\r");
+    let mut late = LateReply::new(Reply::read(frame.as_bytes(), None).unwrap());
+    late.hint = evidence.map(|evidence| Hint {
+        message: message("A1"),
+        addressee: (ward == "A").then_some(late.reply.addressee),
+        evidence,
+        is_news: true,
+        was_committed: true,
+    });
+    late.origin = evidence.map(|_| Origin {
+        to: Default::default(),
+        interface: "A".into(),
+    });
+    late
+}
+
+fn decide(late: &mut LateReply, found: &str, lookups: u32) -> String {
+    let mut found = AwaitingMessages {
+        messages: messages(found),
+        more: found.contains('+'),
+    };
+    late.narrow(&mut found, lookups, |message| {
+        ["lis", "archive"]
+            .into_iter()
+            .find(|name| *name == message.destination)
+    });
+    let name = |message: &AwaitingMessage| {
+        format!(
+            "{}{}",
+            char::from(message.interface_id[0]),
+            message.sequence
+        )
+    };
+    match late.meaning(found, lookups, false) {
+        Meaning::One(message) => name(&message),
+        Meaning::Several(messages) => format!(
+            "one of {}",
+            messages.iter().map(name).collect::<Vec<_>>().join(" ")
+        ),
+        other => format!("{other:?}"),
     }
 }
 
-fn meaning(messages: &[&AwaitingMessage], more: bool, lookups: u32) -> Meaning {
-    let late = rejection();
-    let mut found = AwaitingMessages {
-        messages: messages.iter().copied().cloned().collect(),
-        more,
-    };
-    late.narrow(&mut found, |message| message.destination != "foreign");
-    late.meaning(found, lookups, false)
-}
-
 #[test]
-fn other_receivers_messages_neither_take_a_reply_nor_hide_its_message() {
-    let committed = message("lis", "A", party_hash(b"LIS", b"LAB"));
-    let found = [
-        &message("archive", "A", 0),
-        &message("foreign", "A", 0),
-        &committed,
-        &message("foreign", "B", 0),
-    ];
-    assert_eq!(
-        meaning(&found, true, LOOKUPS_SETTLED),
-        Meaning::One(committed.clone())
-    );
-}
-
-#[test]
-fn a_twin_counts_while_its_acknowledgment_may_be_under_way_and_after_its_withdrawal() {
-    let committed = message("lis", "A", party_hash(b"LIS", b"LAB"));
-    let withdrawn = message("lis", "A", WITHDRAWN);
-    assert_eq!(meaning(&[&committed], false, 1), Meaning::Open);
-    assert_eq!(
-        meaning(&[&withdrawn, &committed], false, LOOKUPS_SETTLED),
-        Meaning::Several(vec![committed, withdrawn])
-    );
-}
-
-#[test]
-fn a_reply_on_its_messages_connection_is_stored_at_once_unless_that_had_a_twin() {
-    let committed = message("lis", "A", party_hash(b"LIS", b"LAB"));
-    for (has_twin, expected) in [
-        (false, Meaning::One(committed.clone())),
-        (true, Meaning::Open),
+fn the_best_evidence_decides_what_a_reply_means() {
+    use Evidence::{Likely, Twinned, Unbroken};
+    let settled = LOOKUPS_SETTLED;
+    // The ward that the reply names, its connection's evidence, what the cluster has found, and at which lookup.
+    for (ward, evidence, found, lookups, expected) in [
+        ("A", Some(Likely), "", settled, "Open"),
+        ("A", Some(Likely), "", LOOKUPS_MAX, "A1"),
+        ("A", None, "", settled, "Open"),
+        ("A", None, "", LOOKUPS_MAX, "Unknown"),
+        ("A", None, "A1", 1, "Open"),
+        ("A", None, "A1", settled, "A1"),
+        ("A", Some(Likely), "A1", 1, "A1"),
+        ("A", Some(Twinned), "A1", 1, "Open"),
+        ("X", Some(Unbroken), "B1:u A1:u", 1, "A1"),
+        ("X", Some(Likely), "B1:u A1:u", settled, "one of A1 B1"),
+        ("B", Some(Unbroken), "B1:u", settled, "B1"),
+        ("X", Some(Likely), "B1:u+", settled, "one of A1 B1"),
+        ("A", None, "A1:a A2:f A3 B1:f+", settled, "A3"),
+        ("A", None, "A1:w A2", settled, "one of A2 A1"),
+        ("A", None, "A1:o A2", settled, "A2"),
+        ("A", None, "A1:d", settled, "one of A1"),
     ] {
-        let mut late = rejection();
-        late.hint = Some(Hint {
-            message: committed.clone(),
-            addressee: Some(late.reply.addressee),
-            is_certain: false,
-            has_twin,
-            is_news: true,
-            was_committed: true,
-        });
-        let found = AwaitingMessages {
-            messages: vec![committed.clone()],
-            more: false,
-        };
-        assert_eq!(late.meaning(found, 1, false), expected);
+        let meaning = decide(&mut rejection(ward, evidence), found, lookups);
+        assert_eq!(meaning, expected, "{ward} {evidence:?} {found} {lookups}");
+    }
+    let mut repeated = rejection("A", Some(Unbroken));
+    let hint = repeated.hint.as_mut().unwrap();
+    hint.is_news = false;
+    hint.message.awaited = None;
+    assert_eq!(decide(&mut repeated, "", 1), "Repetition");
+}
+
+#[test]
+fn a_reply_without_a_ward_leaves_a_later_message_to_that_ones_own_reply() {
+    for (at_last, expected) in [("B1:u", "B1"), ("C1:u", "Unknown")] {
+        let mut late = rejection("X", None);
+        assert_eq!(decide(&mut late, "", LOOKUPS_SETTLED), "Open");
+        assert_eq!(decide(&mut late, "B1:u", LOOKUPS_SETTLED + 1), "Open");
+        assert_eq!(decide(&mut late, at_last, LOOKUPS_MAX), expected);
+    }
+}
+
+#[test]
+fn owed_replies_that_look_alike_end_their_waits_together() {
+    use Counted::{Closed, Doubtful, Unchanged};
+    for (found, expected) in [
+        ("A1 B1 C1", [Doubtful, Unchanged, Unchanged]),
+        ("A1:d B1 C1", [Unchanged, Doubtful, Unchanged]),
+        ("A1:d B1:d C1", [Closed, Closed, Closed]),
+        ("A1:n B1 C1:nd", [Doubtful, Closed, Unchanged]),
+        ("A1:n B1:n C1:n", [Closed, Doubtful, Doubtful]),
+    ] {
+        assert_eq!(count(&messages(found)), expected, "{found}");
     }
 }

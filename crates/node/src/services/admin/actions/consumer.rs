@@ -132,7 +132,7 @@ impl Consumer {
             destination,
             epoch: Epoch(request.epoch),
             awaited: None,
-            changes: changes_from_proto(changes),
+            changes: changes_from_proto(changes, level),
         }));
         propose(&self.reader.context, None, command, Vec::new()).await?;
         Ok(v1::TrackRepliesResponse {})

@@ -105,6 +105,16 @@ impl Producer {
         Ok(v1::BeginOrderResponse { state: Some(state) })
     }
 
+    pub(crate) async fn note_oversized(
+        &self,
+        request: v1::NoteOversizedRequest,
+    ) -> Result<v1::NoteOversizedResponse, Failure> {
+        self.interface_of(&request.interface)
+            .await?
+            .note_oversized(request.limit_bytes);
+        Ok(v1::NoteOversizedResponse {})
+    }
+
     pub(crate) async fn add(
         &self,
         request: v1::AddItemsRequest,

@@ -152,8 +152,11 @@ pub(crate) fn destination_to_proto(
         late_rejections: destination.extension.replies.late_rejections(),
         unmatched_rejections: destination.extension.replies.unmatched_rejections(),
         owed_replies: awaited.map_or(0, |awaited| awaited.owed()),
-        overdue_replies: awaited.map_or(0, |awaited| awaited.overdue(view.cluster_time())),
-        habits: awaited.map(habits_to_proto),
+        overdue_replies: awaited
+            .map_or(0, |awaited| awaited.overdue(view.reply_clock(destination))),
+        habits: awaited
+            .is_some()
+            .then(|| habits_to_proto(awaited, view.state.level())),
         hold_confirmation: view.hold_confirmation(key, destination).into(),
     }
 }

@@ -1,14 +1,14 @@
-//! Finds the delivered messages that a receiver's reply may mean.
+//! Finds the delivered messages that a receiver's reply may mean, and says what a destination awaits.
 
 use super::Reader;
 use crate::access::Caller;
 use crate::leader::{DestinationKey, LeaderView};
 use crate::services::ids::bytes_of;
 use crate::services::leadership::not_leader;
-use ordo_core::Sequence;
 use ordo_core::access::Role;
 use ordo_core::limits::REPLIES_AT_ONCE;
-use ordo_wire::awaited::awaited_to_proto;
+use ordo_core::{Destination, Sequence};
+use ordo_wire::awaited::{awaited_to_proto, habits_to_proto, learned_habits};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use std::ops::RangeInclusive;
@@ -20,6 +20,8 @@ const FOUND_MAX: usize = 32;
 const EXAMINED_MAX: usize = 256;
 /// Queries in one turn of the machine thread.
 const QUERIES_AT_ONCE: usize = 16;
+/// Overdue messages that an explanation lists.
+const LISTED_MAX: usize = 100;
 
 impl Reader {
     pub(crate) async fn awaited_replies(
@@ -88,7 +90,9 @@ fn message_of(
 ) -> Option<v1::AwaitingMessage> {
     let interface = view.state.interface(key.interface)?;
     let destination = interface.destination(key.destination)?;
-    let reply = destination.awaited()?.get(sequence)?;
+    let awaited = destination.awaited()?;
+    let reply = awaited.get(sequence)?;
+    let is_owed = awaited.owes(sequence);
     let name = interface.destination_name(key.destination);
     let is_visible = !caller.is_enforced() || caller.has(Role::Consumer, &interface.name, name);
     is_visible.then(|| v1::AwaitingMessage {
@@ -99,5 +103,70 @@ fn message_of(
         epoch: destination.epoch.0,
         awaited: Some(awaited_to_proto(reply.key, 0)),
         is_doubtful: reply.is_doubtful,
+        is_owed,
+        is_overdue: is_owed && awaited.is_overdue(reply, view.reply_clock(destination)),
     })
+}
+
+/// Says which replies of a destination are overdue, and what the gateway has learned about its receiver.
+pub(super) fn sentences(
+    name: &str,
+    destination: &Destination,
+    view: &LeaderView<'_>,
+) -> Vec<String> {
+    let Some(awaited) = destination.awaited() else {
+        return Vec::new();
+    };
+    let mut sentences = Vec::new();
+    let clock = view.reply_clock(destination);
+    let count = awaited.overdue(clock);
+    if count > 0 {
+        let sequences = awaited.listed_overdue(clock).take(LISTED_MAX);
+        let mut listed: Vec<String> = sequences.map(|sequence| format!("#{sequence}")).collect();
+        let others = count - listed.len() as u64;
+        if others > 0 {
+            listed.push(format!("{others} not listed"));
+        }
+        let kind = if awaited.extension.missing.is_empty() {
+            "committed"
+        } else {
+            "delivered"
+        };
+        sentences.push(format!(
+            "destination {name} has {kind} messages whose replies are overdue: {}",
+            listed.join(", ")
+        ));
+    }
+    let habits = learned_habits(
+        habits_to_proto(Some(awaited), view.state.level()),
+        destination.dependency.0,
+    );
+    for (is_learned, habit, setting) in [
+        (
+            habits.answers_unasked(),
+            "answers messages that ask for no reply",
+            "replies",
+        ),
+        (
+            habits.replies_later(),
+            "sends application replies after its commits",
+            "application_replies",
+        ),
+        (
+            habits.replies_at_listener(),
+            "sends its application replies to a listener",
+            "files_in_commit_order",
+        ),
+        (habits.answers_acks(), "answers acknowledgments", "answers"),
+        (
+            habits.answers_responses(),
+            "answers responses such as ORL",
+            "answers",
+        ),
+    ] {
+        if is_learned {
+            sentences.push(format!("the gateway has learned that the receiver of {name} {habit}; send.{setting} replaces that guess"));
+        }
+    }
+    sentences
 }

@@ -718,43 +718,25 @@ fn span(ms: u64) -> String {
     }
 }
 
-/// Why a relay's delivery takes long, and which replies are overdue.
+/// Why a relay's delivery takes long, and what it awaits from its receiver.
 fn relay_sentences(
     interface: &Interface,
     number: DestinationNumber,
     destination: &ordo_core::Destination,
     view: &LeaderView<'_>,
-) -> Vec<String> {
-    const SEQUENCES_MAX: usize = 100;
+) -> impl Iterator<Item = String> {
     let name = interface.destination_name(number);
-    let now = view.cluster_time();
-    let mut sentences = Vec::new();
-    if let Some(delay) = view.delay_of(crate::leader::DestinationKey {
+    let key = crate::leader::DestinationKey {
         interface: interface.id,
         destination: number,
-    }) {
-        sentences.push(format!("destination {name} is delayed: {delay}"));
-    }
-    if let Some(awaited) = destination
-        .awaited()
-        .filter(|awaited| awaited.overdue(now) > 0)
-    {
-        let count = awaited.overdue(now);
-        let mut listed: Vec<String> = awaited
-            .listed_overdue(now)
-            .take(SEQUENCES_MAX)
-            .map(|reply| format!("#{}", reply.sequence))
-            .collect();
-        let others = count - listed.len() as u64;
-        if others > 0 {
-            listed.push(format!("{others} not listed"));
-        }
-        sentences.push(format!(
-            "destination {name} has committed messages whose replies are overdue: {}",
-            listed.join(", ")
-        ));
-    }
-    sentences
+    };
+    let delay = view
+        .delay_of(key)
+        .map(|delay| format!("destination {name} is delayed: {delay}"));
+    delay
+        .into_iter()
+        .chain(super::awaited::sentences(name, destination, view))
 }
+
 #[cfg(test)]
 mod tests;

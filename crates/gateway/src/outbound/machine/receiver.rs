@@ -1,0 +1,139 @@
+//! How the receiver replies: as the configuration says, and otherwise as it was seen to.
+
+use std::collections::BTreeSet;
+
+use ordo_client::proto::{ReceiverHabits, ReplyChanges, TrackRepliesRequest};
+use ordo_wire::awaited::{are_untold, merged_habits, receiver_hash};
+use tokio::time::Instant;
+
+use super::{InterfaceId, Machine, Output};
+use crate::config::Replies;
+use crate::outbound::header::{Forwarded, Header};
+
+/// What the receiver has done so far. The cluster keeps only `learned`.
+#[derive(Default)]
+pub(super) struct Receiver {
+    pub(super) learned: ReceiverHabits,
+    /// Whether it has committed the last message that asked for that.
+    pub(super) commits: Option<bool>,
+    /// It sends replies that name no message.
+    pub(super) is_nameless: bool,
+    /// It has closed a connection shortly after a reply.
+    pub(super) closes: bool,
+    /// It has reset a connection on which it may not have read some forwarded replies.
+    pub(super) drops_unread: bool,
+    /// The last wait for an application reply has expired, and none has come in time since.
+    pub(super) was_awaited_in_vain: bool,
+    /// Until then, a reply on one connection may be meant for a message of another.
+    pub(super) tangled_until: Option<Instant>,
+    /// When the last message was written that has had no reply for `ack_ms`. Connections that were idle then may be dead.
+    pub(super) silent_since: Option<Instant>,
+    /// The senders of its messages, and those that it has named in its replies to them.
+    pub(super) senders: BTreeSet<u32>,
+    pub(super) addressed: BTreeSet<u32>,
+    /// It has named a sender in a late reply.
+    pub(super) addresses_late: bool,
+    /// The last attempt to connect has failed.
+    pub(super) is_refusing: bool,
+    /// Some interfaces were paused because it could not be reached.
+    pub(super) was_down: bool,
+    /// The number of messages that it has accepted or refused.
+    pub(super) answers: u64,
+}
+
+impl Machine {
+    /// Takes habits that were seen at this address, and passes new ones on to the other tables for it.
+    pub fn learn(&mut self, habits: ReceiverHabits) {
+        let learned = merged_habits(self.receiver.learned, habits);
+        let before = std::mem::replace(&mut self.receiver.learned, learned);
+        if before != learned {
+            self.receiver.was_awaited_in_vain &= before.replies_later == learned.replies_later;
+            self.address
+                .habits
+                .send_modify(|shared| *shared = merged_habits(*shared, learned));
+        }
+    }
+
+    /// Learns from a plain acceptance of a message that may have needed none.
+    pub(super) fn learn_from_acceptance(&mut self, header: &Header) {
+        self.learn(ReceiverHabits {
+            answers_unasked: Some(header.is_unasked),
+            answers_acks: Some(header.forwarded == Some(Forwarded::Ack)),
+            answers_responses: Some(header.forwarded == Some(Forwarded::Response)),
+            ..Default::default()
+        });
+    }
+
+    /// The habits that are in force.
+    pub(super) fn habits(&self) -> ReceiverHabits {
+        let to = &self.to;
+        let learned = self.receiver.learned;
+        let guesses_answers = to.answers.is_none() && to.replies != Some(Replies::Never);
+        ReceiverHabits {
+            answers_unasked: Some(
+                to.replies
+                    .map_or(learned.answers_unasked(), |set| set == Replies::Always),
+            ),
+            replies_later: Some(self.replies_later()),
+            receiver_hash: Some(receiver_hash(&to.address)),
+            is_answering_set: Some(to.replies == Some(Replies::Always)),
+            is_replying_set: Some(to.application_replies.is_some()),
+            replies_at_listener: Some(
+                learned.replies_at_listener() && to.files_in_commit_order != Some(false),
+            ),
+            answers_acks: Some(guesses_answers && learned.answers_acks()),
+            answers_responses: Some(guesses_answers && learned.answers_responses()),
+        }
+    }
+
+    pub(super) fn replies_later(&self) -> bool {
+        self.to
+            .application_replies
+            .unwrap_or(self.receiver.learned.replies_later())
+    }
+
+    pub(super) fn commits(&self) -> bool {
+        self.receiver.commits.unwrap_or(self.replies_later())
+    }
+
+    /// Returns true if the receiver has answered forwarded replies of this kind, and no setting says whether it does.
+    pub(super) fn usually_answers(&self, header: &Header) -> bool {
+        match header.forwarded {
+            None => false,
+            Some(Forwarded::Ack) => self.habits().answers_acks(),
+            Some(Forwarded::Response) => self.habits().answers_responses(),
+        }
+    }
+
+    /// Returns true if the receiver's silence ends the wait for this message.
+    pub(super) fn is_silence_consent(&self, header: &Header) -> bool {
+        header.forwarded.is_some()
+            || self.to.replies == Some(Replies::Never)
+            || (header.is_unasked && !self.habits().answers_unasked())
+    }
+
+    /// The habits, if the cluster has others for this interface. `awaits` says that it is about to await a reply.
+    pub(super) fn untold_habits(&self, id: InterfaceId, awaits: bool) -> Option<ReceiverHabits> {
+        let stored = self.interfaces[id].update.habits?;
+        Some(self.habits()).filter(|known| are_untold(*known, stored, awaits))
+    }
+
+    /// Tells the cluster of these changes, and of new habits.
+    pub(super) fn track(&mut self, id: InterfaceId, mut changes: ReplyChanges) {
+        changes.habits = self.untold_habits(id, false);
+        if changes != ReplyChanges::default() {
+            self.emit(Output::Track(TrackRepliesRequest {
+                interface: self.interfaces[id].name.to_string(),
+                destination: self.to.destination.clone(),
+                epoch: self.interfaces[id].update.epoch,
+                changes: Some(changes),
+                ..Default::default()
+            }));
+        }
+    }
+
+    /// Notes that replies may now come on other connections than those of their messages.
+    pub(super) fn tangle(&mut self) {
+        self.receiver.tangled_until = Some(self.now + self.limits.ack_max);
+    }
+}

@@ -1,0 +1,168 @@
+//! When a message waits for earlier replies or for a connection.
+
+use super::*;
+
+/// What the leader says while the newest owed reply is due in so many seconds.
+fn owed(due_in: u64) -> RelayUpdate {
+    RelayUpdate {
+        owes_replies: true,
+        replies_due_at_ms: 1 + due_in * 1_000,
+        sent_at_ms: 1,
+        ..Default::default()
+    }
+}
+
+impl Script {
+    /// Returns the seconds until an output ends with this word.
+    fn seconds_until(&mut self, word: &str, mut outputs: String) -> u64 {
+        let mut seconds = 0;
+        while !outputs.ends_with(word) {
+            assert!(seconds < 400, "no {word}");
+            outputs = self.wait(1);
+            seconds += 1;
+        }
+        seconds
+    }
+}
+
+#[test]
+fn an_unknown_receiver_that_commits_and_closes_is_waited_for_once() {
+    let mut script = Script::new("");
+    script.deliver(0, 1, "AL|AL");
+    script.reply(0, "CA|1");
+    script.hang_up(0);
+    assert_eq!(script.deliver(0, 2, "AL|AL"), "");
+    assert_eq!(script.wait(10), "dial write");
+    script.reply(0, "CA|2");
+    script.hang_up(0);
+    assert_eq!(script.deliver(0, 3, "AL|AL"), "dial write");
+}
+
+#[test]
+fn the_next_message_waits_for_owed_replies_until_the_cluster_has_raised_the_problem() {
+    let mut script = Script::new("application_replies = true");
+    script.update(0, owed(300));
+    assert_eq!(script.deliver(0, 2, "AL|AL"), "dial");
+    assert_eq!(script.wait(29), "");
+    assert_eq!(script.wait(1), "abandon");
+    assert_eq!(script.update(0, RelayUpdate::default()), "write");
+}
+
+#[test]
+fn a_new_gateway_waits_only_for_replies_that_may_still_come() {
+    for (setting, at_listener, due_in, word, expected) in [
+        ("", false, 290, "abandon", 20),
+        ("", false, 100, "abandon", 0),
+        ("", false, 0, "write", 0),
+        ("", true, 298, "write", 8),
+        ("files_in_commit_order = false", true, 298, "abandon", 28),
+        ("files_in_commit_order = true", false, 300, "write", 0),
+    ] {
+        let mut script = Script::new(&format!("application_replies = true\n{setting}"));
+        let habits = Some(ReceiverHabits {
+            replies_at_listener: Some(at_listener),
+            ..Default::default()
+        });
+        script.update(
+            0,
+            RelayUpdate {
+                habits,
+                ..owed(due_in)
+            },
+        );
+        let outputs = script.deliver(0, 2, "AL|AL");
+        assert_eq!(
+            script.seconds_until(word, outputs),
+            expected,
+            "{setting} {at_listener} {due_in}"
+        );
+    }
+}
+
+#[test]
+fn a_receiver_that_closes_after_its_commits_is_waited_for_only_while_it_replies_in_time() {
+    let mut script = Script::new("application_replies = true");
+    for (sequence, expected) in [(1, 0), (2, 10), (3, 0), (4, 0), (5, 10)] {
+        let outputs = script.deliver(0, sequence, "AL|AL");
+        assert_eq!(
+            script.seconds_until("write", outputs),
+            expected,
+            "{sequence}"
+        );
+        script.reply(0, &format!("CA|{sequence}"));
+        script.hang_up(0);
+        script.update(
+            0,
+            RelayUpdate {
+                replies_due_at_ms: sequence + 300_000,
+                sent_at_ms: sequence,
+                ..owed(0)
+            },
+        );
+        if sequence == 3 {
+            script.update(0, RelayUpdate::default());
+        }
+    }
+}
+
+#[test]
+fn a_habit_belongs_to_its_address_and_yields_to_a_setting() {
+    let here = ordo_wire::awaited::receiver_hash("127.0.0.1:2");
+    for (setting, receiver_hash, is_set, expected) in [
+        ("", here, false, ""),
+        ("", 0, false, ""),
+        ("", here + 1, false, "accept"),
+        ("", here, true, "accept"),
+        ("replies = 'as_requested'", here, false, "accept"),
+    ] {
+        let mut script = Script::new(setting);
+        let habits = Some(ReceiverHabits {
+            answers_unasked: Some(true),
+            is_answering_set: Some(is_set),
+            receiver_hash: Some(receiver_hash),
+            ..Default::default()
+        });
+        script.update(
+            0,
+            RelayUpdate {
+                habits,
+                ..Default::default()
+            },
+        );
+        script.deliver(1, 1, "NE|NE");
+        assert_eq!(
+            script.wait(1),
+            expected,
+            "{setting} {receiver_hash} {is_set}"
+        );
+    }
+}
+
+#[test]
+fn two_backlogs_do_not_keep_a_connection_to_themselves() {
+    let mut script = Script::new("connections = 'shared'");
+    script.deliver(0, 1, "AL|NE");
+    script.deliver(1, 11, "AL|NE");
+    script.reply(0, "CA|1");
+    script.deliver(0, 2, "AL|NE");
+    script.deliver(2, 21, "AL|NE");
+    script.reply(0, "CA|11");
+    script.deliver(1, 12, "AL|NE");
+    script.reply(0, "CA|2");
+    assert_eq!(script.reply(0, "CA|21"), "accept write");
+}
+
+#[test]
+fn after_a_timeout_no_connection_is_used_that_was_idle_then() {
+    let mut script = Script::new("connections = 3");
+    for id in 0..3 {
+        script.deliver(id, 1, "");
+    }
+    for id in 0..3 {
+        script.reply(id, "AA|1");
+    }
+    script.wait(600);
+    script.deliver(0, 2, "");
+    assert_eq!(script.wait(300), "repeat");
+    assert_eq!(script.deliver(0, 2, ""), "close close close dial write");
+}
