@@ -123,6 +123,17 @@ fn check(global: &Global, args: &CheckArgs) -> Result<()> {
     }
     let endpoints = config.endpoints();
     text.extend(endpoints.iter().map(|endpoint| format!("\n  {endpoint}")));
+    let mut guessed = Vec::new();
+    for (index, table) in config.send.iter().enumerate() {
+        let keys = table.guessed();
+        if !keys.is_empty() {
+            text += &format!(
+                "\nnote: send[{index}] leaves these to guessing: {}",
+                keys.join(", ")
+            );
+        }
+        guessed.extend(keys.iter().map(|key| format!("send[{index}].{key}")));
+    }
     text.extend(
         warnings
             .iter()
@@ -143,6 +154,7 @@ fn check(global: &Global, args: &CheckArgs) -> Result<()> {
         "send": send,
         "stage": stage,
         "endpoints": endpoints,
+        "guessed": guessed,
         "warnings": warnings,
     });
     Output::new(global.output).done(&text, &object)
