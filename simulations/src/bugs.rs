@@ -1,8 +1,8 @@
 //! Bugs that are planted to test whether the checks find them.
 //!
 //! None of them is in `ordo`: they live in components that only this package inserts between the product's own (see
-//! [`ordo_node::Components`]) and in rules that only this package has (see [`ordo_core::Rules`]). A process has at most
-//! one bug.
+//! [`ordo_node::Components`]) and in rules that only this package has (see [`ordo_core::Rules`]). A gateway's are in
+//! its sockets and in the limits that it goes by. A process has at most one bug.
 
 use crate::world::Scenario;
 use std::sync::OnceLock;
@@ -211,6 +211,18 @@ bugs! {
     StaleAcceptanceCounts,
     /// The breaker opens only if nothing passes.
     PartialOutageIgnored,
+    /// A gateway's connection writes an old order again.
+    OldOrderWrittenAgain,
+    /// A gateway takes any silence for a delivery.
+    SilenceIsDelivery,
+    /// A gateway reads a rejection that follows a commit as an acceptance.
+    LateRejectionMisread,
+    /// A gateway's connections stay open without a grant.
+    ConnectionOutlivesGrant,
+    /// An unanswered order keeps the other interfaces off a shared connection.
+    IgnoredOrderStopsOthers,
+    /// A gateway takes an internal error of the receiver for the order's fault.
+    OutageRejectsOrders,
 }
 
 impl Bug {
@@ -224,6 +236,12 @@ impl Bug {
             Self::BreakerOff | Self::StaleAcceptanceCounts | Self::PartialOutageIgnored => {
                 Scenario::Outages
             }
+            Self::OldOrderWrittenAgain
+            | Self::SilenceIsDelivery
+            | Self::LateRejectionMisread
+            | Self::ConnectionOutlivesGrant
+            | Self::IgnoredOrderStopsOthers
+            | Self::OutageRejectsOrders => Scenario::Gateway,
             _ => Scenario::Faults,
         }
     }

@@ -2,9 +2,11 @@
 //! promise is checked.
 
 mod clerk;
+mod flow;
 mod gateways;
 mod judge;
 mod lab;
+mod link;
 mod plan;
 mod wards;
 
@@ -13,7 +15,7 @@ use crate::run::Notes;
 use crate::workload::Clients;
 use lab::Lab;
 use ordo_client::Cluster;
-use plan::HospitalPlan;
+use plan::{Change, HospitalPlan};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::cell::{Cell, RefCell};
@@ -29,6 +31,9 @@ pub const LAB: &str = "lab";
 const ORDERS_PORT: u16 = 2575;
 /// The gateways' listener for the laboratory's own messages.
 const RESULTS_PORT: u16 = 2576;
+/// A second laboratory, to which wards may move, and an archive.
+const SECOND_PORT: u16 = 2577;
+const ARCHIVE_PORT: u16 = 2578;
 const WARDS: usize = 4;
 
 const REPEATS: &str = "orders that arrived again";
@@ -65,6 +70,8 @@ pub struct Hospital {
     acknowledged: RefCell<BTreeSet<Order>>,
     /// How often each gateway has started, and that count for each order that asked for no reply.
     starts: [Cell<u32>; 2],
+    /// The gateways' configuration has the plan's change.
+    is_changed: Cell<bool>,
     unasked: RefCell<BTreeMap<Order, u32>>,
     are_wards_done: Cell<bool>,
 }
@@ -94,6 +101,7 @@ impl Hospital {
             rng: RefCell::new(rng),
             acknowledged: RefCell::default(),
             starts: Default::default(),
+            is_changed: Cell::new(false),
             unasked: RefCell::default(),
             are_wards_done: Cell::new(false),
         });
@@ -118,6 +126,10 @@ impl Hospital {
 
     pub fn has_warmed_up(&self) -> bool {
         self.lab.filed.borrow().iter().all(|filed| filed.len() >= 2)
+    }
+
+    fn change(&self) -> Option<Change> {
+        self.is_changed.get().then_some(self.plan.change)
     }
 
     fn cluster(&self) -> Cluster {

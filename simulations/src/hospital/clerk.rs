@@ -1,5 +1,6 @@
 //! The operator, who holds and cancels, and checks that this takes effect.
 
+use super::flow::check_flow;
 use super::judge::judge;
 use super::plan::{AFFINITY_MS, IGNORED};
 use super::{CANCELS, HOLDS, Hospital, Phase, WARDS, interface_of, until};
@@ -44,13 +45,17 @@ pub(super) async fn run(hospital: Rc<Hospital>) -> turmoil::Result {
     until(|| hospital.are_wards_done.get()).await;
     drain(&hospital, &admin).await;
     if hospital.plan.answers_everything()
-        && !hospital.plan.serves_few
+        && !hospital.plan.lab.serves_few
         && !hospital.plan.loses_packets
     {
         send_ignored(&hospital, &cluster).await?;
         drain(&hospital, &admin).await;
     }
     judge(&hospital, &cluster).await?;
+    // A laboratory that serves few connections makes wards wait by itself.
+    if !hospital.plan.lab.serves_few {
+        check_flow(&hospital, &cluster).await?;
+    }
     hospital.phase.set(Phase::Judged);
     std::future::pending().await
 }

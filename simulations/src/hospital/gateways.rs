@@ -1,5 +1,7 @@
 //! The real gateway on the simulated network.
 
+use super::link;
+use super::plan::Change;
 use super::{GATEWAYS, Hospital, Phase, until};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -16,9 +18,10 @@ use turmoil::net::{TcpListener, TcpStream};
 pub(super) async fn run(hospital: Rc<Hospital>, at: usize) -> turmoil::Result {
     until(|| hospital.phase.get() > Phase::Preparing).await;
     loop {
-        let config = GatewayConfig::parse(&hospital.plan.configuration())?;
+        let config = GatewayConfig::parse(&hospital.plan.configuration(hospital.change()))?;
         let sockets = Arc::new(SimSockets {
             descriptors: hospital.plan.descriptors,
+            is_slow: matches!(hospital.change(), Some(Change::SlowLink)),
         });
         hospital.starts[at].update(|count| count + 1);
         let gateway = Gateway::start_with(config, &hospital.cluster(), sockets).await?;
@@ -32,6 +35,7 @@ pub(super) async fn run(hospital: Rc<Hospital>, at: usize) -> turmoil::Result {
 
 struct SimSockets {
     descriptors: usize,
+    is_slow: bool,
 }
 
 impl Sockets for SimSockets {
@@ -42,7 +46,7 @@ impl Sockets for SimSockets {
     ) -> BoxFuture<'a, Result<Box<dyn Io>, String>> {
         Box::pin(async move {
             match tokio::time::timeout(limit, TcpStream::connect(address)).await {
-                Ok(Ok(stream)) => Ok(Box::new(stream) as Box<dyn Io>),
+                Ok(Ok(stream)) => Ok(link::wrap(stream, self.is_slow)),
                 _ => Err(format!("no connection to {address}")),
             }
         })

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Result {
     let admin = cluster.admin();
     let consumer = cluster.consumer().start()?;
-    if matches!(hospital.plan.manner, Manner::CommitsFirst(_)) {
+    if matches!(hospital.plan.lab.manner, Manner::CommitsFirst(_)) {
         // Every missing reply is overdue by then.
         tokio::time::sleep(Duration::from_millis(ACK_MS_MAX)).await;
     }
@@ -55,7 +55,7 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
             }
             let is_reported = if hospital.plan.is_ambiguous() {
                 states.iter().any(is_flagged)
-            } else if hospital.plan.manner == Manner::CommitsFirst(Route::Own) {
+            } else if hospital.plan.lab.manner == Manner::CommitsFirst(Route::Own) {
                 // A reply that a listener has committed cannot be lost. If it is resent and names no ward, it is unmatched.
                 !hospital.plan.addresses_replies && states[ward].unmatched_rejections > 0
             } else {

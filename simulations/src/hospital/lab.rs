@@ -1,9 +1,13 @@
-//! The laboratory. It does nothing that the guarantees list as beyond any sender: it drops what it has not read of an
+//! The laboratory, a second one and an archive. The laboratory does nothing that the guarantees list as beyond any sender: it drops what it has not read of an
 //! abandoned connection, and files what it has committed within `affinity_ms`.
 
-use super::plan::{IGNORED, Manner, Route, UNASKED, order_in};
+use super::plan::{Filing, Habits, IGNORED, Manner, Route, UNASKED, mode_in, order_in};
 use super::wards::send_until_accepted;
-use super::{Hospital, ORDERS_PORT, OUTAGES, Order, Phase, RESULTS_PORT, WARDS, until};
+use super::{
+    ARCHIVE_PORT, Hospital, ORDERS_PORT, OUTAGES, Order, Phase, RESULTS_PORT, SECOND_PORT, WARDS,
+    until,
+};
+use futures_util::future::try_join_all;
 use futures_util::{SinkExt, StreamExt};
 use ordo_gateway::mllp::MllpCodec;
 use std::cell::{Cell, RefCell};
@@ -17,6 +21,7 @@ use tokio::time::timeout;
 use tokio_util::codec::Framed;
 use turmoil::net::{TcpListener, TcpStream};
 
+pub(super) const FILING_MS_MAX: u64 = 200;
 const SERVED_FEW: usize = 2;
 /// Committed orders that may wait to be filed.
 const UNFILED_MAX: usize = 30;
@@ -26,11 +31,21 @@ pub struct Lab {
     pub is_hung: Cell<bool>,
     /// Its database is down until then.
     pub down_until_ms: Cell<u64>,
+    /// It commits this order once without filing it.
+    pub(super) loses: Cell<Option<Order>>,
+    /// The connections through this number carry nothing any more.
+    pub(super) dead_through: Cell<u64>,
+    pub(super) accepted: Cell<u64>,
+    /// The connections to the second laboratory.
+    of_second: RefCell<BTreeSet<u64>>,
+    /// The queue of a laboratory that files in the order of its commits.
+    queue: Rc<Mutex<()>>,
     /// The replies to write on each open connection.
     links: RefCell<BTreeMap<u64, mpsc::UnboundedSender<String>>>,
     /// The numbers of each ward's orders, as they reached its machine.
     pub(super) arrived: RefCell<[Vec<u64>; WARDS]>,
     pub(super) filed: RefCell<[Vec<u64>; WARDS]>,
+    pub(super) archived: RefCell<[Vec<u64>; WARDS]>,
     pub(super) rejected: RefCell<BTreeSet<Order>>,
     pub(super) unfiled: Cell<usize>,
     /// Replies on connections of its own that no gateway has committed yet.
@@ -68,28 +83,50 @@ impl Lab {
     }
 }
 
+/// An order, and its MSH-15 and MSH-16.
+type Arrival = (Order, String);
+
 pub(super) async fn run(hospital: Rc<Hospital>) -> turmoil::Result {
-    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, ORDERS_PORT)).await?;
-    for link in 1.. {
-        let (stream, peer) = listener.accept().await?;
-        hospital
-            .notes
-            .line(format_args!("lab: connection {link} from {}", peer.ip()));
-        spawn_local(carry(Rc::clone(&hospital), link, stream));
-    }
+    try_join_all([ORDERS_PORT, SECOND_PORT, ARCHIVE_PORT].map(|port| listen(&hospital, port)))
+        .await?;
     Ok(())
 }
 
+async fn listen(hospital: &Rc<Hospital>, port: u16) -> turmoil::Result {
+    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await?;
+    loop {
+        let (stream, peer) = listener.accept().await?;
+        hospital.lab.accepted.update(|count| count + 1);
+        let link = hospital.lab.accepted.get();
+        hospital.notes.line(format_args!(
+            "lab: connection {link} from {} to {port}",
+            peer.ip()
+        ));
+        spawn_local(carry(Rc::clone(hospital), port, link, stream));
+    }
+}
+
 /// The operating system's part of a connection, which goes on while the laboratory hangs.
-async fn carry(hospital: Rc<Hospital>, link: u64, stream: TcpStream) {
+async fn carry(hospital: Rc<Hospital>, port: u16, link: u64, stream: TcpStream) {
     let lab = &hospital.lab;
     let (reply, mut replies) = mpsc::unbounded_channel();
     let (arrival, arrivals) = mpsc::unbounded_channel();
+    if port == ARCHIVE_PORT {
+        return archive(&hospital, stream).await;
+    }
+    if port == SECOND_PORT {
+        lab.of_second.borrow_mut().insert(link);
+    }
     lab.links.borrow_mut().insert(link, reply);
     if hospital.phase.get() == Phase::Faults {
         lab.unproven.borrow_mut().insert(link);
     }
-    spawn_local(serve(Rc::clone(&hospital), link, arrivals));
+    spawn_local(serve(
+        Rc::clone(&hospital),
+        hospital.plan.habits_at(port),
+        link,
+        arrivals,
+    ));
     let mut connection = Framed::new(stream, MllpCodec::default());
     loop {
         tokio::select! {
@@ -101,10 +138,13 @@ async fn carry(hospital: Rc<Hospital>, link: u64, stream: TcpStream) {
             frame = connection.next() => {
                 let Some(Ok(frame)) = frame else { break };
                 lab.unproven.borrow_mut().remove(&link);
+                if link <= lab.dead_through.get() {
+                    continue;
+                }
                 let (ward, number) = order_in(&frame).expect("only orders are sent");
                 hospital.notes.line(format_args!("lab: W{ward}/{number} arrives on {link}"));
                 lab.arrived.borrow_mut()[ward].push(number);
-                let _ = arrival.send((ward, number));
+                let _ = arrival.send(((ward, number), mode_in(&frame).unwrap_or_default().to_owned()));
             }
         }
     }
@@ -114,19 +154,37 @@ async fn carry(hospital: Rc<Hospital>, link: u64, stream: TcpStream) {
     lab.close(link);
 }
 
-async fn serve(hospital: Rc<Hospital>, link: u64, mut arrivals: mpsc::UnboundedReceiver<Order>) {
-    let Hospital { lab, plan, .. } = &*hospital;
-    until(|| !plan.serves_few || lab.links.borrow().range(..link).count() < SERVED_FEW).await;
-    let idle_max = Duration::from_secs(if plan.serves_few { 1 } else { 3_600 });
+async fn archive(hospital: &Hospital, stream: TcpStream) {
+    let mut connection = Framed::new(stream, MllpCodec::default());
+    while let Some(Ok(frame)) = connection.next().await {
+        let order = order_in(&frame).expect("only orders are sent");
+        hospital.lab.archived.borrow_mut()[order.0].push(order.1);
+        // The next read notices an end.
+        let _ = connection.send(reply(hospital, order, "CA", "")).await;
+    }
+}
+
+async fn serve(
+    hospital: Rc<Hospital>,
+    habits: Habits,
+    link: u64,
+    mut arrivals: mpsc::UnboundedReceiver<Arrival>,
+) {
+    let lab = &hospital.lab;
+    until(|| !habits.serves_few || lab.links.borrow().range(..link).count() < SERVED_FEW).await;
+    let idle_max = Duration::from_secs(if habits.serves_few { 1 } else { 3_600 });
     let queue = Rc::new(Mutex::new(()));
-    while let Ok(Some(order)) = timeout(idle_max, arrivals.recv()).await {
+    while let Ok(Some((order, mode))) = timeout(idle_max, arrivals.recv()).await {
         until(|| !lab.is_hung.get() && lab.unfiled.get() < UNFILED_MAX).await;
-        if plan.answers_everything() && !lab.links.borrow().contains_key(&link) {
+        if habits.answers_everything() && !lab.links.borrow().contains_key(&link) {
             break;
         }
-        let commits = matches!(plan.manner, Manner::CommitsFirst(_));
+        let commits = matches!(habits.manner, Manner::CommitsFirst(_));
         if order.1 == IGNORED {
             continue;
+        } else if lab.loses.get() == Some(order) {
+            lab.loses.set(None);
+            lab.write(link, reply(&hospital, order, "CA", ""));
         } else if hospital.notes.now_us() / 1_000 < lab.down_until_ms.get() {
             hospital.notes.count(OUTAGES);
             lab.write(
@@ -135,38 +193,52 @@ async fn serve(hospital: Rc<Hospital>, link: u64, mut arrivals: mpsc::UnboundedR
             );
         } else {
             lab.unfiled.update(|count| count + 1);
-            let queue = if plan.is_concurrent {
-                Rc::default()
-            } else {
-                Rc::clone(&queue)
+            let queue = match habits.filing {
+                Filing::Concurrently => Rc::default(),
+                Filing::ByConnection => Rc::clone(&queue),
+                Filing::InCommitOrder => Rc::clone(&lab.queue),
             };
-            let filing = spawn_local(file(Rc::clone(&hospital), link, order, queue));
+            let filing = spawn_local(file(
+                Rc::clone(&hospital),
+                habits,
+                link,
+                (order, mode),
+                queue,
+            ));
             if commits {
                 lab.write(link, reply(&hospital, order, "CA", ""));
-            } else if plan.closes_after_each {
+            } else if habits.closes_after_each {
                 filing.await.expect("it is not aborted");
             }
         }
-        if plan.closes_after_each {
+        if habits.closes_after_each {
             break;
         }
     }
     lab.close(link);
 }
 
-async fn file(hospital: Rc<Hospital>, link: u64, order: Order, queue: Rc<Mutex<()>>) {
-    let Hospital { lab, plan, .. } = &*hospital;
+async fn file(
+    hospital: Rc<Hospital>,
+    habits: Habits,
+    link: u64,
+    (order, mode): Arrival,
+    queue: Rc<Mutex<()>>,
+) {
+    let lab = &hospital.lab;
     let (ward, number) = order;
     let turn = queue.lock().await;
-    hospital.pause(0..200).await;
+    hospital.pause(0..FILING_MS_MAX).await;
     drop(turn);
-    let is_silent = !plan.answers_everything() && plan.modes[ward] == UNASKED;
+    let is_silent = !habits.answers_everything() && mode == UNASKED;
     let code = if !is_silent && number < IGNORED && (number + ward as u64) % 7 == 6 {
         lab.rejected.borrow_mut().insert(order);
         "AR"
     } else {
         lab.filed.borrow_mut()[ward].push(number);
-        if plan.manner == Manner::AsRequested && plan.modes[ward] == "AL|NE" {
+        if habits.manner == Manner::CommitsOnly
+            || (habits.manner == Manner::AsRequested && mode == "AL|NE")
+        {
             "CA"
         } else {
             "AA"
@@ -176,10 +248,11 @@ async fn file(hospital: Rc<Hospital>, link: u64, order: Order, queue: Rc<Mutex<(
         .notes
         .line(format_args!("lab: W{ward}/{number} gets {code}"));
     lab.unfiled.update(|count| count - 1);
-    match plan.manner {
+    match habits.manner {
         _ if is_silent => {}
         Manner::CommitsFirst(Route::Own) => {
             lab.uncommitted.update(|count| count + 1);
+            tokio::time::sleep(Duration::from_millis(habits.reply_delay_ms)).await;
             send_until_accepted(
                 &hospital,
                 RESULTS_PORT,
@@ -189,8 +262,15 @@ async fn file(hospital: Rc<Hospital>, link: u64, order: Order, queue: Rc<Mutex<(
             lab.uncommitted.update(|count| count - 1);
         }
         Manner::CommitsFirst(Route::Newest) => {
-            until(|| !lab.links.borrow().is_empty()).await;
-            let newest = lab.links.borrow().keys().last().copied().unwrap_or(link);
+            let newest = || {
+                lab.links
+                    .borrow()
+                    .keys()
+                    .copied()
+                    .rfind(|link| !lab.of_second.borrow().contains(link))
+            };
+            until(|| newest().is_some()).await;
+            let newest = newest().unwrap_or(link);
             lab.write(newest, reply(&hospital, order, code, ""));
         }
         _ => lab.write(link, reply(&hospital, order, code, "")),

@@ -1,6 +1,8 @@
 //! What a seed decides about wards, laboratory and gateways, and the text of the orders.
 
-use super::{LAB, ORDERS_PORT, Order, RESULTS_PORT, WARDS};
+use super::clerk::COPY;
+use super::{ARCHIVE_PORT, LAB, ORDERS_PORT, Order, RESULTS_PORT, SECOND_PORT, WARDS};
+use crate::bugs::{self, Bug};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
@@ -8,6 +10,7 @@ use rand::rngs::StdRng;
 pub(super) const UNASKED: &str = "NE|NE";
 /// The number of the order that the laboratory ignores.
 pub(super) const IGNORED: u64 = 1_000;
+pub(super) const SILENCE_MS: u64 = 300;
 pub(super) const AFFINITY_MS: u64 = 8_000;
 pub(super) const ACK_MS_MAX: u64 = 20_000;
 
@@ -18,6 +21,102 @@ pub(super) enum Manner {
     Never,
     /// It commits at once, and files and replies later.
     CommitsFirst(Route),
+    /// It files and commits, and its application never replies.
+    CommitsOnly,
+}
+
+/// How one receiver behaves.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Habits {
+    pub(super) manner: Manner,
+    pub(super) filing: Filing,
+    pub(super) closes_after_each: bool,
+    /// It serves only two connections at a time, and closes idle ones.
+    pub(super) serves_few: bool,
+    /// Time from filing an order to sending its reply to a listener.
+    pub(super) reply_delay_ms: u64,
+    /// The configuration says how it replies.
+    is_declared: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Filing {
+    Concurrently,
+    /// One order after the other for each connection.
+    ByConnection,
+    InCommitOrder,
+}
+
+/// What happens once the faults are over.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Change {
+    /// The first wards move to the second laboratory. If all do, that replaces the first.
+    Move { wards: usize, to: Habits },
+    /// Each order also goes to an archive, which commits it under the laboratory's name.
+    Archive,
+    /// The laboratory loses a committed order, which is sent again once its reply is overdue.
+    Resend,
+    /// The idle connections die without a word.
+    DeadConnections,
+    /// The link is so slow that a large order takes longer than `ack_ms`.
+    SlowLink,
+}
+
+impl Habits {
+    const ARCHIVE: Self = Self {
+        manner: Manner::CommitsOnly,
+        filing: Filing::InCommitOrder,
+        closes_after_each: false,
+        serves_few: false,
+        reply_delay_ms: 0,
+        is_declared: true,
+    };
+
+    fn of_second(rng: &mut StdRng) -> Self {
+        use Manner::{Always, AsRequested, CommitsFirst, CommitsOnly};
+        let own = CommitsFirst(Route::Own);
+        let manner = one_of(
+            rng,
+            &[
+                Always,
+                AsRequested,
+                CommitsOnly,
+                CommitsFirst(Route::Same),
+                own,
+                own,
+            ],
+        );
+        Self {
+            manner,
+            closes_after_each: (manner == own || manner == CommitsOnly) && rng.random(),
+            reply_delay_ms: one_of(rng, &[0, AFFINITY_MS + 2_000]),
+            is_declared: rng.random(),
+            ..Self::ARCHIVE
+        }
+    }
+
+    pub(super) fn answers_everything(self) -> bool {
+        !matches!(self.manner, Manner::AsRequested | Manner::Never)
+    }
+
+    fn settings(self) -> &'static str {
+        match self.manner {
+            _ if bugs::has(Bug::SilenceIsDelivery) => "replies = 'never'",
+            Manner::CommitsFirst(_) if self.filing == Filing::Concurrently => {
+                "await = 'application'"
+            }
+            _ if !self.is_declared => "",
+            Manner::Always => "replies = 'always'",
+            Manner::AsRequested => "replies = 'as_requested'",
+            Manner::Never => "replies = 'never'",
+            // Before its first reply, nothing else tells a new gateway that no reply was lost with a connection.
+            Manner::CommitsFirst(Route::Own) if self.reply_delay_ms > 0 => {
+                "application_replies = true\nfiles_in_commit_order = true"
+            }
+            Manner::CommitsFirst(_) => "application_replies = true",
+            Manner::CommitsOnly => "application_replies = false",
+        }
+    }
 }
 
 /// The connection on which an application reply comes.
@@ -34,19 +133,13 @@ pub struct HospitalPlan {
     pub is_calm: bool,
     /// Links to the laboratory are cut, which leaves connections half open.
     pub loses_packets: bool,
-    pub(super) manner: Manner,
-    /// It files each message at once, and not one after the other for each connection.
-    pub(super) is_concurrent: bool,
-    pub(super) closes_after_each: bool,
-    /// It serves only two connections at a time, and closes idle ones.
-    pub(super) serves_few: bool,
+    pub(super) lab: Habits,
+    pub(super) change: Change,
     /// Its replies name the ward in MSH-6.
     pub(super) addresses_replies: bool,
     pub(super) count_alike: bool,
     pub(super) modes: [&'static str; WARDS],
     connections: &'static str,
-    /// The configuration says how the laboratory replies.
-    is_declared: bool,
     pub(super) descriptors: usize,
 }
 
@@ -73,29 +166,60 @@ impl HospitalPlan {
         let modes: &[&str] = match manner {
             Always | AsRequested => &["|", "AL|NE", "AL|AL", UNASKED],
             Never => &[UNASKED],
-            CommitsFirst(_) => &["AL|AL"],
+            CommitsFirst(_) | Manner::CommitsOnly => &["AL|AL"],
         };
         let serves_few = manner == Always && rng.random_ratio(1, 4);
         let keeps_connections = matches!(manner, CommitsFirst(Route::Same | Route::Newest));
+        let is_calm = rng.random_ratio(1, 8);
+        let loses_packets = rng.random_ratio(1, 4);
+        let is_concurrent =
+            matches!(manner, Always | CommitsFirst(Route::Same)) && rng.random_ratio(1, 3);
+        let closes_after_each = !keeps_connections && rng.random_ratio(1, 5);
         Self {
-            is_calm: rng.random_ratio(1, 8),
-            loses_packets: rng.random_ratio(1, 4),
-            manner,
-            is_concurrent: matches!(manner, Always | CommitsFirst(Route::Same))
-                && rng.random_ratio(1, 3),
-            closes_after_each: !keeps_connections && rng.random_ratio(1, 5),
-            serves_few,
+            is_calm,
+            loses_packets,
             addresses_replies: rng.random_ratio(2, 3),
             count_alike: rng.random(),
             modes: std::array::from_fn(|_| one_of(rng, modes)),
             connections: one_of(rng, &["'each'", "'each'", "'shared'", "2", "3"]),
-            is_declared: serves_few || rng.random(),
+            lab: Habits {
+                manner,
+                filing: if is_concurrent {
+                    Filing::Concurrently
+                } else {
+                    Filing::ByConnection
+                },
+                closes_after_each,
+                serves_few,
+                reply_delay_ms: 0,
+                is_declared: serves_few || rng.random(),
+            },
             descriptors: one_of(rng, &[12, 1_024]),
+            change: match rng.random_range(0..6) {
+                0 if matches!(manner, CommitsFirst(_)) && !is_concurrent => Change::Resend,
+                1 if manner == Always => Change::DeadConnections,
+                1 | 2 => Change::Archive,
+                // The slow link cannot pass on how a connection has ended.
+                3 if !closes_after_each => Change::SlowLink,
+                _ => Change::Move {
+                    wards: one_of(rng, &[1, WARDS]),
+                    to: Habits::of_second(rng),
+                },
+            },
         }
     }
 
     pub fn answers_everything(&self) -> bool {
-        !matches!(self.manner, Manner::AsRequested | Manner::Never)
+        self.lab.answers_everything()
+    }
+
+    /// The habits of the receiver at a port.
+    pub(super) fn habits_at(&self, port: u16) -> Habits {
+        match (port, self.change) {
+            (ARCHIVE_PORT, _) => Habits::ARCHIVE,
+            (SECOND_PORT, Change::Move { to, .. }) => to,
+            _ => self.lab,
+        }
     }
 
     /// A late reply may mean the orders of several wards.
@@ -103,16 +227,65 @@ impl HospitalPlan {
         self.count_alike && !self.addresses_replies
     }
 
-    pub(super) fn configuration(&self) -> String {
-        let settings = match self.manner {
-            Manner::CommitsFirst(_) if self.is_concurrent => "await = 'application'",
-            _ if !self.is_declared => "",
-            Manner::Always => "replies = 'always'",
-            Manner::AsRequested => "replies = 'as_requested'",
-            Manner::Never => "replies = 'never'",
-            Manner::CommitsFirst(_) => "application_replies = true",
+    fn table(&self, interface: &str, port: u16) -> String {
+        let habits = self.habits_at(port);
+        let mut table = format!(
+            "[[send]]\ninterface = '{interface}'\naddress = '{LAB}:{port}'\n{}\n",
+            habits.settings()
+        );
+        if interface.ends_with('*') && port != ARCHIVE_PORT {
+            let is_shared = bugs::has(Bug::IgnoredOrderStopsOthers);
+            table += &format!(
+                "connections = {}\n",
+                if is_shared {
+                    "'shared'"
+                } else {
+                    self.connections
+                }
+            );
+        }
+        // Without the setting, such a laboratory is waited for only while its replies come in time.
+        if habits.manner == Manner::CommitsFirst(Route::Own)
+            && habits.filing == Filing::ByConnection
+            && !self.is_calm
+        {
+            table += "files_in_commit_order = false\n";
+        }
+        if bugs::has(Bug::OutageRejectsOrders) {
+            table += "on_ae = 'reject'\n";
+        }
+        table
+    }
+
+    pub(super) fn configuration(&self, change: Option<Change>) -> String {
+        let tables = match change {
+            Some(Change::Move { wards: WARDS, .. }) => self.table("in/*", SECOND_PORT),
+            Some(Change::Move { wards, .. }) => (0..WARDS)
+                .map(|ward| {
+                    self.table(
+                        &super::interface_of(ward),
+                        if ward < wards {
+                            SECOND_PORT
+                        } else {
+                            ORDERS_PORT
+                        },
+                    )
+                })
+                .collect(),
+            Some(Change::Archive) => {
+                let archive = self.table("in/*", ARCHIVE_PORT);
+                format!(
+                    "{}{archive}destination = '{COPY}'",
+                    self.table("in/*", ORDERS_PORT)
+                )
+            }
+            _ => self.table("in/*", ORDERS_PORT),
         };
-        let connections = self.connections;
+        let ack_ms = if bugs::has(Bug::IgnoredOrderStopsOthers) {
+            ACK_MS_MAX
+        } else {
+            3_000
+        };
         format!(
             "cluster = ['unused:1']
              allow_plaintext = true
@@ -123,15 +296,11 @@ impl HospitalPlan {
              [[listen]]
              address = '0.0.0.0:{RESULTS_PORT}'
              interface = 'results'
-             [[send]]
-             interface = 'in/*'
-             address = '{LAB}:{ORDERS_PORT}'
-             connections = {connections}
-             {settings}
+             {tables}
              [outbound]
-             ack_ms = 3000
+             ack_ms = {ack_ms}
              ack_ms_max = {ACK_MS_MAX}
-             silence_ms = 300
+             silence_ms = {SILENCE_MS}
              affinity_ms = {AFFINITY_MS}
              pause_ms_min = 200
              pause_ms_max = 2000"
@@ -147,9 +316,13 @@ impl HospitalPlan {
     }
 
     pub(super) fn text(&self, order: Order) -> String {
+        self.text_in(self.modes[order.0], order)
+    }
+
+    /// `mode` is MSH-15 and MSH-16.
+    pub(super) fn text_in(&self, mode: &str, order: Order) -> String {
         let (ward, number) = order;
         let id = self.control_id(order);
-        let mode = self.modes[ward];
         format!(
             "MSH|^~\\&|HIS|W{ward}|LIS|LAB|20240101||ORM^O01|{id}|P|2.5|||{mode}\rPID|{ward}|{number}"
         )
@@ -159,5 +332,15 @@ impl HospitalPlan {
 pub(super) fn order_in(text: &[u8]) -> Option<Order> {
     let (_, patient) = str::from_utf8(text).ok()?.split_once("\rPID|")?;
     let (ward, number) = patient.split_once('|')?;
-    Some((ward.parse().ok()?, number.parse().ok()?))
+    Some((ward.parse().ok()?, number.split('\r').next()?.parse().ok()?))
+}
+
+/// MSH-15 and MSH-16 of an order.
+pub(super) fn mode_in(text: &[u8]) -> Option<&str> {
+    str::from_utf8(text)
+        .ok()?
+        .split_once("|2.5|||")?
+        .1
+        .split('\r')
+        .next()
 }

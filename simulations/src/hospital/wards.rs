@@ -60,7 +60,13 @@ async fn write(gateway: usize, port: u16, text: &str) -> Option<Framed<TcpStream
 
 pub(super) async fn send_until_accepted(hospital: &Hospital, port: u16, text: &str) {
     loop {
-        let gateway = hospital.draw(0..GATEWAYS.len() as u64) as usize;
+        // Two gateways that count look-alike replies at once leave them overdue. Once the faults are over, one gets them all.
+        let is_sticky = hospital.plan.is_ambiguous() && hospital.phase.get() >= Phase::Draining;
+        let gateway = if is_sticky {
+            0
+        } else {
+            hospital.draw(0..GATEWAYS.len() as u64) as usize
+        };
         let exchange = async { write(gateway, port, text).await?.next().await?.ok() };
         if let Ok(Some(reply)) = timeout(PATIENCE, exchange).await
             && reply
