@@ -100,7 +100,7 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
         }
         ProblemKind::BacklogFull => "Restore the slowest destination, or raise --backlog.",
         ProblemKind::SenderRefused if problem.reason.starts_with(OVERSIZED) => {
-            "Raise both limits, and have the sender send the message again."
+            "Raise each limit that is too low, and have the sender send the message again."
         }
         ProblemKind::SenderRefused => "The refused messages wait at their sender.",
         ProblemKind::Silent => "Check the sender, and the gateway or producer that it uses.",

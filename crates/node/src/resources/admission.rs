@@ -14,7 +14,7 @@ use dead_letter_cap::DeadLetterCap;
 use ordo_core::{Interface, InterfaceConfig, InterfaceId, State};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
-use refusals::Refusals;
+use refusals::RefusalRecords;
 use std::collections::HashMap;
 use std::hint::black_box;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -76,7 +76,7 @@ pub struct InterfaceView {
     /// Messages proposed and not yet answered.
     in_flight: AtomicU64,
     in_flight_bytes: AtomicU64,
-    refusals: Mutex<Option<Refusals>>,
+    refusals: Mutex<RefusalRecords>,
 }
 
 /// Transient refusal: the same message may be accepted later.
@@ -209,7 +209,7 @@ impl Admission {
             dead_letters: AtomicU64::new(interface.dead_letters.len() as u64),
             in_flight: AtomicU64::new(0),
             in_flight_bytes: AtomicU64::new(0),
-            refusals: Mutex::new(None),
+            refusals: Mutex::default(),
         });
         views
             .by_name
@@ -407,7 +407,7 @@ impl InterfaceView {
             interface.config.paused || interface.config.draining || is_forwarding || is_pending;
         // A sender that waited for the draining goes to the other system once the interface is switched back.
         if !is_closed || is_forwarding != was_forwarding {
-            *self.refusals() = None;
+            self.end_refusals();
         }
         self.is_ingest_held
             .store(interface.is_ingest_held(), Ordering::Relaxed);

@@ -28,6 +28,10 @@ pub(super) struct Refusals {
     gateway_bytes_max: u32,
 }
 
+/// The refusals for which a sender waits, and those for size. The status shows the first that continues.
+pub(super) type RefusalRecords = [Option<Refusals>; 2];
+const OVERSIZED: usize = 1;
+
 impl InterfaceView {
     /// Notes that a sender was refused. The reasons that it ignores show in the state.
     pub(crate) fn note_refusal(&self, refusal: &Transient) {
@@ -44,16 +48,20 @@ impl InterfaceView {
     }
 
     pub(crate) fn gateway_bytes_max(&self) -> u32 {
-        self.refusals()
-            .map_or(0, |refusals| refusals.gateway_bytes_max)
+        self.refusals()[OVERSIZED].map_or(0, |refusals| refusals.gateway_bytes_max)
     }
 
     fn note(&self, reason: Reason, gateway_bytes_max: u32) {
         let now = Instant::now();
-        let mut refusals = self.refusals();
+        let place = if reason == Reason::TooLarge {
+            OVERSIZED
+        } else {
+            0
+        };
+        let record = &mut self.refusals()[place];
         let before =
-            refusals.filter(|refusals| refusals.reason == reason && self.continues(refusals));
-        *refusals = Some(Refusals {
+            record.filter(|refusals| refusals.reason == reason && self.continues(refusals));
+        *record = Some(Refusals {
             reason,
             first: before.map_or(now, |refusals| refusals.first),
             latest: now,
@@ -64,14 +72,27 @@ impl InterfaceView {
 
     /// Why and for how long a sender has been waiting.
     pub(crate) fn refusing(&self) -> Option<(Reason, Duration)> {
-        let refusals = self
-            .refusals()
-            .filter(|refusals| self.continues(refusals))?;
-        (refusals.reason != Reason::NodeFull || refusals.latest - refusals.first >= BACK_PRESSURE)
-            .then(|| (refusals.reason, refusals.first.elapsed()))
+        let records = *self.refusals();
+        let shown = records.into_iter().flatten().find(|refusals| {
+            self.continues(refusals)
+                && (refusals.reason != Reason::NodeFull
+                    || refusals.latest - refusals.first >= BACK_PRESSURE)
+        })?;
+        Some((shown.reason, shown.first.elapsed()))
     }
 
-    pub(super) fn refusals(&self) -> MutexGuard<'_, Option<Refusals>> {
+    /// Forgets refusals after a change of the interface. One that lets a waiting sender in does nothing about a size.
+    pub(super) fn end_refusals(&self) {
+        let [waiting, oversized] = &mut *self.refusals();
+        if waiting
+            .take()
+            .is_none_or(|refusals| refusals.reason != Reason::Paused)
+        {
+            *oversized = None;
+        }
+    }
+
+    fn refusals(&self) -> MutexGuard<'_, RefusalRecords> {
         self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -115,6 +136,22 @@ mod tests {
         }
         advance(WAITS_FOR / 2).await;
         assert_eq!(view.refusing(), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_for_size_outlasts_back_pressure_and_a_pause() {
+        let view = view();
+        let reason = || view.refusing().map(|(reason, _)| reason);
+        view.note_oversized(1_000);
+        view.note_refusal(&node_full("the disk is slow".to_owned()));
+        assert_eq!(reason(), Some(Reason::TooLarge));
+        view.note_refusal(&view.paused("paused"));
+        assert_eq!(reason(), Some(Reason::Paused));
+        view.end_refusals();
+        assert_eq!(reason(), Some(Reason::TooLarge));
+        assert_eq!(view.gateway_bytes_max(), 1_000);
+        view.end_refusals();
+        assert_eq!(reason(), None);
     }
 
     #[tokio::test(start_paused = true)]
