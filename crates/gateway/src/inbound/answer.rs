@@ -306,6 +306,10 @@ impl<K: Sink> Inbound<K> {
         let known = self.identified(broken).is_some();
         let header = if known { broken } else { &[] };
         if matches!(error, ReadError::Frame(FrameError::Oversized { .. })) {
+            if let Some(msh) = self.identified(broken) {
+                // A new sender's interface has to exist for the status to show its problem. The note logs a failure.
+                let _ = timeout(NOTED_WITHIN, self.router.of(&msh, &self.denials)).await;
+            }
             let routed = self.identified(broken).map(|msh| self.router.name_of(&msh));
             self.note_oversized(routed.as_ref().unwrap_or(&self.interface))
                 .await;

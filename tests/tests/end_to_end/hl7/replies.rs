@@ -399,9 +399,9 @@ async fn silence_after_earlier_answers_is_a_problem_until_the_receiver_is_replac
 async fn a_message_that_is_too_large_for_either_limit_shows_in_the_status() {
     let shell = Shell::new().await;
     shell
-        .ok("ordo interface create A --payload-max 1000; ordo interface create B")
+        .ok("ordo interface create A --payload-max 1000; ordo interface create like")
         .await;
-    let settings = "listen = [{ address = '127.0.0.1:0', interface = '{MSH-4}' }]\ninbound.payload_bytes = 4000";
+    let settings = "listen = [{ address = '127.0.0.1:0', interface = '{MSH-4}', unknown = { template = 'like', cap = 9 } }]\ninbound.payload_bytes = 4000";
     let gateway = gateway(&shell.nodes, settings).await.unwrap();
     let send = async |ward: &str, bytes: usize| {
         let order = format!(
