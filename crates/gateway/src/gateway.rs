@@ -381,14 +381,14 @@ impl Gateway {
             };
             let sender = Sender {
                 to: Arc::new(to.clone()),
-                tcp: Arc::new(tcp),
+                tcp,
                 capacity: to
                     .prefix()
                     .map_or(1, |_| to.connections.pool_size().unwrap_or(per_prefix)),
                 address: Arc::clone(addresses.entry(&to.address).or_default()),
                 shared: shared.clone(),
             };
-            self.tasks.spawn(sender.run());
+            self.tasks.spawn(Arc::new(sender).run());
         }
         self.consumer = Some(consumer);
         Ok(())

@@ -43,6 +43,10 @@ pub(crate) fn with_address(address: &str, reason: &str) -> String {
     }
 }
 
+fn millis(duration: Duration) -> u32 {
+    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
+}
+
 /// Returns true if a message needs no answer from this gateway any more.
 pub(crate) fn is_withdrawn(
     standing: &ordo_client::Standing,

@@ -1,7 +1,6 @@
 //! The interfaces of a `[[send]]`.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::BoxStream;
@@ -38,13 +37,10 @@ pub(crate) enum Found {
 
 /// The options of a subscription to one interface of a `[[send]]`, or to its prefix.
 pub(crate) fn options(to: &SendConfig, limits: &OutboundConfig, name: &str) -> SubscribeTo {
-    let receiver = to
-        .webhook
-        .as_ref()
-        .map_or_else(|| to.address.clone(), |webhook| webhook.url.receiver());
+    let of_webhook = to.webhook.as_ref().map(|webhook| webhook.url.receiver());
     let options = SubscribeTo::interface(name)
         .destination(&to.destination)
-        .receiver(receiver)
+        .receiver(of_webhook.unwrap_or_else(|| to.address.clone()))
         .relay();
     match to.prefix() {
         Some(_) => options.idle_after(IDLE_MIN.max(2 * limits.affinity)),
@@ -56,33 +52,25 @@ pub(crate) fn options(to: &SendConfig, limits: &OutboundConfig, name: &str) -> S
 /// that, as below feature level 8, it yields the interfaces that the prefix has now. Never ends.
 pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStream<'a, Found> {
     let Some(prefix) = to.prefix() else {
-        let only = Listing {
-            names: [to.interface.clone()].into(),
-            ..Listing::default()
-        };
-        return stream::iter([Found::Listed(only)])
-            .chain(stream::pending())
-            .boxed();
+        let mut only = Listing::default();
+        only.names.insert(to.interface.clone());
+        let found = stream::iter([Found::Listed(only)]);
+        return found.chain(stream::pending()).boxed();
     };
     let rounds = stream::iter([Duration::ZERO]).chain(stream::repeat(ASKED_EVERY));
     let events = rounds.then(move |pause| async move {
         sleep(pause).await;
         // An older leader would count the subscription as a denied request.
         if let Ok(false) = shared.admin.has_level(PREFIX_LEVEL).await {
-            return stream::iter([Err(format!("the feature level is below {PREFIX_LEVEL}"))])
-                .boxed();
+            let why = format!("the feature level is below {PREFIX_LEVEL}");
+            return stream::iter([Err(why)]).boxed();
         }
         let next = |mut subscription: PrefixSubscription| async move {
             let event = subscription.next().await?;
             Some((event.map_err(|error| error.to_string()), subscription))
         };
-        stream::unfold(
-            shared
-                .consumer
-                .subscribe_prefix(options(to, &shared.limits, prefix)),
-            next,
-        )
-        .boxed()
+        let options = options(to, &shared.limits, prefix);
+        stream::unfold(shared.consumer.subscribe_prefix(options), next).boxed()
     });
     let mut logged = String::new();
     let log = move |event: &Result<PrefixEvent, String>| {
@@ -93,11 +81,8 @@ pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStrea
             Err(why) => format!("subscribing to each interface instead of the prefix: {why}"),
         };
         if news != logged {
-            tracing::info!(
-                interfaces = to.interface,
-                destination = to.destination,
-                "{news}"
-            );
+            let destination = &to.destination;
+            tracing::info!(interfaces = to.interface, destination, "{news}");
             logged = news;
         }
     };
@@ -105,8 +90,17 @@ pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStrea
         if let Ok(event) = event {
             return Found::Prefix(event);
         }
-        match list(&shared.admin, prefix, to).await {
-            Ok(listing) => Found::Listed(listing),
+        match destinations(&shared.admin, prefix, to).await {
+            Ok(states) => {
+                let mut listing = Listing::default();
+                for (name, state) in states {
+                    let stored = state.habits.unwrap_or_default();
+                    let habits = learned_habits(stored, receiver_hash(&to.address));
+                    listing.habits = merged_habits(listing.habits, habits);
+                    listing.names.insert(name);
+                }
+                Found::Listed(listing)
+            }
             Err(error) => {
                 // A missing leader is reported elsewhere.
                 shared.denials.record(error.refusal(), ASKED_EVERY);
@@ -118,51 +112,36 @@ pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStrea
     events.flatten().inspect(log).then(find).boxed()
 }
 
-async fn list(admin: &Admin, prefix: &str, to: &SendConfig) -> Result<Listing, CallError> {
-    let mut listing = Listing::default();
-    for interface in admin.all_interfaces(prefix).await? {
-        if let Some(state) = interface
-            .destinations
-            .iter()
-            .find(|state| state.name == to.destination)
-        {
-            let habits =
-                learned_habits(state.habits.unwrap_or_default(), receiver_hash(&to.address));
-            listing.habits = merged_habits(listing.habits, habits);
-            listing.names.insert(interface.name);
-        }
-    }
-    Ok(listing)
+/// The interfaces of a prefix that have the table's destination, each with the state of that.
+async fn destinations(
+    admin: &Admin,
+    prefix: &str,
+    to: &SendConfig,
+) -> Result<Vec<(String, DestinationState)>, CallError> {
+    let interfaces = admin.all_interfaces(prefix).await?.into_iter();
+    let found = interfaces.filter_map(|interface| {
+        let mut states = interface.destinations.into_iter();
+        let state = states.find(|state| state.name == to.destination)?;
+        Some((interface.name, state))
+    });
+    Ok(found.collect())
 }
 
-/// Resumes those of `interfaces` that are suspended without having been sent anything. Each call names the turn that
+/// Resumes the interfaces of a prefix that are suspended without having been sent anything. Each call names the turn that
 /// was read, so that it can't end a hold that began since.
-pub(super) async fn resume_suspended(
-    admin: &Admin,
-    to: &SendConfig,
-    interfaces: &BTreeSet<Arc<str>>,
-) -> Result<(), CallError> {
-    let is_suspended = |state: &&DestinationState| {
-        let last = state.tries.last().map(|tried| tried.kind());
-        state.name == to.destination
-            && state.suspended_ms > 0
-            && last == Some(DeliveryTryKind::Unavailable)
+pub(super) async fn resume_suspended(admin: &Admin, to: &SendConfig) -> Result<(), CallError> {
+    let Some(prefix) = to.prefix() else {
+        return Ok(());
     };
-    let mut suspended = Vec::new();
-    for interface in admin
-        .all_interfaces(to.prefix().unwrap_or_default())
-        .await?
-    {
-        let state = interface.destinations.iter().find(is_suspended);
-        if let Some(state) = state
-            && interfaces.contains(interface.name.as_str())
-        {
-            suspended.push((interface.name, state.turn));
+    let reason = "the receiver is available again";
+    let admin = &admin.clone().on_behalf_of("gateway", reason);
+    let resume = |(name, state): (String, DestinationState)| async move {
+        let last = state.tries.last().map(|tried| tried.kind());
+        if state.suspended_ms == 0 || last != Some(DeliveryTryKind::Unavailable) {
+            return Ok(());
         }
-    }
-    let resume = |(interface, turn): (String, u32)| async move {
         match admin
-            .resume_delivery(&interface, &to.destination, Some(turn))
+            .resume_delivery(&name, &state.name, Some(state.turn))
             .await
         {
             // It was resumed, answered or deleted meanwhile.
@@ -170,8 +149,8 @@ pub(super) async fn resume_suspended(
             Err(error) => Err(error),
         }
     };
-    let suspended = stream::iter(suspended).map(Ok);
-    suspended
+    let states = stream::iter(destinations(admin, prefix, to).await?).map(Ok);
+    states
         .try_for_each_concurrent(RESUMED_AT_ONCE, resume)
         .await
 }

@@ -144,22 +144,15 @@ impl LateReplies {
         // Mostly no sender listens.
         let _ = self.at_listeners.send(reply.clone());
         let (listener, done) = oneshot::channel();
-        let late = LateReply {
-            is_resent,
-            ..LateReply::new(reply)
-        };
+        let mut late = LateReply::new(reply);
+        late.is_resent = is_resent;
         self.add(late, Some(listener));
         // Nothing is ever sent on it.
         let _ = done.await;
     }
 
     /// The senders of the delivered messages that a reply from this address may mean.
-    pub(super) async fn senders_awaiting(
-        &self,
-        admin: &Admin,
-        address: &str,
-        query: ReplyQuery,
-    ) -> Vec<u32> {
+    pub(super) async fn rivals(&self, admin: &Admin, address: &str, query: ReplyQuery) -> Vec<u32> {
         let found = persistently(|| admin.find_awaited_replies(vec![query])).await;
         let tables = || self.tables.iter().filter(|table| table.address == address);
         let messages = found.iter().flatten().flat_map(|found| &found.messages);

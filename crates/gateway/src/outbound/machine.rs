@@ -34,11 +34,12 @@ use std::sync::Arc;
 
 use ordo_client::proto::{ReplyQuery, TrackRepliesRequest};
 use ordo_client::{Answer, Position, ReceiverReply};
+use slab::Slab;
 use tokio::time::Instant;
 
 use self::receiver::Receiver;
-use self::rows::{Interfaces, Rows};
-use self::tables::{Connection, Rank};
+use self::rows::Rows;
+use self::tables::{Connection, Interface, Rank};
 use super::Address;
 use super::header::Header;
 use super::late_replies::LateReply;
@@ -65,6 +66,12 @@ pub(super) struct Job {
     pub(super) header: Header,
 }
 
+impl Job {
+    fn is_same(&self, other: &Self) -> bool {
+        (self.position, self.edits) == (other.position, other.edits)
+    }
+}
+
 #[derive(Debug)]
 pub(super) enum Output {
     Dial(ConnectionId, InterfaceId),
@@ -72,7 +79,7 @@ pub(super) enum Output {
     Write(ConnectionId, InterfaceId),
     Close(ConnectionId),
     /// Acknowledge the delivery, with the code and text for its history.
-    Accept(InterfaceId, Option<(String, String)>, ReceiverReply),
+    Accept(InterfaceId, (String, String), ReceiverReply),
     Answer(InterfaceId, Answer, Option<ReceiverReply>),
     /// Drop the delivery without an answer.
     Drop(InterfaceId),
@@ -80,8 +87,8 @@ pub(super) enum Output {
     Delay(InterfaceId, String),
     /// The receiver has answered a held message after all.
     EndHold(InterfaceId),
-    /// The receiver is back before the end of these interfaces' pauses.
-    Resume(BTreeSet<Arc<str>>),
+    /// The receiver is back before the end of some interfaces' pauses.
+    Resume,
     /// The interface's row is freed.
     Forget(InterfaceId),
     Track(TrackRepliesRequest),
@@ -103,7 +110,8 @@ pub(super) struct Machine {
     capacity: usize,
     metrics: Metrics,
     pub(super) now: Instant,
-    interfaces: Interfaces,
+    /// A freed row takes only a pointer.
+    interfaces: Slab<Box<Interface>>,
     rows: Rows,
     connections: BTreeMap<ConnectionId, Connection>,
     receiver: Receiver,
@@ -113,18 +121,20 @@ pub(super) struct Machine {
     free: BTreeSet<(Rank, Instant, ConnectionId)>,
     /// The connections that are open, and neither spent nor stalled.
     healthy: BTreeSet<ConnectionId>,
-    dialing: usize,
+    dialing: BTreeSet<ConnectionId>,
     /// No connection is opened before this time; nor, while one is healthy, before the second.
     dial_at: Instant,
     grow_at: Instant,
-    /// Number of interfaces that are this gateway's to deliver.
-    ours: usize,
+    /// The interfaces that are this gateway's to deliver, as far as is known.
+    ours: BTreeSet<InterfaceId>,
     owns_prefix: bool,
     /// The last number of a flight, a connection or a question.
     numbered: u64,
     is_stopping: bool,
     marked: VecDeque<Row>,
+    /// When rows are looked at again, by time and by row. A timer may outlast its row.
     timers: BTreeSet<(Instant, Row)>,
+    wake_at: BTreeMap<Row, Instant>,
     pub(super) outputs: VecDeque<Output>,
 }
 
@@ -145,21 +155,22 @@ impl Machine {
             now,
             address,
             receiver: Receiver::default(),
-            interfaces: Interfaces::default(),
+            interfaces: Slab::new(),
             rows: Rows::default(),
             owns_prefix: false,
             connections: BTreeMap::new(),
             queue: VecDeque::new(),
             free: BTreeSet::new(),
             healthy: BTreeSet::new(),
-            dialing: 0,
+            dialing: BTreeSet::new(),
             dial_at: now,
             grow_at: now,
-            ours: 0,
+            ours: BTreeSet::new(),
             numbered: 0,
             is_stopping: false,
             marked: VecDeque::new(),
             timers: BTreeSet::new(),
+            wake_at: BTreeMap::new(),
             outputs: VecDeque::new(),
         }
     }
@@ -170,13 +181,12 @@ impl Machine {
             && at <= self.now
         {
             self.timers.pop_first();
-            if let Some(wake_at) = self.timer_of(row) {
-                *wake_at = None;
-            }
+            self.wake_at.remove(&row);
             self.mark(row);
         }
         loop {
             match self.marked.pop_front() {
+                Some(Row::Interface(id)) if !self.interfaces.contains(id) => {}
                 Some(Row::Interface(id)) => self.examine_interface(id),
                 Some(Row::Connection(id)) => self.examine_connection(id),
                 None if self.dispatch() => {}
@@ -187,19 +197,17 @@ impl Machine {
         if cfg!(debug_assertions) {
             self.check_invariants();
         }
-        let dials = [self.dial_at, self.grow_at]
-            .into_iter()
-            .filter(|at| *at > self.now && !self.queue.is_empty());
+        let is_awaited = |at: &Instant| *at > self.now && !self.queue.is_empty();
+        let dials = [self.dial_at, self.grow_at].into_iter().filter(is_awaited);
         dials.chain(self.timers.first().map(|(at, _)| *at)).min()
     }
 
     /// Begins no further message, and closes each connection once nothing more is expected on it.
     pub(super) fn stop(&mut self) {
         self.is_stopping = true;
-        self.marked
-            .extend(self.interfaces.ids().map(Row::Interface));
-        self.marked
-            .extend(self.connections.keys().copied().map(Row::Connection));
+        let interfaces = self.interfaces.iter().map(|(id, _)| Row::Interface(id));
+        let connections = self.connections.keys().copied().map(Row::Connection);
+        self.marked.extend(interfaces.chain(connections));
     }
 
     pub(super) fn has_stopped(&self) -> bool {
@@ -224,31 +232,18 @@ impl Machine {
 
     /// Returns true if a time has come, and otherwise has the row looked at then.
     fn reach_or_wake_at(&mut self, at: Instant, row: Row) -> bool {
-        if at <= self.now {
-            return true;
-        }
         // An earlier timer stays, so that a steady flow of messages sets none.
-        if let Some(wake_at) = self.timer_of(row)
-            && wake_at.is_none_or(|earlier| at < earlier)
-        {
-            if let Some(later) = wake_at.replace(at) {
+        if at > self.now && self.wake_at.get(&row).is_none_or(|earlier| at < *earlier) {
+            if let Some(later) = self.wake_at.insert(row, at) {
                 self.timers.remove(&(later, row));
             }
             self.timers.insert((at, row));
         }
-        false
+        at <= self.now
     }
 
-    fn timer_of(&mut self, row: Row) -> Option<&mut Option<Instant>> {
-        match row {
-            Row::Interface(id) => Some(&mut self.interfaces[id].wake_at),
-            Row::Connection(id) => Some(&mut self.connections.get_mut(&id)?.wake_at),
-        }
-    }
-
+    /// The row of a connection, which lasts until its socket has ended.
     fn connection(&mut self, id: ConnectionId) -> &mut Connection {
-        self.connections
-            .get_mut(&id)
-            .expect("a connection has its row until its socket has ended")
+        self.connections.get_mut(&id).expect("its socket is open")
     }
 }

@@ -26,7 +26,7 @@ use super::socket::{Event, Socket};
 use super::{Address, CUT_OFF, REVOKED, comes_again_within};
 use crate::config::{Await, OutboundConfig, SendConfig};
 use crate::denials::Denials;
-use crate::metrics::{ConnectionGauge, Direction, Metrics, Waiting};
+use crate::metrics::{Direction, Metrics, Waiting};
 
 /// Events of sockets that wait for the driver. Beyond that, the sockets wait.
 const EVENTS_MAX: usize = 256;
@@ -49,20 +49,20 @@ pub(crate) struct Shared {
 /// Delivers messages to one receiver.
 pub(crate) struct Sender {
     pub(crate) to: Arc<SendConfig>,
-    pub(crate) tcp: Arc<Tcp>,
+    pub(crate) tcp: Tcp,
     pub(crate) capacity: usize,
     pub(crate) address: Arc<Address>,
     pub(crate) shared: Shared,
 }
 
 struct Driver<'a> {
-    sender: &'a Sender,
+    sender: &'a Arc<Sender>,
     machine: Machine,
     sources: BTreeMap<InterfaceId, Source>,
-    links: BTreeMap<ConnectionId, Link>,
+    /// Dropping these handles closes the socket.
+    links: BTreeMap<ConnectionId, (mpsc::UnboundedSender<Arc<Delivery>>, DropGuard)>,
     events: mpsc::Sender<(ConnectionId, Event)>,
-    calls: FuturesUnordered<BoxFuture<'a, ()>>,
-    questions: FuturesUnordered<BoxFuture<'a, (InterfaceId, u64, Vec<u32>)>>,
+    calls: FuturesUnordered<BoxFuture<'a, Option<Rivals>>>,
     call_permits: &'a Semaphore,
 }
 
@@ -76,19 +76,14 @@ struct Source {
     waiting: Option<Waiting>,
 }
 
-/// Those that belong to a row of its connections. Dropping them closes the socket.
-struct Link {
-    writes: mpsc::UnboundedSender<Arc<Delivery>>,
-    _close: DropGuard,
-    label: Arc<str>,
-    gauges: Option<[ConnectionGauge; 2]>,
-}
-
+/// The answer to an [`Output::FindRivals`].
+type Rivals = (InterfaceId, u64, Vec<u32>);
+type Called = Result<(), ordo_client::CallError>;
 type Subscribed = (InterfaceId, Option<Result<RelayEvent, ConsumeError>>);
 
 impl Sender {
     /// Delivers until it is stopped. The grants last until all connections are closed, so that no other gateway overtakes.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let shared = &self.shared;
         let (events, mut socket_events) = mpsc::channel(EVENTS_MAX);
         let call_permits = Semaphore::new(CALLS_MAX);
@@ -107,7 +102,6 @@ impl Sender {
             links: BTreeMap::new(),
             events,
             calls: FuturesUnordered::new(),
-            questions: FuturesUnordered::new(),
             call_permits: &call_permits,
         };
         let mut subscriptions = SelectAll::new();
@@ -137,8 +131,9 @@ impl Sender {
                 reply = elsewhere.recv(), if self.to.awaits == Some(Await::Application) => if let Ok(reply) = reply {
                     driver.machine().received_elsewhere(reply);
                 },
-                Some(()) = driver.calls.next() => {}
-                Some((id, question, senders)) = driver.questions.next() => driver.machine().found_rivals(id, question, &senders),
+                Some(found) = driver.calls.next() => if let Some((id, question, senders)) = found {
+                    driver.machine().found_rivals(id, question, &senders);
+                },
                 () = &mut timer => {
                     timer_at = None;
                     // What has arrived during a stall of this process has come in time.
@@ -151,8 +146,8 @@ impl Sender {
                 () = &mut stopped => driver.machine().stop(),
                 () = &mut aborted => driver.machine().close_all(CUT_OFF),
             }
-            for (id, event) in std::iter::from_fn(|| socket_events.try_recv().ok()).take(EVENTS_MAX)
-            {
+            let waiting = std::iter::from_fn(|| socket_events.try_recv().ok());
+            for (id, event) in waiting.take(EVENTS_MAX) {
                 driver.on_socket(id, event);
             }
             if let Some(at) = driver.machine().advance()
@@ -201,20 +196,19 @@ impl<'a> Driver<'a> {
 
     /// Returns the new subscriptions.
     fn on_found(&mut self, found: Found) -> Vec<BoxStream<'a, Subscribed>> {
-        let mut subscriptions = Vec::new();
         match found {
             Found::Listed(listing) => {
                 self.machine().own_prefix(false);
                 self.machine().learn(listing.habits);
-                for name in listing.names {
-                    let id = self.add(&name);
-                    subscriptions
-                        .extend(id.map(|id| self.sender.subscribe(id, &name, Duration::ZERO)));
-                }
+                let sender = self.sender;
+                let subscribe =
+                    |name: &String| Some(sender.subscribe(self.add(name)?, name, Duration::ZERO));
+                return listing.names.iter().filter_map(subscribe).collect();
             }
             Found::Prefix(PrefixEvent::Offer(offer)) => {
-                let id = self.add(offer.interface());
-                subscriptions.extend(id.map(|id| events_of(id, offer.accept(None))));
+                if let Some(id) = self.add(offer.interface()) {
+                    return vec![events_of(id, offer.accept(None))];
+                }
             }
             Found::Prefix(PrefixEvent::Owned(habits)) => {
                 self.machine().own_prefix(true);
@@ -222,7 +216,7 @@ impl<'a> Driver<'a> {
             }
             Found::Prefix(_) => self.machine().own_prefix(false),
         }
-        subscriptions
+        Vec::new()
     }
 
     /// Returns the row of an interface, unless it has a subscription.
@@ -278,24 +272,8 @@ impl<'a> Driver<'a> {
             self.source(id).waiting = None;
             return answer(&delivery, Answer::Ack, reply);
         };
-        match Header::read(&message.payload, &self.sender.to) {
-            Ok(header) => {
-                let job = Job {
-                    position: delivery.position(),
-                    epoch: delivery.epoch(),
-                    edits: message.edits,
-                    attempts: delivery.attempts(),
-                    repeats: delivery.repeats(),
-                    has_breaker: delivery.has_breaker(),
-                    header,
-                };
-                self.machine().deliver(id, job);
-                let metrics = &self.sender.shared.metrics;
-                let source = self.source(id);
-                let wait = || metrics.waiting(Direction::Out, interface);
-                source.waiting.get_or_insert_with(wait).goes_on();
-                source.delivery = Some(delivery);
-            }
+        let header = match Header::read(&message.payload, &self.sender.to) {
+            Ok(header) => header,
             Err(reason) => {
                 tracing::warn!(interface, destination, sequence, %reason, "a message can't be sent over MLLP");
                 self.machine().withdraw(id);
@@ -303,67 +281,64 @@ impl<'a> Driver<'a> {
                     is_absent: true,
                     ..Default::default()
                 };
-                answer(&delivery, Answer::reject(reason), Some(absent));
+                return answer(&delivery, Answer::reject(reason), Some(absent));
             }
-        }
+        };
+        let job = Job {
+            position: delivery.position(),
+            epoch: delivery.epoch(),
+            edits: message.edits,
+            attempts: delivery.attempts(),
+            repeats: delivery.repeats(),
+            has_breaker: delivery.has_breaker(),
+            header,
+        };
+        self.machine().deliver(id, job);
+        let metrics = &self.sender.shared.metrics;
+        let source = self.source(id);
+        let wait = || metrics.waiting(Direction::Out, interface);
+        source.waiting.get_or_insert_with(wait).goes_on();
+        source.delivery = Some(delivery);
     }
 
     fn on_socket(&mut self, id: ConnectionId, event: Event) {
         match event {
-            Event::Connected => {
-                let metrics = &self.sender.shared.metrics;
-                let is_tls = self.sender.to.tls.is_some();
-                if let Some(link) = self.links.get_mut(&id) {
-                    link.gauges = Some([
-                        metrics.connection(Direction::Out, &link.label),
-                        metrics.transport(Direction::Out, &link.label, is_tls),
-                    ]);
-                }
-                self.machine().connected(id);
-            }
+            Event::Connected => self.machine().connected(id),
             Event::Wrote(is_written) => self.machine().wrote(id, is_written),
-            Event::Received(frame) => self
-                .machine()
-                .received(id, frame.as_deref().map_err(String::clone)),
-            Event::Ended(end) => {
+            Event::Received(frame) => self.machine().received(id, &frame),
+            Event::Unframed(why) => self.machine().ignore(id, why),
+            Event::Ended(end, interrupted) => {
                 self.links.remove(&id);
-                self.machine().ended(id, &end);
+                self.machine().ended(id, end, interrupted.as_deref());
             }
         }
     }
 
     fn carry_out(&mut self) {
-        let Sender { to, shared, .. } = self.sender;
+        let Sender { to, shared, .. } = &**self.sender;
         while let Some(output) = self.machine.outputs.pop_front() {
             match output {
                 Output::Dial(id, interface) => self.dial(id, interface),
                 Output::Write(id, interface) => {
-                    if let Some(link) = self.links.get(&id)
+                    if let Some((writes, _)) = self.links.get(&id)
                         && let Some(delivery) = self.sources[&interface].delivery.clone()
                     {
                         // A socket that has ended reports that itself.
-                        let _ = link.writes.send(delivery);
+                        let _ = writes.send(delivery);
                     }
                 }
                 Output::Forget(id) => drop(self.sources.remove(&id)),
                 Output::Close(id) => drop(self.links.remove(&id)),
                 Output::Drop(id) => drop(self.source(id).finish()),
-                Output::Accept(id, note, reply) => {
-                    let Some(delivery) = self.source(id).finish() else {
-                        continue;
-                    };
-                    match note {
-                        // Without a code of its own, the reply leaves that to an earlier attempt in place.
-                        Some((code, _)) if reply.code.is_empty() => {
-                            delivery.ack_noting(&code, reply)
-                        }
-                        Some((_, text)) => delivery.ack_with_reply(text, reply),
-                        None if reply == ReceiverReply::default() => {
-                            answer(&delivery, Answer::Ack, None)
-                        }
-                        None => answer(&delivery, Answer::Ack, Some(reply)),
+                Output::Accept(id, (code, text), reply) => match self.source(id).finish() {
+                    Some(done) if !reply.code.is_empty() => done.ack_with_reply(text, reply),
+                    // Without a code of its own, the reply leaves that to an earlier attempt in place.
+                    Some(done) if !code.is_empty() || reply != ReceiverReply::default() => {
+                        done.ack_noting(&code, reply)
                     }
-                }
+                    Some(done) => answer(&done, Answer::Ack, None),
+                    None => {}
+                },
                 Output::Answer(id, given, reply) => self.source(id).interrupt(given, reply),
                 Output::Delay(id, why) => {
                     if let Some(delivery) = &self.source(id).delivery {
@@ -377,28 +352,20 @@ impl<'a> Driver<'a> {
                         });
                     }
                 }
-                Output::Resume(names) => {
-                    let admin = shared
-                        .admin
-                        .clone()
-                        .on_behalf_of("gateway", "the receiver is available again");
-                    self.call("resume suspended interfaces", async move {
-                        resume_suspended(&admin, to, &names).await
-                    });
+                Output::Resume => {
+                    let resuming = resume_suspended(&shared.admin, to);
+                    self.call("resume suspended interfaces", resuming);
                 }
                 Output::Track(request) => {
-                    self.call("record what a receiver owes", async move {
-                        persistently(|| shared.admin.track_replies(request.clone())).await
-                    });
+                    let track = move || shared.admin.track_replies(request.clone());
+                    self.call("record what a receiver owes", persistently(track));
                 }
                 Output::FindRivals(id, question, query) => {
                     let permit = self.call_permits.acquire();
-                    let senders = shared
-                        .late
-                        .senders_awaiting(&shared.admin, &to.address, query);
-                    self.questions.push(Box::pin(async move {
+                    let senders = shared.late.rivals(&shared.admin, &to.address, query);
+                    self.calls.push(Box::pin(async move {
                         let _permit = permit.await;
-                        (id, question, senders.await)
+                        Some((id, question, senders.await))
                     }));
                 }
                 Output::Late(reply) => shared.late.add(*reply, None),
@@ -406,18 +373,15 @@ impl<'a> Driver<'a> {
         }
     }
 
-    fn call(
-        &mut self,
-        purpose: &'static str,
-        call: impl Future<Output = Result<(), ordo_client::CallError>> + Send + 'a,
-    ) {
-        let permits = self.call_permits;
+    fn call(&mut self, purpose: &'static str, call: impl Future<Output = Called> + Send + 'a) {
+        let permit = self.call_permits.acquire();
         let to = &self.sender.to;
         self.calls.push(Box::pin(async move {
-            let _permit = permits.acquire().await;
+            let _permit = permit.await;
             if let Err(error) = call.await {
                 tracing::warn!(interface = to.interface, %error, "could not {purpose}");
             }
+            None
         }));
     }
 
@@ -430,22 +394,14 @@ impl<'a> Driver<'a> {
             Some(_) => to.interface.as_str().into(),
             None => Arc::clone(&self.sources[&interface].name),
         };
-        let link = Link {
-            writes,
-            _close: close.clone().drop_guard(),
-            label,
-            gauges: None,
-        };
-        self.links.insert(id, link);
+        self.links.insert(id, (writes, close.clone().drop_guard()));
         let socket = Socket {
             id,
-            tcp: Arc::clone(&self.sender.tcp),
-            limits: self.sender.shared.limits.clone(),
+            sender: Arc::clone(self.sender),
             events: self.events.clone(),
-            writes: written,
             close,
         };
-        tokio::spawn(socket.run());
+        tokio::spawn(socket.run(label, written));
     }
 }
 

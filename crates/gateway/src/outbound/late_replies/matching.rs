@@ -1,8 +1,8 @@
 //! Decides which of the messages that await a reply a late one means.
 
-use ordo_client::proto::{AwaitingMessage, AwaitingMessages, ReplyQuery};
+use ordo_client::proto::{AwaitedReply, AwaitingMessage, AwaitingMessages, ReplyQuery};
 
-use super::{Evidence, LateReply, WITHDRAWN};
+use super::{Evidence, Hint, LateReply, WITHDRAWN};
 use crate::config::SendConfig;
 
 /// Lookups for a reply whose message the cluster does not await: its acknowledgment may be under way. That is about 13 s.
@@ -33,19 +33,16 @@ enum Hinted {
     Finished,
 }
 
+fn key(message: &AwaitingMessage) -> AwaitedReply {
+    message.awaited.unwrap_or_default()
+}
+
 fn is_same(one: &AwaitingMessage, other: &AwaitingMessage) -> bool {
     is_same_destination(one, other) && one.sequence == other.sequence
 }
 
 fn is_same_destination(one: &AwaitingMessage, other: &AwaitingMessage) -> bool {
     one.interface_id == other.interface_id && one.destination == other.destination
-}
-
-/// Keeps only the preferred messages, if there are any.
-fn prefer(messages: &mut Vec<AwaitingMessage>, is_preferred: impl Fn(&AwaitingMessage) -> bool) {
-    if messages.iter().any(&is_preferred) {
-        messages.retain(is_preferred);
-    }
 }
 
 pub(super) fn covers(table: &SendConfig, message: &AwaitingMessage) -> bool {
@@ -57,15 +54,13 @@ pub(super) fn covers(table: &SendConfig, message: &AwaitingMessage) -> bool {
 }
 
 pub(super) fn is_withdrawn(message: &AwaitingMessage) -> bool {
-    message.awaited.unwrap_or_default().replier_hash == WITHDRAWN
+    key(message).replier_hash == WITHDRAWN
 }
 
 impl LateReply {
     pub(super) fn query(&self) -> ReplyQuery {
-        let certain = self
-            .hint
-            .as_ref()
-            .filter(|hint| hint.evidence == Evidence::Certain);
+        let hint = self.hint.as_ref();
+        let certain = hint.filter(|hint| hint.evidence == Evidence::Certain);
         match certain.and_then(|hint| hint.message.awaited) {
             Some(awaited) => ReplyQuery {
                 id_hash: awaited.id_hash,
@@ -76,8 +71,7 @@ impl LateReply {
     }
 
     fn names(&self, message: &AwaitingMessage) -> bool {
-        self.reply.addressee != 0
-            && message.awaited.unwrap_or_default().sender_hash == self.reply.addressee
+        self.reply.addressee != 0 && key(message).sender_hash == self.reply.addressee
     }
 
     /// Keeps the messages with the best evidence, the likeliest first. `address_of` is `None` for a message whose receiver
@@ -88,7 +82,6 @@ impl LateReply {
         lookups: u32,
         address_of: impl Fn(&AwaitingMessage) -> Option<&'a str>,
     ) {
-        let key = |message: &AwaitingMessage| message.awaited.unwrap_or_default();
         let messages = &mut found.messages;
         // The cluster lists the named ones first.
         let has_all_named = messages.last().is_some_and(|last| !self.names(last));
@@ -110,18 +103,13 @@ impl LateReply {
             if messages.iter().any(is_of_replier) {
                 messages.retain(|message| is_of_replier(message) || is_withdrawn(message));
             }
-            let owing: Vec<_> = messages
-                .iter()
-                .filter(|message| message.is_owed)
-                .map(&address_of)
-                .collect();
-            prefer(messages, |message| owing.contains(&address_of(message)));
+            let owed = messages.iter().filter(|message| message.is_owed);
+            let owing: Vec<_> = owed.map(&address_of).collect();
+            messages.retain(|message| owing.is_empty() || owing.contains(&address_of(message)));
         }
         // If its commit named somebody else, this addressee is not one that the receiver puts into all replies.
-        if messages
-            .iter()
-            .any(|message| self.names(message) && !key(message).is_addressed)
-        {
+        let is_singled_out = |message| self.names(message) && !key(message).is_addressed;
+        if messages.iter().any(is_singled_out) {
             messages.retain(|message| self.names(message));
         }
         let has_named = messages.iter().any(|message| self.names(message));
@@ -135,7 +123,12 @@ impl LateReply {
                         && self.names(message)
                         && hint.addressee.is_some() == key(message).is_addressed
                 });
-            let is_unbroken = hint.evidence == Evidence::Unbroken && hint.is_news && !names_other;
+            // Once one of several look-alike replies was only counted, the others have to be counted too.
+            let is_counting = messages
+                .iter()
+                .any(|message| message.is_doubtful && message.is_owed && !message.is_overdue);
+            let is_unbroken =
+                hint.evidence == Evidence::Unbroken && hint.is_news && !names_other && !is_counting;
             if hint.evidence == Evidence::Certain || is_unbroken || !self.reply.is_of_application()
             {
                 messages.retain(is_hinted);
@@ -157,26 +150,22 @@ impl LateReply {
     pub(super) fn meaning(&self, found: AwaitingMessages, lookups: u32, is_alone: bool) -> Meaning {
         let AwaitingMessages { mut messages, more } = found;
         let hint = self.hint.as_ref();
+        let is_listed = |hint: &Hint| {
+            messages
+                .first()
+                .is_some_and(|first| is_same(first, &hint.message))
+        };
         let hinted = match hint {
             None => Hinted::None,
-            Some(hint)
-                if messages
-                    .first()
-                    .is_some_and(|first| is_same(first, &hint.message)) =>
-            {
-                Hinted::Listed
-            }
+            Some(hint) if is_listed(hint) => Hinted::Listed,
             Some(hint) if hint.message.awaited.is_some() => Hinted::Expected,
             Some(_) => Hinted::Finished,
         };
+        let is_only = hinted == Hinted::Listed && messages.len() == 1;
         let are_named = messages.iter().all(|message| self.names(message));
         let is_plain = hint.is_some_and(|hint| match hint.evidence {
             Evidence::Certain => true,
-            Evidence::Unbroken
-                if hint.is_news && hinted == Hinted::Listed && messages.len() == 1 =>
-            {
-                true
-            }
+            Evidence::Unbroken if hint.is_news && is_only => true,
             Evidence::Twinned => false,
             _ if messages.is_empty() => hint.addressee == Some(self.reply.addressee),
             _ => are_named,

@@ -9,7 +9,7 @@ use ordo_client::proto::{
     AwaitingMessage, AwaitingMessages, NoteDeliveryRequest, ReceiverHabits, ReplyChanges,
     TrackRepliesRequest,
 };
-use ordo_client::{Cluster, Reason};
+use ordo_client::{CallError, Cluster, Reason};
 use tokio::sync::{Semaphore, broadcast, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -18,12 +18,13 @@ use super::matching::{
     Counted, LOOKUPS_MAX, LOOKUPS_SETTLED, Meaning, count, covers, is_withdrawn,
 };
 use super::{
-    BROADCAST_MAX, LateReplies, LateReply, PAUSE_MAX, PAUSE_MIN, QUEUED_BYTES_MAX, Queued,
+    BROADCAST_MAX, LateReplies, LateReply, Origin, PAUSE_MAX, PAUSE_MIN, QUEUED_BYTES_MAX, Queued,
     persistently,
 };
 use crate::backoff::Backoff;
 use crate::config::SendConfig;
 use crate::metrics::Metrics;
+use crate::outbound::millis;
 use crate::outbound::reply::Reply;
 use crate::refusals::{Refusals, Refused};
 use crate::refused_frames::RefusedFrames;
@@ -46,9 +47,11 @@ pub(crate) struct Reporter {
     pub(crate) abort: CancellationToken,
 }
 
+type Queue = mpsc::UnboundedReceiver<Queued>;
+
 /// The replies that the reporter has taken up.
+#[derive(Default)]
 struct Backlog {
-    queue: mpsc::UnboundedReceiver<Queued>,
     /// By the time of their next lookup.
     waiting: BTreeMap<(Instant, u64), Queued>,
     numbered: u64,
@@ -58,34 +61,24 @@ struct Backlog {
 impl Backlog {
     fn add(&mut self, queued: Queued, pause: Duration) {
         self.numbered += 1;
-        self.waiting
-            .insert((Instant::now() + pause, self.numbered), queued);
+        let at = Instant::now() + pause;
+        self.waiting.insert((at, self.numbered), queued);
     }
 
     /// Moves the replies that are due to the batch. Two for the same id take turns, so that the second sees the first.
-    fn fill_batch(&mut self) {
-        while let Ok(queued) = self.queue.try_recv() {
+    fn fill_batch(&mut self, queue: &mut Queue) {
+        while let Ok(queued) = queue.try_recv() {
             self.add(queued, Duration::ZERO);
         }
         let mut ids = BTreeSet::new();
-        let due = self
-            .waiting
-            .range(..(Instant::now(), u64::MAX))
-            .take(16 * BATCH_MAX);
-        let distinct = due.filter(|(_, queued)| {
+        let due = self.waiting.range(..(Instant::now(), u64::MAX));
+        let distinct = due.take(16 * BATCH_MAX).filter(|(_, queued)| {
             let query = queued.late.query();
             ids.insert((query.id_hash, query.sender_hash))
         });
         let keys: Vec<_> = distinct.map(|(key, _)| *key).take(BATCH_MAX).collect();
         self.batch
             .extend(keys.iter().filter_map(|key| self.waiting.remove(key)));
-    }
-
-    /// A listener has stored the others.
-    fn rejections(&self) -> u64 {
-        let all = self.waiting.values().chain(&self.batch);
-        all.filter(|queued| queued.late.origin.is_some() && queued.late.reply.ack.is_rejection())
-            .count() as u64
     }
 }
 
@@ -104,25 +97,23 @@ impl Reporter {
         (input, self.run(queue))
     }
 
-    async fn run(self, queue: mpsc::UnboundedReceiver<Queued>) {
-        let mut backlog = Backlog {
-            queue,
-            waiting: BTreeMap::new(),
-            numbered: 0,
-            batch: Vec::new(),
-        };
+    async fn run(self, mut queue: Queue) {
+        let mut backlog = Backlog::default();
         // The senders end at the abort, and may add their last replies then.
         let aborted = async {
             self.abort.cancelled().await;
             sleep(END_MAX).await;
         };
         tokio::select! {
-            () = self.report_all(&mut backlog) => {}
+            () = self.report_all(&mut queue, &mut backlog) => {}
             () = self.check_level() => {}
             () = aborted => {}
         }
-        backlog.fill_batch();
-        let rejections = backlog.rejections();
+        backlog.fill_batch(&mut queue);
+        // A listener has stored the others.
+        let is_lost = |late: &LateReply| late.origin.is_some() && late.reply.ack.is_rejection();
+        let left = backlog.waiting.values().chain(&backlog.batch);
+        let rejections = left.filter(|queued| is_lost(&queued.late)).count() as u64;
         if rejections > 0 {
             self.metrics.dropped_replies(0, rejections);
             tracing::error!(
@@ -145,17 +136,17 @@ impl Reporter {
         std::future::pending().await
     }
 
-    async fn report_all(&self, backlog: &mut Backlog) {
+    async fn report_all(&self, queue: &mut Queue, backlog: &mut Backlog) {
         loop {
-            let is_closed = backlog.queue.is_closed();
-            backlog.fill_batch();
+            let is_closed = queue.is_closed();
+            backlog.fill_batch(queue);
             if backlog.batch.is_empty() {
                 let next = backlog.waiting.keys().next().map(|(at, _)| *at);
                 if is_closed && next.is_none() {
                     return;
                 }
                 tokio::select! {
-                    queued = backlog.queue.recv(), if !is_closed => if let Some(queued) = queued { backlog.add(queued, Duration::ZERO) },
+                    queued = queue.recv(), if !is_closed => if let Some(queued) = queued { backlog.add(queued, Duration::ZERO) },
                     () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
                 }
                 continue;
@@ -164,9 +155,8 @@ impl Reporter {
             let queries: Vec<_> = batch.iter().map(|queued| queued.late.query()).collect();
             let admin = self.cluster.admin();
             // Nodes before version 0.6 await nothing.
-            let mut results = persistently(|| admin.find_awaited_replies(queries.clone()))
-                .await
-                .unwrap_or_default();
+            let results = persistently(|| admin.find_awaited_replies(queries.clone()));
+            let mut results = results.await.unwrap_or_default();
             results.resize_with(queries.len(), Default::default);
             let mut reports = Vec::new();
             for (queued, found) in backlog.batch.iter_mut().zip(results) {
@@ -174,12 +164,11 @@ impl Reporter {
                 if is_closed && queued.lookups > LOOKUPS_SETTLED {
                     queued.lookups = LOOKUPS_MAX;
                 }
-                reports.push(self.report(&mut queued.late, found, queued.lookups));
+                reports.push(self.report(queued, found));
             }
             let are_done = join_all(reports).await;
-            for (mut queued, is_done) in
-                std::mem::take(&mut backlog.batch).into_iter().zip(are_done)
-            {
+            let batch = std::mem::take(&mut backlog.batch);
+            for (mut queued, is_done) in batch.into_iter().zip(are_done) {
                 // Most replies that a listener cannot match at once are only passing through.
                 if !queued.late.reply.ack.is_rejection() || queued.lookups >= LOOKUPS_SETTLED {
                     queued.listener = None;
@@ -193,24 +182,12 @@ impl Reporter {
     }
 
     /// Returns false if the reply has to be looked up again.
-    async fn report(
-        &self,
-        late: &mut LateReply,
-        mut found: AwaitingMessages,
-        lookups: u32,
-    ) -> bool {
+    async fn report(&self, queued: &mut Queued, mut found: AwaitingMessages) -> bool {
+        let lookups = queued.lookups;
+        let late = &mut queued.late;
         let address = late.origin.as_ref().map(|origin| origin.to.address.clone());
-        let may_have_replied = |table: &&SendConfig| {
-            address
-                .as_ref()
-                .is_none_or(|address| *address == table.address)
-        };
-        let tables: Vec<_> = self
-            .tables
-            .iter()
-            .map(Arc::as_ref)
-            .filter(may_have_replied)
-            .collect();
+        let mut tables: Vec<&SendConfig> = self.tables.iter().map(Arc::as_ref).collect();
+        tables.retain(|table| address.as_ref().is_none_or(|from| *from == table.address));
         let table_of =
             |message: &AwaitingMessage| tables.iter().copied().find(|table| covers(table, message));
         late.narrow(&mut found, lookups, |message| {
@@ -226,9 +203,8 @@ impl Reporter {
             Meaning::Open => return false,
             Meaning::Repetition => return true,
             Meaning::Unknown => {
-                if let Some(origin) = &late.origin {
-                    self.report_unmatched(reply, &origin.to, &origin.interface)
-                        .await;
+                if let Some(Origin { to, interface }) = &late.origin {
+                    self.report_unmatched(reply, to, interface).await;
                 }
                 return true;
             }
@@ -241,14 +217,10 @@ impl Reporter {
         };
         let mut is_stored = is_matched && is_withdrawn(first);
         if is_matched && !is_stored {
+            let is_early = |error: &CallError| error.refusal().reason == Reason::NotAcknowledged;
             match self.note(reply, to, first).await {
                 Ok(()) => is_stored = true,
-                Err(error)
-                    if error.refusal().reason == Reason::NotAcknowledged
-                        && lookups < LOOKUPS_MAX =>
-                {
-                    return false;
-                }
+                Err(error) if is_early(&error) && lookups < LOOKUPS_MAX => return false,
                 Err(error) => {
                     tracing::warn!(interface = first.interface, destination = to.destination, sequence = first.sequence, %error, "could not store the receiver's late reply in the message's history")
                 }
@@ -265,10 +237,10 @@ impl Reporter {
             })
             && !is_withdrawn(first)
             && late.hint.as_ref().is_none_or(|hint| hint.was_committed);
+        let is_untied = late.origin.is_none() && to.files_in_commit_order != Some(false);
         let habits = ReceiverHabits {
             replies_later: (to.application_replies.is_none()).then_some(true),
-            replies_at_listener: (late.origin.is_none() && to.files_in_commit_order != Some(false))
-                .then_some(true),
+            replies_at_listener: is_untied.then_some(true),
             ..Default::default()
         };
         for (message, counted) in messages.iter().zip(count(&messages)) {
@@ -277,8 +249,7 @@ impl Reporter {
                 Counted::Doubtful => changes.doubtful.push(message.sequence),
                 Counted::Closed if message.awaited.is_some() && !reply.only_commits() => {
                     changes.closed.push(message.sequence);
-                    changes.next_within_ms =
-                        u32::try_from(self.reply_within.as_millis()).unwrap_or(u32::MAX);
+                    changes.next_within_ms = millis(self.reply_within);
                     changes.habits = shows_habit.then_some(habits);
                 }
                 Counted::Closed | Counted::Unchanged => continue,
@@ -293,7 +264,7 @@ impl Reporter {
         reply: &Reply,
         to: &SendConfig,
         message: &AwaitingMessage,
-    ) -> Result<(), ordo_client::CallError> {
+    ) -> Result<(), CallError> {
         let request = NoteDeliveryRequest {
             sequence: message.sequence,
             epoch: message.epoch,

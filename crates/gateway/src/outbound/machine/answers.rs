@@ -1,7 +1,5 @@
 //! Turns the end of a try into the answer to the cluster. The receiver's own words go there, and into no log.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -16,7 +14,7 @@ use crate::config::{OnReply, Replies};
 use crate::outbound::header::{Follows, Header};
 use crate::outbound::late_replies::WITHDRAWN;
 use crate::outbound::reply::{Reply, id_hash};
-use crate::outbound::with_address;
+use crate::outbound::{millis, with_address};
 
 /// Time for which an internal error counts as an outage although only one message has had it.
 const SUSPECT_FOR: Duration = Duration::from_secs(300);
@@ -24,6 +22,8 @@ const SUSPECT_FOR: Duration = Duration::from_secs(300);
 const SUSPECT_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A pause with less than this left is not worth ending.
 const RESUMED_FROM: Duration = Duration::from_secs(2);
+const REPEATED_TOO_OFTEN: &str = "a message was resent repeats_max times without a response; later messages wait until the receiver responds or an operator acts";
+const HELD_AFTER_COMMIT: &str = "the receiver committed a message (CA) but sent no application acknowledgement; the message is held until one arrives or an operator acts (see `ordo held`)";
 
 /// What a try without a reply means for its message.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,43 +51,39 @@ impl Machine {
         let outcome = match &reply {
             None => Outcome::Silent,
             Some(reply) if reply.verdict(&self.to) != Verdict::Accept => Outcome::Refused,
-            Some(reply) if reply.is_of_application() || reply.ack.refuses_order => {
-                Outcome::Accepted
-            }
-            Some(_) => Outcome::Committed,
+            Some(reply) if reply.only_commits() => Outcome::Committed,
+            Some(_) => Outcome::Filed,
         };
         let may_be_unfiled = matches!(outcome, Outcome::Silent | Outcome::Committed);
-        let awaited = may_be_unfiled
-            .then(|| self.awaited_after(id, &job.header, reply.as_ref()))
-            .flatten();
+        let awaited = self.awaited_after(id, &job.header, reply.as_ref());
+        let awaited = awaited.filter(|_| may_be_unfiled);
         self.record(id, &flight, reply.as_ref(), outcome, awaited);
-        if outcome == Outcome::Committed || (outcome == Outcome::Accepted && job.header.asks_commit)
-        {
+        if outcome == Outcome::Committed || (outcome == Outcome::Filed && job.header.asks_commit) {
             self.receiver.commits = Some(outcome == Outcome::Committed);
         }
         match reply {
             Some(reply) if outcome == Outcome::Refused => self.refuse(id, &job, &reply, &flight),
             reply => self.accept(id, &flight, reply, awaited),
         }
-        if may_be_unfiled {
-            let expects = if self.replies_later()
-                && awaited.is_some_and(|awaited| awaited.due_after_ms > 0)
-            {
-                self.interfaces[id].replies_due_at = Some(self.now + self.limits.ack_max);
-                Expects::Owed
-            } else if outcome == Outcome::Committed && job.header.follows == Follows::Requested {
-                Expects::Requested
-            } else {
-                Expects::Nothing
-            };
-            self.interfaces[id].binding = Some(Binding {
-                sequence: job.position.sequence,
-                since: self.now,
-                expects,
-            });
-            if let Some(connection) = self.connections.get_mut(&flight.connection) {
-                connection.bound.insert(id);
-            }
+        if !may_be_unfiled {
+            return;
+        }
+        let is_requested = awaited.is_some_and(|awaited| awaited.due_after_ms > 0);
+        let expects = if is_requested && self.replies_later() {
+            self.interfaces[id].replies_due_at = Some(self.now + self.limits.ack_max);
+            Expects::Owed
+        } else if outcome == Outcome::Committed && job.header.follows == Follows::Requested {
+            Expects::Requested
+        } else {
+            Expects::Nothing
+        };
+        self.interfaces[id].binding = Some(Binding {
+            sequence: job.position.sequence,
+            since: self.now,
+            expects,
+        });
+        if let Some(connection) = self.connections.get_mut(&flight.connection) {
+            connection.bound.insert(id);
         }
     }
 
@@ -119,10 +115,9 @@ impl Machine {
             None if commit.is_some() && self.to.application_replies == Some(false) => false,
             None => header.follows != Follows::Never || self.replies_later(),
         };
-        let due_after = if header.follows == Follows::Requested {
-            self.limits.ack_max
-        } else {
-            Duration::ZERO
+        let due_after_ms = match header.follows {
+            Follows::Requested => millis(self.limits.ack_max),
+            Follows::Perhaps | Follows::Never => 0,
         };
         // The receiver will cut or pad the id as it has in the commit.
         let id_written = match commit {
@@ -140,7 +135,7 @@ impl Machine {
                 sender_hash: header.sender,
                 replier_hash: commit.map_or(0, |commit| commit.replier),
                 is_addressed: header.sender != 0 && is_addressed,
-                due_after_ms: u32::try_from(due_after.as_millis()).unwrap_or(u32::MAX),
+                due_after_ms,
             })
     }
 
@@ -156,7 +151,7 @@ impl Machine {
         let Some(connection) = self.connections.get_mut(&flight.connection) else {
             return;
         };
-        connection.used_at = self.now;
+        connection.used_at = Some(self.now);
         let mut recent = connection.recent.iter_mut();
         if let Some(sent) = recent.rfind(|sent| sent.flight == flight.number) {
             sent.outcome = outcome;
@@ -167,12 +162,8 @@ impl Machine {
             connection.awaiting.remove(place);
             // A slow receiver gets to the later messages only now.
             for later in &connection.awaiting[place..] {
-                if let Some(since) = self.interfaces[*later]
-                    .flight
-                    .as_mut()
-                    .and_then(|flight| flight.since())
-                {
-                    *since = self.now;
+                if let Some(flight) = &mut self.interfaces[*later].flight {
+                    flight.since = self.now;
                 }
             }
         }
@@ -187,37 +178,36 @@ impl Machine {
         awaited: Option<AwaitedReply>,
     ) {
         self.answers_again(id);
+        let header = &flight.job.header;
         let mut kept = ReceiverReply::default();
-        let mut note = None;
+        let mut note = Default::default();
         if let Some(reply) = &reply {
             let is_unfiled = reply.only_commits()
                 && self.address.is_application_failing.load(Relaxed)
-                && flight.job.header.follows != Follows::Never;
-            if !is_unfiled && flight.job.header.forwarded.is_none() {
+                && header.follows != Follows::Never;
+            if !is_unfiled && header.forwarded.is_none() {
                 self.address.note_acceptance(flight.begun_at);
             }
             if reply.is_plain_acceptance() {
-                self.learn_from_acceptance(&flight.job.header);
+                self.learn_from_acceptance(header);
             }
             // The remark of a CA stands after a plain AA.
-            let mut said = std::iter::once(reply).chain(flight.commit());
+            let mut said = std::iter::once(reply).chain(&flight.commit);
             if let Some(remarked) = said.find(|said| !said.body.is_empty()) {
-                kept = ReceiverReply {
-                    code: reply.to_proto(&self.to).code,
-                    is_rejection: reply.ack.refuses_order,
-                    ..remarked.to_proto(&self.to)
-                };
-                note = Some((kept.code.clone(), remarked.ack.text.clone()));
+                kept = remarked.to_proto(&self.to);
+                kept.code = reply.to_proto(&self.to).code;
+                kept.is_rejection = reply.ack.refuses_order;
+                note = (kept.code.clone(), remarked.ack.text.clone());
             } else if reply.only_commits() {
-                note = Some((reply.ack.code.to_string(), String::new()));
+                note = (reply.ack.code.to_string(), String::new());
             }
         }
         if kept.is_rejection {
             log!(error, self, id, "the receiver refused an order");
         }
         kept.is_absent = reply.is_none();
-        kept.is_implied = kept.is_absent && flight.job.header.expects_errors;
-        kept.is_missing = kept.is_absent && self.usually_answers(&flight.job.header);
+        kept.is_implied = kept.is_absent && header.expects_errors;
+        kept.is_missing = kept.is_absent && self.usually_answers(header);
         kept.is_late = flight.is_reported();
         kept.awaited = awaited;
         kept.habits = self.untold_habits(id, awaited.is_some());
@@ -231,11 +221,8 @@ impl Machine {
             (Verdict::Reject, ..) if reply.ack.is_outage => OnReply::Unavailable,
             (Verdict::Reject, ..) => OnReply::Reject,
             (_, None | Some(OnReply::AcceptWarnings), _)
-                if reply.ack.is_outage && self.count_internal_error(id, job) =>
+                if reply.ack.is_outage && self.count_internal_error(id, job, reply) =>
             {
-                self.address
-                    .is_application_failing
-                    .store(reply.is_of_application(), Relaxed);
                 pause_max = SUSPECT_PAUSE_MAX;
                 OnReply::Unavailable
             }
@@ -248,10 +235,8 @@ impl Machine {
                 let address = &self.to.address;
                 let reason = format!("{address}: message #{sequence}: {}", reply.sentence());
                 // It has said that it did not take the message, so sending it again is no repeat.
-                Answer::unavailable(
-                    self.count_failure(id, job, Failure::Unsent).min(pause_max),
-                    reason,
-                )
+                let after = self.count_failure(id, job, Failure::Unsent);
+                Answer::unavailable(after.min(pause_max), reason)
             }
             OnReply::Reject => Answer::reject(reply.sentence()),
             OnReply::Retry | OnReply::AcceptWarnings => {
@@ -261,30 +246,31 @@ impl Machine {
         if meaning != OnReply::Unavailable {
             self.answers_again(id);
         }
-        let reply = ReceiverReply {
-            is_late: flight.is_reported(),
-            ..reply.to_proto(&self.to)
-        };
-        self.emit(Output::Answer(id, answer, Some(reply)));
+        let mut kept = reply.to_proto(&self.to);
+        kept.is_late = flight.is_reported();
+        self.emit(Output::Answer(id, answer, Some(kept)));
     }
 
     /// Counts an internal error, and returns true if it may be an outage. It is the message's fault if the receiver has
     /// accepted another one since the last try, or if no other message has had the error for five minutes.
-    fn count_internal_error(&mut self, id: InterfaceId, job: &Job) -> bool {
-        let interface = &mut self.interfaces[id];
-        let (first, last) = interface
-            .tries
-            .internal_errors
-            .unwrap_or((self.now, self.now));
-        interface.tries.internal_errors = Some((first, self.now));
+    fn count_internal_error(&mut self, id: InterfaceId, job: &Job, reply: &Reply) -> bool {
+        let interface = &mut *self.interfaces[id];
+        let errors = &mut interface.tries.internal_errors;
+        let (first, last) = errors.unwrap_or((self.now, self.now));
+        *errors = Some((first, self.now));
         // The gateway before this one may have given up the first such message.
-        let is_first = self.address.count_error(job.position) == 1
+        let is_first = self.address.note_error(job.position, self.now).is_some()
             && (interface.tries.has_predecessor || !interface.update.has_failed_last);
-        !(self.address.has_accepted_after(last) || (is_first && self.now >= first + SUSPECT_FOR))
+        if self.address.has_accepted_after(last) || (is_first && self.now >= first + SUSPECT_FOR) {
+            return false;
+        }
+        let is_application_failing = &self.address.is_application_failing;
+        is_application_failing.store(reply.is_of_application(), Relaxed);
+        true
     }
 
     /// Answers a try that got no reply.
-    pub(super) fn fail(&mut self, id: InterfaceId, reason: &str, failure: Failure) {
+    pub(super) fn fail(&mut self, id: InterfaceId, reason: &str, mut failure: Failure) {
         let sent = failure != Failure::Unsent;
         let answered_through = self.home(id).map(|(_, home)| home.answered_through);
         let is_unserved = answered_through == Some(0) && !self.interfaces[id].tries.is_suspect;
@@ -296,37 +282,16 @@ impl Machine {
         let interface = &mut self.interfaces[id];
         let Some(job) = &interface.job else { return };
         let repeats = job.repeats.saturating_add(1);
-        let is_often = sent && repeats >= self.limits.repeats_max;
-        if is_often && !std::mem::replace(&mut interface.tries.is_alarmed, true) {
-            self.metrics.repeat_alarm(&interface.name);
-            log!(
-                error,
-                self,
-                id,
-                repeats,
-                "a message was resent repeats_max times without a response; later messages wait until the receiver responds or an operator acts"
-            );
+        if sent && repeats >= self.limits.repeats_max {
+            if !std::mem::replace(&mut interface.tries.is_alarmed, true) {
+                self.metrics.repeat_alarm(&interface.name);
+                log!(error, self, id, repeats, "{REPEATED_TOO_OFTEN}");
+            }
+            if self.limits.hold_after_repeats {
+                failure = Failure::Held;
+            }
         }
-        let failure = if is_often && self.limits.hold_after_repeats {
-            Failure::Held
-        } else {
-            failure
-        };
         self.report(id, with_address(&self.to.address, reason), failure);
-    }
-
-    /// Answers a delivery for which there is no connection.
-    pub(super) fn pause(&mut self, id: InterfaceId, reason: &str) {
-        let has_breaker = self.interfaces[id]
-            .job
-            .as_ref()
-            .is_some_and(|job| job.has_breaker);
-        let after = self.report(id, with_address(&self.to.address, reason), Failure::Unsent);
-        // With the breaker, it is the leader that resumes the interface.
-        if !has_breaker {
-            self.interfaces[id].paused_until = Some(self.now + after);
-            self.receiver.was_down = true;
-        }
     }
 
     /// Holds a message that the receiver has committed, and whose application owes the reply that would settle it.
@@ -334,16 +299,22 @@ impl Machine {
         let interface = &mut self.interfaces[id];
         interface.tries.repeats_waited = u32::MAX;
         self.metrics.unanswered(&interface.name);
-        log!(
-            error,
-            self,
-            id,
-            "the receiver committed a message (CA) but sent no application acknowledgement; the message is held until one arrives or an operator acts (see `ordo held`)"
-        );
+        log!(error, self, id, "{HELD_AFTER_COMMIT}");
         let reason = format!(
             "committed, unanswered: the receiver committed the message (CA) {what}; it is not resent automatically"
         );
         self.report(id, reason, Failure::Held);
+    }
+
+    /// Answers a delivery for which there is no connection.
+    pub(super) fn pause(&mut self, id: InterfaceId, reason: &str) {
+        let job = self.interfaces[id].job.as_ref();
+        let has_breaker = job.is_some_and(|job| job.has_breaker);
+        let after = self.report(id, with_address(&self.to.address, reason), Failure::Unsent);
+        // With the breaker, it is the leader that resumes the interface.
+        if !has_breaker {
+            self.receiver.paused_until = self.receiver.paused_until.max(Some(self.now + after));
+        }
     }
 
     /// Answers that the receiver is unavailable, and returns the pause.
@@ -354,13 +325,10 @@ impl Machine {
         let after = self.count_failure(id, &job, failure);
         self.stop_awaiting(id);
         self.pass_on_doubted(id);
-        if let Some(flight) = &mut self.interfaces[id].flight {
-            let commit = flight.commit().cloned();
-            if failure == Failure::Held {
-                flight.progress = Progress::Held { commit };
-            } else if !flight.is_reported() {
-                flight.progress = Progress::Failed { commit };
-            }
+        match &mut self.interfaces[id].flight {
+            Some(flight) if failure == Failure::Held => flight.progress = Progress::Held,
+            Some(flight) if !flight.is_reported() => flight.progress = Progress::Failed,
+            _ => {}
         }
         let answer = Answer::Unavailable {
             after,
@@ -377,38 +345,26 @@ impl Machine {
         if std::mem::take(&mut self.interfaces[id].failures) > 0 {
             log!(info, self, id, "the receiver is available again");
         }
-        if std::mem::take(&mut self.receiver.was_down) {
-            let paused = self
-                .interfaces
-                .ids()
-                .map(|id| &self.interfaces[id])
-                .filter(|interface| interface.paused_until > Some(self.now + RESUMED_FROM));
-            let names: BTreeSet<_> = paused
-                .map(|interface| Arc::clone(&interface.name))
-                .collect();
-            if !names.is_empty() {
-                self.emit(Output::Resume(names));
-            }
+        if self.receiver.paused_until.take() > Some(self.now + RESUMED_FROM) {
+            self.emit(Output::Resume);
         }
     }
 
     /// Counts a failure, and returns the pause after it.
     fn count_failure(&mut self, id: InterfaceId, job: &Job, failure: Failure) -> Duration {
+        let backoff = self.backoff();
         let interface = &mut self.interfaces[id];
         self.metrics.unavailable(&interface.name);
-        let earlier = interface.failures;
-        interface.failures = earlier.saturating_add(1);
-        if earlier == 0 {
+        let pause = backoff.after(interface.failures);
+        if interface.failures == 0 {
             interface.answers_before = self.receiver.answers;
         }
-        let answers_others = self.receiver.answers > interface.answers_before;
-        let pause = self.backoff().after(earlier);
-        if job.has_breaker {
-            self.backoff()
-                .under_breaker(pause, answers_others, failure != Failure::Unsent)
-        } else {
-            pause
+        interface.failures = interface.failures.saturating_add(1);
+        if !job.has_breaker {
+            return pause;
         }
+        let answers_others = self.receiver.answers > interface.answers_before;
+        backoff.under_breaker(pause, answers_others, failure != Failure::Unsent)
     }
 
     fn backoff(&self) -> Backoff {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use ordo_hl7::msh::is_blank;
 use tokio::time::Instant;
 
@@ -42,9 +43,8 @@ enum Fit {
 impl Machine {
     pub fn connected(&mut self, id: ConnectionId) {
         self.receiver.is_refusing = false;
-        if self.connection(id).phase == Phase::Dialing {
+        if self.dialing.remove(&id) {
             self.connection(id).phase = Phase::Open;
-            self.dialing -= 1;
         }
         self.mark(Row::Connection(id));
     }
@@ -58,7 +58,7 @@ impl Machine {
         };
         let owner = sent.interface;
         self.mark(Row::Interface(owner));
-        let interface = &mut self.interfaces[owner];
+        let interface = &mut *self.interfaces[owner];
         let pending_max = if interface.is_tracked() {
             PENDING_MAX
         } else {
@@ -66,10 +66,8 @@ impl Machine {
         };
         let is_awaited = interface.listens_to(&sent);
         if is_awaited && let Some(flight) = &mut interface.flight {
-            flight.progress = Progress::Written {
-                since: now,
-                unrecognized: None,
-            };
+            flight.progress = Progress::Written { unrecognized: None };
+            flight.since = now;
             if !is_written {
                 interface.flight = None;
                 return self.postpone(owner, BEGIN_AGAIN);
@@ -82,12 +80,8 @@ impl Machine {
             interface.tries.repeats_waited = flight.job.repeats;
             // The write may have taken minutes.
             let late_at = now + self.limits.ack;
-            interface.late_at = Some(
-                interface
-                    .late_at
-                    .filter(|at| *at > now)
-                    .map_or(late_at, |at| at.min(late_at)),
-            );
+            let earlier = interface.late_at.filter(|at| *at > now);
+            interface.late_at = Some(earlier.map_or(late_at, |at| at.min(late_at)));
         }
         if !is_written {
             return;
@@ -96,7 +90,7 @@ impl Machine {
         connection.awaiting.extend(is_awaited.then_some(owner));
         connection.count += 1;
         connection.user = owner;
-        connection.used_at = now;
+        connection.used_at = Some(now);
         let length = connection.recent.len();
         let is_dispensable = |sent: &Sent| match sent.outcome {
             Outcome::Unanswered => !self.interfaces[sent.interface].listens_to(sent),
@@ -110,63 +104,51 @@ impl Machine {
     }
 
     /// The socket has ended, or was never connected.
-    pub fn ended(&mut self, id: ConnectionId, end: &End) {
-        for frame in end.interrupted.iter().flatten() {
+    pub fn ended(&mut self, id: ConnectionId, mut end: End, interrupted: Option<&[Bytes]>) {
+        for frame in interrupted.unwrap_or_default() {
             self.received_while_writing(id, frame);
         }
         self.unlist(id);
         let now = self.now;
         let connection = self.connection(id);
-        let phase = connection.phase;
         let has_worked = connection.answered_through > 0;
-        let is_first = connection.count == 1;
-        let is_own_end = matches!(phase, Phase::Closing(_));
+        let is_own_end = matches!(connection.phase, Phase::Closing(_));
         let is_shortly = !is_own_end && connection.replied_at.is_some_and(|at| now < at + SHORTLY);
-        let awaiting = connection.awaiting.clone();
-        let writing = connection.writing.take();
-        let reason = match phase {
-            Phase::Closing(reason) => Some(reason),
-            _ => end.error.as_deref(),
-        };
-        self.receiver.closes |= is_shortly;
-        for interface in awaiting {
-            self.interfaces[interface].tries.is_suspect |= has_worked && !is_own_end;
-            self.cut_off(interface, reason, end, is_first);
+        if let Phase::Closing(reason) = connection.phase {
+            end = End::Failed(reason.to_owned());
         }
-        if let Some(sent) = writing
-            && self.interfaces[sent.interface].listens_to(&sent)
+        let reason = match &end {
+            End::Closed => CLOSED,
+            End::Refused(reason) | End::Failed(reason) => reason,
+        };
+        let writing = connection.writing.take();
+        for interface in connection.awaiting.clone() {
+            self.interfaces[interface].tries.is_suspect |= has_worked && !is_own_end;
+            self.cut_off(interface, &end);
+        }
+        if let Some(sent) = writing.filter(|sent| self.interfaces[sent.interface].listens_to(sent))
         {
             self.interfaces[sent.interface].flight = None;
-            if end.interrupted.is_some() || !has_worked {
+            if interrupted.is_some() || !has_worked {
                 // No receiver takes a frame without its end as a message.
-                self.fail(sent.interface, reason.unwrap_or(CLOSED), Failure::Unsent);
+                self.fail(sent.interface, reason, Failure::Unsent);
             }
             self.mark(Row::Interface(sent.interface));
         }
-        let Some(connection) = self.connections.remove(&id) else {
-            return;
-        };
-        if let Some(at) = connection.wake_at {
-            self.timers.remove(&(at, Row::Connection(id)));
+        let connection = self.connections.remove(&id).expect("it was just read");
+        self.receiver.closes |= is_shortly;
+        if let Some(first) = connection.recent.front().filter(|_| connection.count <= 2) {
+            let is_only_answer = first.flight == connection.answered_through;
+            self.interfaces[first.interface].is_cut |= is_shortly && is_only_answer;
         }
-        if let Some(first) = connection.recent.front()
-            && connection.count <= 2
-        {
-            self.interfaces[first.interface].is_cut |=
-                is_shortly && first.flight == connection.answered_through;
-        }
-        if end.error.is_some() && !is_own_end {
-            self.report_unread(&connection);
-        }
+        self.make_up_for_brief_waits(&connection, &end);
         if connection.recent.iter().any(Sent::is_pending) {
             self.tangle();
         }
         let mut waiting = connection.queue;
         let is_unused = connection.count == 0 && !has_worked && !is_own_end;
         if is_unused {
-            if phase == Phase::Dialing {
-                self.dialing -= 1;
-            }
+            self.dialing.remove(&id);
             self.receiver.is_refusing = true;
             self.dial_at = now + self.limits.pause_min.min(DIAL_PAUSE_MAX);
         }
@@ -180,7 +162,7 @@ impl Machine {
         for interface in waiting {
             self.dequeue(interface);
             if is_down && self.interfaces[interface].wants_to_send() {
-                self.pause(interface, reason.unwrap_or(CLOSED));
+                self.pause(interface, reason);
             }
         }
     }
@@ -192,10 +174,8 @@ impl Machine {
     }
 
     pub(super) fn close(&mut self, id: ConnectionId, reason: &'static str) {
-        let before = std::mem::replace(&mut self.connection(id).phase, Phase::Closing(reason));
-        if before == Phase::Dialing {
-            self.dialing -= 1;
-        }
+        self.connection(id).phase = Phase::Closing(reason);
+        self.dialing.remove(&id);
         self.unlist(id);
         self.emit(Output::Close(id));
     }
@@ -204,9 +184,8 @@ impl Machine {
         match self.connection(id).phase {
             Phase::Dialing => self.close(id, REPLACED),
             phase @ (Phase::Open | Phase::Spent) => {
-                self.connection(id).phase = Phase::Draining {
-                    is_spent: phase.is_spent(),
-                };
+                let is_spent = phase == Phase::Spent;
+                self.connection(id).phase = Phase::Draining { is_spent };
                 self.mark(Row::Connection(id));
             }
             Phase::Draining { .. } | Phase::Closing(_) => {}
@@ -250,15 +229,14 @@ impl Machine {
     pub(super) fn may_dial(&self) -> bool {
         self.connections.len() < self.capacity
             && self.now >= self.dial_at
-            && (self.now >= self.grow_at || (self.healthy.is_empty() && self.dialing == 0))
-            && !(self.receiver.is_refusing && self.dialing > 0)
+            && (self.now >= self.grow_at || (self.healthy.is_empty() && self.dialing.is_empty()))
+            && (self.dialing.is_empty() || !self.receiver.is_refusing)
     }
 
     pub(super) fn dial(&mut self, interface: InterfaceId) -> ConnectionId {
         self.numbered += 1;
-        self.dialing += 1;
-        self.connections
-            .insert(self.numbered, Connection::new(interface, self.now));
+        self.dialing.insert(self.numbered);
+        self.connections.entry(self.numbered).or_default().user = interface;
         self.emit(Output::Dial(self.numbered, interface));
         self.numbered
     }
@@ -283,19 +261,14 @@ impl Machine {
                 && (connection.count == 0
                     || (self.is_pool() && !is_suspect && connection.bound.is_empty()))
         });
-        let chosen = if !is_attractive && self.may_dial() {
-            if self.dialing >= DIALING_MAX {
-                return false;
-            }
-            self.dial(id)
-        } else {
-            match free {
-                Some((Rank::Stalled, ..)) if !self.healthy.is_empty() || self.dialing > 0 => {
-                    return false;
-                }
-                Some((.., free)) => free,
-                None => return false,
-            }
+        let prefers_new = !is_attractive && self.may_dial();
+        let has_better = !self.healthy.is_empty() || !self.dialing.is_empty();
+        let chosen = match free {
+            _ if prefers_new && self.dialing.len() >= DIALING_MAX => return false,
+            _ if prefers_new => self.dial(id),
+            Some((Rank::Stalled, ..)) if has_better => return false,
+            Some((.., free)) => free,
+            None => return false,
         };
         self.queue.pop_front();
         self.assign(id, chosen);
@@ -318,13 +291,13 @@ impl Machine {
             return;
         }
         let awaiting = connection.awaiting.len();
-        let stalled_at = connection.used_at + self.limits.ack;
+        let stalled_at = connection.used_at.unwrap_or(self.now) + self.limits.ack;
         let is_busy = connection.writing.is_some()
             || (awaiting > 0
                 && is_last_awaited
                 && !self.reach_or_wake_at(stalled_at, Row::Connection(id)));
         let connection = &self.connections[&id];
-        let rank = if connection.phase.is_spent() {
+        let rank = if connection.is_spent() {
             Rank::Spent
         } else if awaiting > 0 && is_last_awaited && !is_busy {
             Rank::Stalled
@@ -336,7 +309,7 @@ impl Machine {
         if rank < Rank::Spent {
             self.healthy.insert(id);
         } else if rank == Rank::Stalled {
-            self.receiver.silent_since = self.receiver.silent_since.max(Some(connection.used_at));
+            self.receiver.silent_since = self.receiver.silent_since.max(connection.used_at);
         }
         if is_busy {
             return;
@@ -383,8 +356,8 @@ impl Machine {
         } else {
             limits.silence * PARTING_SILENCES
         };
-        let is_reusable = !self.is_one_per_connection() && !connection.phase.is_spent();
-        if is_reusable && !self.is_stopping && self.ours > 0 {
+        let is_reusable = !self.is_one_per_connection() && !connection.is_spent();
+        if is_reusable && !self.is_stopping && !self.ours.is_empty() {
             patience = patience.max(limits.affinity);
         }
         last_bound.map_or(self.now, |since| connection.quiet_since(since) + patience)
@@ -392,7 +365,7 @@ impl Machine {
 
     /// Returns true if a connection has been idle since another one fell silent, and can be replaced at no cost.
     fn may_be_dead(&self, connection: &Connection) -> bool {
-        connection.replied_at.max(Some(connection.used_at)) < self.receiver.silent_since
+        connection.replied_at.max(connection.used_at) < self.receiver.silent_since
             && connection.awaiting.is_empty()
             && !(self.replies_later() && self.may_bring_reply(connection))
             && self.drained_at(connection) <= self.now
@@ -402,10 +375,7 @@ impl Machine {
         let interface = &self.interfaces[next];
         let may_send =
             interface.wants_to_send() && (interface.home == Some(id) || !self.must_wait(next));
-        if let Some(job) = &interface.job
-            && may_send
-        {
-            let job = Job::clone(job);
+        if let Some(job) = interface.job.as_deref().filter(|_| may_send).cloned() {
             match self.fit(&self.connections[&id], &job, rank) {
                 Fit::Never => return self.drain(id),
                 Fit::Busy => self.postpone(next, SHORTLY),
@@ -425,7 +395,7 @@ impl Machine {
         let Some(last) = connection.recent.back() else {
             return Fit::From(self.now);
         };
-        if connection.phase.is_spent() || self.may_be_dead(connection) {
+        if connection.is_spent() || self.may_be_dead(connection) {
             return Fit::Never;
         }
         // A slow receiver is given its time, and sees nothing twice.
@@ -440,16 +410,14 @@ impl Machine {
         {
             return other_connection;
         }
-        let quiet_at = connection.replied_at.map_or(self.now, |at| {
-            at.min(connection.used_at) + self.limits.silence
-        });
+        let quiet_since = connection.replied_at.min(connection.used_at);
+        let quiet_at = quiet_since.map_or(self.now, |since| since + self.limits.silence);
         // Such a receiver would never read what is written while it closes.
         let mut needs_quiet = self.receiver.closes;
         let matching = self.to.matching;
         let id = significant(&header.id, matching);
         let is_twin = |sent: &&Sent| significant(&sent.job.header.id, matching) == id;
         for twin in connection.recent.iter().filter(is_twin) {
-            let is_same = twin.job.position == job.position && twin.job.edits == job.edits;
             if self.tells_apart(twin.job.header.sender, header.sender) {
                 continue;
             }
@@ -463,7 +431,7 @@ impl Machine {
                     && !(header.asks_commit && twin.outcome == Outcome::Committed));
             // Only a repeated reply could be mistaken. A new connection rules that out, but would cost others their order.
             let is_needed = !connection.bound.is_empty() || !connection.awaiting.is_empty();
-            if (is_open && !is_same) || !is_needed {
+            if (is_open && !twin.job.is_same(job)) || !is_needed {
                 return other_connection;
             }
             needs_quiet |= twin.flight == last.flight;
@@ -478,8 +446,7 @@ impl Machine {
         if self.interfaces[owner].home != Some(id) {
             self.unbind(owner);
         }
-        let connection = self.connection(id);
-        connection.writing = Some(Sent {
+        self.connection(id).writing = Some(Sent {
             flight: number,
             interface: owner,
             job: job.clone(),
@@ -489,9 +456,7 @@ impl Machine {
             digest: None,
             awaited: None,
         });
-        if connection.replied_at.is_some() {
-            self.receiver.closes = false;
-        }
+        self.receiver.closes &= self.connections[&id].replied_at.is_none();
         let interface = &mut self.interfaces[owner];
         interface.home = Some(id);
         interface.flight = Some(Box::new(Flight {
@@ -499,6 +464,8 @@ impl Machine {
             connection: id,
             job,
             begun_at,
+            since: begun_at,
+            commit: None,
             progress: Progress::Writing,
         }));
         self.emit(Output::Write(id, owner));

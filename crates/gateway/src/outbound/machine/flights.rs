@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use ordo_client::proto::ReplyChanges;
-
 use super::answers::Failure;
-use super::tables::{Connection, Progress};
+use super::tables::Progress::{Answered, Committed, Doubted, Failed, Held, Writing, Written};
+use super::tables::{Connection, Phase, Sent};
 use super::{InterfaceId, Machine, Output, Row};
 use crate::outbound::header::Commit;
 use crate::outbound::socket::End;
@@ -23,141 +22,113 @@ impl Machine {
 
     pub(super) fn examine_flight(&mut self, id: InterfaceId) {
         let interface = &self.interfaces[id];
-        let Some((flight, _)) = interface.flight.as_ref().zip(interface.job.as_ref()) else {
+        let (Some(flight), Some(_)) = (&interface.flight, &interface.job) else {
             return;
         };
         let header = &flight.job.header;
         let limits = &self.limits;
         let is_consent = self.is_silence_consent(header);
         let needs_application = header.commit == Commit::Waits;
-        let (since, patience) = match &flight.progress {
-            Progress::Writing | Progress::Held { .. } | Progress::Failed { commit: None } => return,
-            Progress::Failed { commit: Some(_) } => {
+        // Only a connection's second message shows that the receiver reads more than one.
+        let is_kept = self.home(id).is_some_and(|(_, home)| home.count > 1);
+        let is_brief = header.forwarded.is_some()
+            && (is_kept || self.is_one_per_connection())
+            && !self.receiver.drops_unread;
+        let patience = match &flight.progress {
+            Failed if flight.commit.is_some() => {
                 return self.hold_committed(id, "and has not answered since");
             }
-            Progress::Answered { reply, .. } => return self.settle(id, Some(reply.clone())),
-            Progress::Committed { since, .. } if needs_application && !self.is_stopping => {
-                (*since, limits.ack)
-            }
-            Progress::Doubted { since, .. } if !(header.asks_commit && self.commits()) => {
-                (*since, Duration::ZERO)
-            }
-            Progress::Committed { since, .. } | Progress::Doubted { since, .. } => {
-                (*since, limits.silence)
-            }
-            Progress::Written { since, .. } if self.usually_answers(header) => {
-                (*since, limits.silence * PARTING_SILENCES)
-            }
-            Progress::Written { since, .. }
-                if header.forwarded.is_some() && !self.receiver.drops_unread =>
-            {
-                (*since, limits.silence.min(FINAL_SILENCE))
-            }
-            Progress::Written { since, .. } if is_consent => (*since, limits.silence),
-            Progress::Written {
-                since,
-                unrecognized: Some(_),
-            } => (*since, limits.ack),
-            Progress::Written { since, .. } => (*since, limits.ack_max.max(limits.ack)),
+            Writing | Held | Failed => return,
+            Answered(reply) => return self.settle(id, Some(reply.clone())),
+            Committed if needs_application && !self.is_stopping => limits.ack,
+            Doubted { .. } if !(header.asks_commit && self.commits()) => Duration::ZERO,
+            Committed | Doubted { .. } => limits.silence,
+            Written { .. } if self.usually_answers(header) => limits.silence * PARTING_SILENCES,
+            Written { .. } if is_brief => limits.silence.min(FINAL_SILENCE),
+            Written { .. } if is_consent => limits.silence,
+            Written { unrecognized } if unrecognized.is_some() => limits.ack,
+            Written { .. } => limits.ack_max.max(limits.ack),
         };
-        if !self.reach_or_wake_at(since + patience, Row::Interface(id)) {
+        if !self.reach_or_wake_at(flight.since + patience, Row::Interface(id)) {
             return;
         }
-        let interface = &mut self.interfaces[id];
-        let Some(flight) = &mut interface.flight else {
-            return;
-        };
+        let interface = &mut *self.interfaces[id];
+        let flight = interface.flight.as_mut().expect("it was just read");
         match &mut flight.progress {
-            Progress::Committed { .. } if needs_application => {
+            Committed if needs_application => {
                 self.hold_committed(id, &format!("and has not answered within {patience:?}"));
             }
-            Progress::Doubted {
-                question: Some(_), ..
-            } => {}
-            Progress::Doubted {
-                reply, question, ..
-            } => {
+            Doubted { question, .. } if question.is_some() => {}
+            Doubted { reply, question } => {
                 self.numbered += 1;
-                *question = Some(self.numbered);
-                self.outputs
-                    .push_back(Output::FindRivals(id, self.numbered, reply.query()));
+                let output = Output::FindRivals(id, *question.insert(self.numbered), reply.query());
+                self.emit(output);
             }
-            Progress::Written { unrecognized, .. } if !is_consent => {
+            Written { unrecognized } if !is_consent => {
                 let reason = match unrecognized {
                     Some(why) => format!("{why}; nothing else arrived within {patience:?}"),
                     None => format!("no acknowledgement within {patience:?}"),
                 };
                 interface.tries.repeats_waited = flight.job.repeats + 1;
                 interface.tries.is_suspect = false;
-                self.receiver.silent_since = self.receiver.silent_since.max(Some(since));
+                self.receiver.silent_since = self.receiver.silent_since.max(Some(flight.since));
                 self.fail(id, &reason, Failure::Sent);
             }
             _ => {
-                let commit = flight.commit().cloned();
+                let commit = flight.commit.clone();
                 self.settle(id, commit);
             }
         }
     }
 
-    /// Reports the forwarded replies that were written shortly before a connection failed, since they were given no time.
-    pub(super) fn report_unread(&mut self, connection: &Connection) {
-        for sent in &connection.recent {
-            if connection.may_be_unread(sent) && self.now < sent.begun_at + self.limits.ack {
+    /// Makes up for the time that forwarded replies were not given, once their connection has ended. The next messages
+    /// wait for the rest of it. Those that the receiver may not have read are reported.
+    pub(super) fn make_up_for_brief_waits(&mut self, connection: &Connection, end: &End) {
+        let is_unread = |sent: &&Sent| connection.may_be_unread(sent);
+        let doubted_for = match (connection.phase, end) {
+            (Phase::Closing(_), _) => Duration::ZERO,
+            (_, End::Closed) if connection.count == 1 => Duration::ZERO,
+            (_, End::Closed) => self.limits.silence,
+            _ => self.limits.ack,
+        };
+        for sent in connection.recent.iter().filter(is_unread) {
+            let not_before = &mut self.interfaces[sent.interface].not_before;
+            *not_before = Some(sent.begun_at + self.limits.silence).max(*not_before);
+            if self.now < sent.begun_at + doubted_for {
                 self.receiver.drops_unread = true;
-                let missing = sent.job.position.sequence;
-                self.track(
-                    sent.interface,
-                    ReplyChanges {
-                        missing,
-                        ..Default::default()
-                    },
-                );
+                let sequence = sent.job.position.sequence;
+                self.track(sent.interface, |changes| changes.missing = sequence);
             }
         }
     }
 
-    /// Decides about a message whose connection has ended while it waited. `is_first` says that it was the only one there.
-    pub(super) fn cut_off(
-        &mut self,
-        id: InterfaceId,
-        reason: Option<&str>,
-        end: &End,
-        is_first: bool,
-    ) {
+    /// Decides about a message whose connection has ended while it waited.
+    pub(super) fn cut_off(&mut self, id: InterfaceId, end: &End) {
         let Some(flight) = &self.interfaces[id].flight else {
             return;
         };
         let header = &flight.job.header;
         // A receiver that has not read everything resets the connection. After earlier messages, an end is a failure.
-        let is_orderly = reason.is_none() && is_first;
-        let reason = match (&flight.progress, reason) {
-            (Progress::Committed { .. }, _) if header.commit == Commit::Waits => {
+        let is_first = self.home(id).is_some_and(|(_, home)| home.count == 1);
+        let is_orderly = is_first && matches!(end, End::Closed);
+        let reason = match (&flight.progress, end) {
+            (Committed, _) if header.commit == Commit::Waits => {
                 return self.hold_committed(id, "and had not answered when the connection ended");
             }
-            (Progress::Committed { commit, .. }, _) => {
-                return self.settle(id, Some(commit.clone()));
-            }
+            (Committed, _) => return self.settle(id, flight.commit.clone()),
             _ if is_orderly && self.is_silence_consent(header) => return self.settle(id, None),
-            (Progress::Doubted { .. }, _) if is_orderly => return,
-            (_, Some(reason)) => reason.to_owned(),
+            (Doubted { .. }, _) if is_orderly => return,
+            (_, End::Refused(reason)) => return self.fail(id, reason, Failure::Unsent),
+            (_, End::Failed(reason)) => reason.clone(),
             (
-                Progress::Written {
+                Written {
                     unrecognized: Some(why),
-                    ..
                 },
-                None,
+                _,
             ) => format!("{why}; then {CLOSED}"),
-            (_, None) => format!("{CLOSED} without an acknowledgement"),
+            _ => format!("{CLOSED} without an acknowledgement"),
         };
         self.interfaces[id].tries.orphaned_at = Some(self.now);
-        self.fail(
-            id,
-            &reason,
-            if end.is_refusal {
-                Failure::Unsent
-            } else {
-                Failure::Sent
-            },
-        );
+        self.fail(id, &reason, Failure::Sent);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ordo_client::proto::{RelayUpdate, ReplyChanges};
+use ordo_client::proto::RelayUpdate;
 use ordo_client::{GrantState, Standing};
 use ordo_wire::awaited::{learned_habits, receiver_hash};
 use tokio::time::Instant;
@@ -19,28 +19,25 @@ const ABANDON_AGAIN: Duration = Duration::from_secs(5);
 impl Machine {
     /// Takes the state of an interface's grant, and the last update about its destination.
     pub fn follow(&mut self, id: InterfaceId, grant: &GrantState, update: RelayUpdate) {
-        let interface = &mut self.interfaces[id];
-        let was_ours = interface.is_ours;
+        let interface = &mut *self.interfaces[id];
         let before = std::mem::replace(&mut interface.update, update);
-        interface.epoch = None;
-        match grant {
-            GrantState::Granted { epoch, .. } => {
-                interface.epoch = Some(*epoch);
-                interface.is_ours = !(update.is_switched_back && update.epoch == *epoch);
-            }
-            GrantState::Connecting => {}
-            GrantState::Waiting { .. } | GrantState::Ended => interface.is_ours = false,
-        }
-        let is_ours = interface.is_ours;
-        self.ours = self.ours + usize::from(is_ours) - usize::from(was_ours);
-        let is_granted = matches!(grant, GrantState::Granted { .. });
-        if !is_ours && (was_ours || (is_granted && !before.is_switched_back)) {
+        interface.epoch = match grant {
+            GrantState::Granted { epoch, .. } => Some(*epoch),
+            _ => None,
+        };
+        let is_granted = interface.epoch.is_some();
+        let is_switched_back = update.is_switched_back && interface.epoch == Some(update.epoch);
+        let is_ours = match grant {
+            GrantState::Connecting => self.ours.contains(&id),
+            _ => is_granted && !is_switched_back,
+        };
+        if is_ours {
+            self.ours.insert(id);
+        } else if self.ours.remove(&id) || (is_granted && !before.is_switched_back) {
             self.leave(id, is_granted);
         }
-        self.learn(learned_habits(
-            update.habits.unwrap_or_default(),
-            receiver_hash(&self.to.address),
-        ));
+        let stored = update.habits.unwrap_or_default();
+        self.learn(learned_habits(stored, receiver_hash(&self.to.address)));
         if before != update {
             self.follow_replies(id, before);
         }
@@ -72,7 +69,7 @@ impl Machine {
             _ => {}
         }
         if before.habits != update.habits && update.owes_replies {
-            self.track(id, ReplyChanges::default());
+            self.track(id, |_| {});
         }
     }
 
@@ -80,11 +77,12 @@ impl Machine {
     fn leave(&mut self, id: InterfaceId, may_drain: bool) {
         self.withdraw(id);
         // The owner of a prefix needs its connections for the next interface, unless another system is taking over.
-        let unneeded: Vec<ConnectionId> = if self.ours == 0 && (may_drain || !self.owns_prefix) {
-            self.connections.keys().copied().collect()
-        } else {
-            self.own_connection(id).into_iter().collect()
-        };
+        let unneeded: Vec<ConnectionId> =
+            if self.ours.is_empty() && (may_drain || !self.owns_prefix) {
+                self.connections.keys().copied().collect()
+            } else {
+                self.own_connection(id).into_iter().collect()
+            };
         for connection in unneeded {
             if may_drain {
                 self.drain(connection);
@@ -129,10 +127,10 @@ impl Machine {
         }
         let interface = &mut self.interfaces[id];
         if interface.current != Some(job.position) {
-            let before = interface.current.replace(job.position);
+            let expected = interface.current.map(|before| before.sequence + 1);
+            interface.current = Some(job.position);
             interface.tries = Tries {
-                has_predecessor: before
-                    .is_some_and(|before| before.sequence + 1 == job.position.sequence),
+                has_predecessor: expected == Some(job.position.sequence),
                 unanswered: (job.repeats > 0).then(|| job.header.clone()),
                 ..Tries::default()
             };
@@ -141,10 +139,8 @@ impl Machine {
         if interface.job.is_none() {
             interface.late_at = Some(self.now + LATE_AFTER);
         }
-        interface.paused_until = None;
-        let is_other = interface.flight.as_ref().is_some_and(|flight| {
-            flight.job.position != job.position || flight.job.edits != job.edits
-        });
+        let flight = interface.flight.as_ref();
+        let is_other = flight.is_some_and(|flight| !flight.job.is_same(&job));
         interface.job = Some(Box::new(job));
         if is_other {
             self.abandon_flight(id);
@@ -168,11 +164,7 @@ impl Machine {
             return;
         }
         // A write has its own limit, on the lack of progress.
-        if interface
-            .flight
-            .as_ref()
-            .is_some_and(|flight| matches!(flight.progress, Progress::Writing))
-        {
+        if let Some(Progress::Writing) = interface.progress() {
             return;
         }
         let late_at = *interface.late_at.get_or_insert(self.now + LATE_AFTER);
@@ -246,7 +238,7 @@ impl Machine {
         let (home, connection) = self.home(id)?;
         let affinity = self.limits.affinity;
         let is_bound = interface.flight.is_some()
-            || connection.phase.is_spent()
+            || connection.is_spent()
             || (interface.is_owed(self.now) && !affinity.is_zero())
             || interface.binding.is_some_and(|binding| {
                 binding.expects != Expects::Owed
@@ -274,28 +266,21 @@ impl Machine {
         } else {
             self.short_wait()
         };
-        let owed = interface
-            .replies_due_at
-            .filter(|due_at| {
-                interface.update.owes_replies && self.now < *due_at && self.replies_later()
-            })
-            .map(|due_at| {
-                self.now
-                    + (due_at - self.now)
-                        .saturating_sub(self.limits.ack_max.saturating_sub(patience))
-            });
-        let is_unknown = self.to.application_replies.is_none()
-            && interface
-                .update
-                .habits
-                .is_some_and(|stored| !stored.replies_later());
+        let is_owed = interface.is_owed(self.now) && self.replies_later();
+        let owed = interface.replies_due_at.filter(|_| is_owed).map(|due_at| {
+            let rest = self.limits.ack_max.saturating_sub(patience);
+            self.now + (due_at - self.now).saturating_sub(rest)
+        });
+        let is_learned = interface.update.habits.map(|stored| stored.replies_later());
+        let is_unknown = self.to.application_replies.is_none() && is_learned == Some(false);
         let first = interface
             .binding
             .filter(|binding| is_unknown && binding.expects == Expects::Requested)
             .map(|binding| binding.since + patience.min(self.short_wait()));
-        let has_copy = self.replies_later()
-            && interface.job.as_ref()?.repeats > interface.tries.repeats_waited;
-        let copy = has_copy.then(|| interface.tries.orphaned_at.unwrap_or(self.now) + patience);
+        let tries = &interface.tries;
+        let has_copy =
+            self.replies_later() && interface.job.as_ref()?.repeats > tries.repeats_waited;
+        let copy = has_copy.then(|| tries.orphaned_at.unwrap_or(self.now) + patience);
         owed.max(first).max(copy).filter(|until| *until > self.now)
     }
 
@@ -311,18 +296,13 @@ impl Machine {
 
     /// Returns true if the interface has to wait for the replies to what went out on a connection that is gone.
     fn wait_for_gone_connection(&mut self, id: InterfaceId) -> bool {
-        self.interfaces[id]
-            .tries
-            .orphaned_at
-            .get_or_insert(self.now);
+        let tries = &mut self.interfaces[id].tries;
+        tries.orphaned_at.get_or_insert(self.now);
         if let Some(until) = self.overtakes_until(id) {
             self.reach_or_wake_at(until, Row::Interface(id));
             // Some receivers reply on whichever connection they have.
-            if self.is_tied(id)
-                && self.connections.is_empty()
-                && self.may_dial()
-                && !self.is_one_per_connection()
-            {
+            let needs_one = self.is_tied(id) && !self.is_one_per_connection();
+            if needs_one && self.connections.is_empty() && self.may_dial() {
                 self.dial(id);
             }
             return true;
@@ -330,21 +310,13 @@ impl Machine {
         let interface = &self.interfaces[id];
         if self.must_abandon(id) {
             // The message goes out once the cluster has raised the problem.
-            let abandoned_through = interface
-                .current
-                .map_or(0, |position| position.sequence - 1);
-            self.track(
-                id,
-                ReplyChanges {
-                    abandoned_through,
-                    ..Default::default()
-                },
-            );
+            let sequence = interface.current.map_or(1, |position| position.sequence);
+            self.track(id, |changes| changes.abandoned_through = sequence - 1);
             self.postpone(id, ABANDON_AGAIN);
             return true;
         }
-        self.receiver.was_awaited_in_vain |= match interface.binding.map(|binding| binding.expects)
-        {
+        let expects = interface.binding.map(|binding| binding.expects);
+        self.receiver.was_awaited_in_vain |= match expects {
             Some(Expects::Owed) => interface.is_owed(self.now),
             Some(Expects::Requested) => !self.replies_later(),
             Some(Expects::Nothing) | None => false,

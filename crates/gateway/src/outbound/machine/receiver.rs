@@ -35,8 +35,8 @@ pub(super) struct Receiver {
     pub(super) addresses_late: bool,
     /// The last attempt to connect has failed.
     pub(super) is_refusing: bool,
-    /// Some interfaces were paused because it could not be reached.
-    pub(super) was_down: bool,
+    /// The end of the longest pause that an interface got because it could not be reached.
+    pub(super) paused_until: Option<Instant>,
     /// The number of messages that it has accepted or refused.
     pub(super) answers: u64,
 }
@@ -48,9 +48,8 @@ impl Machine {
         let before = std::mem::replace(&mut self.receiver.learned, learned);
         if before != learned {
             self.receiver.was_awaited_in_vain &= before.replies_later == learned.replies_later;
-            self.address
-                .habits
-                .send_modify(|shared| *shared = merged_habits(*shared, learned));
+            let shared = &self.address.habits;
+            shared.send_modify(|shared| *shared = merged_habits(*shared, learned));
         }
     }
 
@@ -69,27 +68,23 @@ impl Machine {
         let to = &self.to;
         let learned = self.receiver.learned;
         let guesses_answers = to.answers.is_none() && to.replies != Some(Replies::Never);
+        let is_answering_set = to.replies.map(|set| set == Replies::Always);
+        let is_untied = learned.replies_at_listener() && to.files_in_commit_order != Some(false);
         ReceiverHabits {
-            answers_unasked: Some(
-                to.replies
-                    .map_or(learned.answers_unasked(), |set| set == Replies::Always),
-            ),
+            answers_unasked: Some(is_answering_set.unwrap_or(learned.answers_unasked())),
             replies_later: Some(self.replies_later()),
             receiver_hash: Some(receiver_hash(&to.address)),
-            is_answering_set: Some(to.replies == Some(Replies::Always)),
+            is_answering_set: Some(is_answering_set == Some(true)),
             is_replying_set: Some(to.application_replies.is_some()),
-            replies_at_listener: Some(
-                learned.replies_at_listener() && to.files_in_commit_order != Some(false),
-            ),
+            replies_at_listener: Some(is_untied),
             answers_acks: Some(guesses_answers && learned.answers_acks()),
             answers_responses: Some(guesses_answers && learned.answers_responses()),
         }
     }
 
     pub(super) fn replies_later(&self) -> bool {
-        self.to
-            .application_replies
-            .unwrap_or(self.receiver.learned.replies_later())
+        let learned = self.receiver.learned.replies_later();
+        self.to.application_replies.unwrap_or(learned)
     }
 
     pub(super) fn commits(&self) -> bool {
@@ -118,8 +113,10 @@ impl Machine {
         Some(self.habits()).filter(|known| are_untold(*known, stored, awaits))
     }
 
-    /// Tells the cluster of these changes, and of new habits.
-    pub(super) fn track(&mut self, id: InterfaceId, mut changes: ReplyChanges) {
+    /// Tells the cluster of a change, and of new habits.
+    pub(super) fn track(&mut self, id: InterfaceId, change: impl FnOnce(&mut ReplyChanges)) {
+        let mut changes = ReplyChanges::default();
+        change(&mut changes);
         changes.habits = self.untold_habits(id, false);
         if changes != ReplyChanges::default() {
             self.emit(Output::Track(TrackRepliesRequest {

@@ -16,14 +16,10 @@ use crate::outbound::reply::{LENIENT, Reply, is_alike, mismatch};
 use crate::outbound::socket::End;
 
 impl Machine {
-    /// Takes a frame, or the reason why some bytes are none.
-    pub fn received(&mut self, id: ConnectionId, frame: Result<&[u8], String>) {
-        let reply = frame.and_then(|frame| {
-            Reply::read(frame, self.to.charset).map_err(|error| error.to_string())
-        });
-        let reply = match reply {
+    pub fn received(&mut self, id: ConnectionId, frame: &[u8]) {
+        let reply = match Reply::read(frame, self.to.charset) {
             Ok(reply) => reply,
-            Err(why) => return self.ignore(id, why),
+            Err(error) => return self.ignore(id, error.to_string()),
         };
         self.connection(id).replied_at = Some(self.now);
         if reply.is_lower_case && self.to.matching == Match::Strict {
@@ -32,37 +28,31 @@ impl Machine {
         }
         let (places, is_nameless) = self.candidates(id, &reply);
         let recent = &self.connections[&id].recent;
-        let is_pending = |place: &&usize| recent[**place].is_pending() && reply.is_of_application();
-        let is_in_flight = |place: &&usize| {
-            let sent = &recent[**place];
-            let flight = self.interfaces[sent.interface].flight.as_ref();
-            flight.is_some_and(|flight| {
-                flight.number == sent.flight
-                    && !matches!(flight.progress, Progress::Answered { .. })
-            })
+        let is_pending = |sent: &Sent| sent.is_pending() && reply.is_of_application();
+        let is_in_flight = |sent: &Sent| {
+            let interface = &self.interfaces[sent.interface];
+            interface.listens_to(sent)
+                && !matches!(interface.progress(), Some(Progress::Answered(_)))
+        };
+        let first = |is_meant: &dyn Fn(&Sent) -> bool| {
+            places.iter().find(|place| is_meant(&recent[**place]))
         };
         let evidence = |place: usize| {
-            let sender = |place: &usize| recent[*place].job.header.sender;
+            let sender = |place: usize| recent[place].job.header.sender;
+            let is_twin = |other: &usize| *other != place && sender(*other) == sender(place);
             match places.len() {
                 _ if is_nameless => Evidence::Certain,
                 1 if self.receiver.tangled_until < Some(self.now) => Evidence::Unbroken,
-                _ if places
-                    .iter()
-                    .any(|other| *other != place && sender(other) == sender(&place)) =>
-                {
-                    Evidence::Twinned
-                }
+                _ if places.iter().any(is_twin) => Evidence::Twinned,
                 _ => Evidence::Likely,
             }
         };
-        if let Some(&place) = places.iter().find(is_pending) {
-            let evidence = evidence(place);
-            self.follow_up(id, place, reply, evidence);
-        } else if let Some(&place) = places.iter().find(is_in_flight) {
+        if let Some(&place) = first(&is_pending) {
+            self.follow_up(id, place, evidence(place), reply);
+        } else if let Some(&place) = first(&is_in_flight) {
             self.reply_in_flight(id, place, reply);
         } else if let [place] = places[..] {
-            let evidence = evidence(place);
-            self.follow_up(id, place, reply, evidence);
+            self.follow_up(id, place, evidence(place), reply);
         } else {
             let is_expected = !places.is_empty() || (self.commits() && reply.is_of_application());
             if !is_expected {
@@ -85,24 +75,21 @@ impl Machine {
             && reply.verdict(&self.to) != Verdict::Accept
         {
             let is_named = |sent: &Sent| is_alike(&reply.ack.control_id, &sent.job.header.id);
-            let has_rival = connection
-                .recent
-                .iter()
-                .any(|earlier| earlier.is_pending() && is_named(earlier));
-            if !has_rival && (is_named(sent) || self.to.matching == Match::Any) {
+            let is_rival = |earlier: &Sent| earlier.is_pending() && is_named(earlier);
+            let is_meant = is_named(sent) || self.to.matching == Match::Any;
+            if is_meant && !connection.recent.iter().any(is_rival) {
                 let owner = sent.interface;
-                let flight = sent.flight;
-                self.connection(id).answered_through = flight;
+                self.connection(id).answered_through = sent.flight;
                 return self.conclude(owner, reply);
             }
         }
-        self.received(id, Ok(frame));
+        self.received(id, frame);
     }
 
     /// Takes an application reply that came to a listener. It settles a message that the same system has committed.
     pub fn received_elsewhere(&mut self, reply: Reply) {
-        let meant = self.interfaces.ids().filter_map(|id| {
-            let commit = self.interfaces[id].flight.as_ref()?.commit()?;
+        let meant = self.interfaces.iter().filter_map(|(id, interface)| {
+            let commit = interface.flight.as_ref()?.commit.as_ref()?;
             (commit.query() == reply.query() && commit.replier == reply.replier).then_some(id)
         });
         if let [id] = meant.take(2).collect::<Vec<_>>()[..] {
@@ -112,9 +99,8 @@ impl Machine {
 
     /// Returns true if the receiver's replies show which of two senders they are for.
     pub(super) fn tells_apart(&self, one: u32, other: u32) -> bool {
-        one != other
-            && self.receiver.addressed.contains(&one)
-            && self.receiver.addressed.contains(&other)
+        let addressed = &self.receiver.addressed;
+        one != other && addressed.contains(&one) && addressed.contains(&other)
     }
 
     /// The places of the recent messages that a reply may mean, and true if it names none.
@@ -122,20 +108,19 @@ impl Machine {
         let connection = &self.connections[&id];
         let msa_2 = &reply.ack.control_id[..];
         let matching = self.to.matching;
+        let recent = &connection.recent;
         let named = |means: fn(&[u8], &[u8]) -> bool| -> Vec<usize> {
-            let is_meant = |place: &usize| {
-                !is_blank(msa_2) && means(msa_2, &connection.recent[*place].job.header.id)
-            };
-            (0..connection.recent.len()).filter(is_meant).collect()
+            let is_meant =
+                |place: &usize| !is_blank(msa_2) && means(msa_2, &recent[*place].job.header.id);
+            (0..recent.len()).filter(is_meant).collect()
         };
         let mut places = named(|msa_2, id| msa_2 == id);
         if places.is_empty() && matching != Match::Strict {
             places = named(is_alike);
         }
         let may_be_stray = self.commits() && reply.is_of_application();
-        if places.is_empty()
-            && (matching == Match::Any || (matching == Match::Lenient && is_blank(msa_2)))
-        {
+        let needs_no_id = matching == Match::Any || (matching == Match::Lenient && is_blank(msa_2));
+        if places.is_empty() && needs_no_id {
             self.receiver.is_nameless |= !may_be_stray || is_blank(msa_2);
             let is_alone = connection.count == 1 && self.receiver.is_nameless;
             return (is_alone.then_some(0).into_iter().collect(), true);
@@ -148,22 +133,21 @@ impl Machine {
                 self.tells_apart(reply.addressee, sent.job.header.sender)
                     || (differs && sent.is_addressed && names_sender)
             };
-            places.retain(|place| !is_for_other(&connection.recent[*place]));
+            places.retain(|place| !is_for_other(&recent[*place]));
         }
         // A message that is resent because its reply is overdue stands in for the original.
         if let Some(&newest) = places.last() {
             let is_replaced = |sent: &Sent| {
-                sent.interface == connection.recent[newest].interface
+                sent.interface == recent[newest].interface
                     && sent.is_pending()
                     && sent.begun_at + self.limits.ack_max <= self.now
             };
-            places.retain(|place| *place == newest || !is_replaced(&connection.recent[*place]));
+            places.retain(|place| *place == newest || !is_replaced(&recent[*place]));
         }
         (places, false)
     }
 
     fn reply_in_flight(&mut self, id: ConnectionId, place: usize, reply: Reply) {
-        let since = self.now;
         let commits = self.commits();
         let replies_later = self.replies_later();
         let connection = self.connections.get_mut(&id).expect("it has just received");
@@ -173,7 +157,7 @@ impl Machine {
             return;
         };
         let header = &flight.job.header;
-        let is_first = flight.commit().is_none();
+        let is_first = flight.commit.is_none();
         let stray = match &flight.progress {
             Progress::Doubted { reply, .. } => Some(reply.clone()),
             _ => None,
@@ -193,24 +177,17 @@ impl Machine {
             }
             connection.answered_through = connection.answered_through.max(flight.number);
         }
-        match &mut flight.progress {
-            progress if is_doubted => {
-                *progress = Progress::Doubted {
-                    since,
-                    reply,
-                    question: None,
-                }
-            }
-            _ if !is_open => self.conclude(owner, reply),
-            Progress::Failed { commit } | Progress::Held { commit } => {
-                *commit = commit.take().or(Some(reply))
-            }
-            Progress::Committed { .. } => {}
-            progress => {
-                *progress = Progress::Committed {
-                    since,
-                    commit: reply,
-                }
+        if is_doubted {
+            let question = None;
+            flight.progress = Progress::Doubted { reply, question };
+            flight.since = self.now;
+        } else if !is_open {
+            self.conclude(owner, reply);
+        } else if is_first {
+            flight.commit = Some(reply);
+            flight.since = self.now;
+            if !flight.is_reported() {
+                flight.progress = Progress::Committed;
             }
         }
         if let Some(stray) = stray {
@@ -222,16 +199,14 @@ impl Machine {
     /// Takes the senders of the other messages that a doubted reply may mean.
     pub fn found_rivals(&mut self, id: InterfaceId, asked: u64, senders: &[u32]) {
         let replies_later = self.replies_later();
-        let Some(interface) = self.interfaces.get_mut(id) else {
+        let Some(interface) = self.interfaces.get_mut(id).map(Box::as_mut) else {
             return;
         };
         let Some(flight) = &interface.flight else {
             return;
         };
         let reply = match &flight.progress {
-            Progress::Doubted {
-                reply, question, ..
-            } if *question == Some(asked) => reply.clone(),
+            Progress::Doubted { reply, question } if *question == Some(asked) => reply.clone(),
             _ => return,
         };
         let header = &flight.job.header;
@@ -251,7 +226,7 @@ impl Machine {
         }
         self.pass_on_doubted(id);
         if self.home(id).is_none() {
-            self.cut_off(id, None, &End::default(), false);
+            self.cut_off(id, &End::Closed);
         }
         self.mark(Row::Interface(id));
     }
@@ -259,17 +234,14 @@ impl Machine {
     /// Treats a doubted reply as a late one, so that the message in flight goes on waiting for its own.
     pub(super) fn pass_on_doubted(&mut self, id: InterfaceId) {
         if let Some(flight) = &mut self.interfaces[id].flight
-            && let Progress::Doubted { since, reply, .. } = &flight.progress
+            && let Progress::Doubted { reply, .. } = &flight.progress
         {
-            let reply = reply.clone();
-            let unrecognized =
-                Some("the reply may mean another message with this control id".to_owned());
-            flight.progress = Progress::Written {
-                since: *since,
-                unrecognized,
-            };
-            let rival = Some(flight.job.header.sender);
-            self.report_late(id, reply, None, rival);
+            let mut late = LateReply::new(reply.clone());
+            let why = "the reply may mean another message with this control id";
+            let unrecognized = Some(why.to_owned());
+            flight.progress = Progress::Written { unrecognized };
+            late.rival = Some(flight.job.header.sender);
+            self.report_late(id, late);
         }
     }
 
@@ -279,17 +251,15 @@ impl Machine {
         if interface.job.is_some() {
             self.settle(id, Some(reply));
         } else if let Some(flight) = &mut interface.flight {
-            let commit = flight.commit().cloned().map(Box::new);
-            if let Progress::Held { .. } =
-                std::mem::replace(&mut flight.progress, Progress::Answered { reply, commit })
-            {
+            let before = std::mem::replace(&mut flight.progress, Progress::Answered(reply));
+            if let Progress::Held = before {
                 self.emit(Output::EndHold(id));
             }
         }
     }
 
     /// Takes a reply to a recent message that no longer waits for one.
-    fn follow_up(&mut self, id: ConnectionId, place: usize, reply: Reply, evidence: Evidence) {
+    fn follow_up(&mut self, id: ConnectionId, place: usize, evidence: Evidence, reply: Reply) {
         let is_rejection = reply.is_rejection(&self.to);
         let connection = self.connections.get_mut(&id).expect("it has just received");
         let sent = &mut connection.recent[place];
@@ -299,7 +269,7 @@ impl Machine {
                 Outcome::Unanswered | Outcome::Refused => false,
                 Outcome::Silent => true,
                 Outcome::Committed => !reply.only_commits(),
-                Outcome::Accepted | Outcome::RejectedLate => is_rejection,
+                Outcome::Filed => is_rejection,
             };
         let owner = sent.interface;
         let is_last = is_news && !reply.only_commits();
@@ -327,12 +297,10 @@ impl Machine {
             return;
         }
         sent.digest = Some(reply.ack.digest);
-        sent.outcome = if is_rejection {
-            Outcome::RejectedLate
-        } else if reply.only_commits() {
-            Outcome::Committed
+        sent.outcome = if is_last {
+            Outcome::Filed
         } else {
-            Outcome::Accepted
+            Outcome::Committed
         };
         self.receiver.addresses_late |= hint.addressee == Some(reply.addressee);
         if hint.was_committed && !is_rejection {
@@ -355,42 +323,31 @@ impl Machine {
     }
 
     fn pass_on(&mut self, id: ConnectionId, reply: Reply, hint: Option<Hint>) {
-        let now = self.now;
-        let connection = self.connection(id);
         if reply.is_of_application() && hint.as_ref().is_none_or(|hint| hint.is_news) {
-            connection.replied_late_at = Some(now);
+            self.connection(id).replied_late_at = Some(self.now);
         }
-        let last = connection.user;
-        self.report_late(last, reply, hint, None);
+        let mut late = LateReply::new(reply);
+        late.hint = hint;
+        self.report_late(self.connections[&id].user, late);
     }
 
-    fn report_late(
-        &mut self,
-        id: InterfaceId,
-        reply: Reply,
-        hint: Option<Hint>,
-        rival: Option<u32>,
-    ) {
-        let origin = Origin {
-            to: Arc::clone(&self.to),
-            interface: Arc::clone(&self.interfaces[id].name),
-        };
+    fn report_late(&mut self, id: InterfaceId, mut late: LateReply) {
+        let hint = late.hint.as_ref();
         self.receiver.was_awaited_in_vain &= hint.is_none();
-        if reply.is_of_application() && !hint.as_ref().is_some_and(|hint| hint.is_news) {
+        if late.reply.is_of_application() && !hint.is_some_and(|hint| hint.is_news) {
             self.tangle();
         }
-        if hint.is_some() || !reply.only_commits() {
-            self.emit(Output::Late(Box::new(LateReply {
-                origin: Some(origin),
-                hint,
-                rival,
-                ..LateReply::new(reply)
-            })));
+        if hint.is_some() || !late.reply.only_commits() {
+            late.origin = Some(Origin {
+                to: Arc::clone(&self.to),
+                interface: Arc::clone(&self.interfaces[id].name),
+            });
+            self.emit(Output::Late(Box::new(late)));
         }
     }
 
     /// Notes something that settles nothing. The receiver has answered, so it is not waited for as a slow one is.
-    fn ignore(&mut self, id: ConnectionId, why: String) {
+    pub fn ignore(&mut self, id: ConnectionId, why: String) {
         let connection = self.connections.get_mut(&id).expect("it has just received");
         let user = connection.user;
         self.metrics.surplus_replies(&self.interfaces[user].name, 1);
@@ -402,7 +359,7 @@ impl Machine {
         }
         if let Some(&last) = connection.awaiting.last()
             && let Some(flight) = &mut self.interfaces[last].flight
-            && let Progress::Written { unrecognized, .. } = &mut flight.progress
+            && let Progress::Written { unrecognized } = &mut flight.progress
         {
             *unrecognized = Some(why);
             self.mark(Row::Interface(last));

@@ -16,8 +16,6 @@ pub(super) struct Interface {
     pub(super) name: Arc<str>,
     /// The epoch of its grant, while the stream to the leader lasts.
     pub(super) epoch: Option<u64>,
-    /// As far as is known, it is this gateway's to deliver.
-    pub(super) is_ours: bool,
     pub(super) update: RelayUpdate,
     /// When the newest reply that the receiver owes is overdue.
     pub(super) replies_due_at: Option<Instant>,
@@ -38,12 +36,9 @@ pub(super) struct Interface {
     pub(super) failures: u32,
     /// The number of the receiver's answers before the first failed try.
     pub(super) answers_before: u64,
-    /// The end of a pause for which the receiver could not be reached.
-    pub(super) paused_until: Option<Instant>,
     /// The message that was delivered last, and how its tries have gone.
     pub(super) current: Option<Position>,
     pub(super) tries: Tries,
-    pub(super) wake_at: Option<Instant>,
 }
 
 /// What the tries of one message have shown.
@@ -70,11 +65,9 @@ pub(super) struct Tries {
 impl Interface {
     /// Returns true if its message needs a connection.
     pub(super) fn wants_to_send(&self) -> bool {
-        self.job
-            .as_ref()
-            .is_some_and(|job| Some(job.epoch) == self.epoch)
-            && (self.update.hold_turn == 0 || Some(self.update.epoch) != self.epoch)
-            && self.is_idle()
+        let is_granted = |job: &Job| Some(job.epoch) == self.epoch;
+        let is_held = self.update.hold_turn != 0 && Some(self.update.epoch) == self.epoch;
+        self.job.as_deref().is_some_and(is_granted) && !is_held && self.is_idle()
     }
 
     /// Returns true if a message was its last try.
@@ -83,9 +76,11 @@ impl Interface {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.flight
-            .as_ref()
-            .is_none_or(|flight| flight.is_reported())
+        self.flight.as_deref().is_none_or(Flight::is_reported)
+    }
+
+    pub(super) fn progress(&self) -> Option<&Progress> {
+        Some(&self.flight.as_ref()?.progress)
     }
 
     /// Returns true if the receiver owes a reply that is not overdue.
@@ -123,71 +118,40 @@ pub(super) struct Flight {
     pub(super) connection: ConnectionId,
     pub(super) job: Job,
     pub(super) begun_at: Instant,
+    /// The time from which the receiver has had time for its next reply.
+    pub(super) since: Instant,
+    /// The first CA, if that has not settled the message. It counts in all later phases.
+    pub(super) commit: Option<Reply>,
     pub(super) progress: Progress,
 }
 
-/// The phases of a try. `since` is the time from which the receiver has had time for its next reply.
+/// The phases of a try.
 pub(super) enum Progress {
+    /// The socket has the message.
     Writing,
     /// `unrecognized` says why the last thing that the receiver sent was not taken.
-    Written {
-        since: Instant,
-        unrecognized: Option<String>,
-    },
+    Written { unrecognized: Option<String> },
     /// A CA has come that does not settle the message yet.
-    Committed {
-        since: Instant,
-        commit: Reply,
-    },
+    Committed,
     /// An application reply has come in place of a commit. It is another message's if a commit follows, or if the cluster
     /// says so when asked the numbered question.
-    Doubted {
-        since: Instant,
-        reply: Reply,
-        question: Option<u64>,
-    },
+    Doubted { reply: Reply, question: Option<u64> },
     /// The cluster was told that the try has failed. A reply still counts until the next try.
-    Failed {
-        commit: Option<Reply>,
-    },
+    Failed,
     /// The cluster was told to hold the destination. A reply ends that hold.
-    Held {
-        commit: Option<Reply>,
-    },
+    Held,
     /// A reply has come after the failure was reported. It settles the message when that is delivered again.
-    Answered {
-        reply: Reply,
-        commit: Option<Box<Reply>>,
-    },
+    Answered(Reply),
 }
 
 impl Flight {
     pub(super) fn is_reported(&self) -> bool {
-        matches!(
-            self.progress,
-            Progress::Failed { .. } | Progress::Held { .. } | Progress::Answered { .. }
-        )
-    }
-
-    pub(super) fn commit(&self) -> Option<&Reply> {
-        match &self.progress {
-            Progress::Committed { commit, .. } => Some(commit),
-            Progress::Failed { commit } | Progress::Held { commit } => commit.as_ref(),
-            Progress::Answered { commit, .. } => commit.as_deref(),
-            _ => None,
-        }
-    }
-
-    pub(super) fn since(&mut self) -> Option<&mut Instant> {
-        match &mut self.progress {
-            Progress::Written { since, .. }
-            | Progress::Committed { since, .. }
-            | Progress::Doubted { since, .. } => Some(since),
-            _ => None,
-        }
+        use Progress::{Answered, Failed, Held};
+        matches!(self.progress, Failed | Held | Answered(_))
     }
 }
 
+#[derive(Default)]
 pub(super) struct Connection {
     pub(super) phase: Phase,
     /// The interface that has used it last, or for which it was opened.
@@ -205,18 +169,18 @@ pub(super) struct Connection {
     /// The number of the newest flight that got a reply; 0 for none.
     pub(super) answered_through: u64,
     /// When a message was last written or settled.
-    pub(super) used_at: Instant,
+    pub(super) used_at: Option<Instant>,
     pub(super) replied_at: Option<Instant>,
     pub(super) replied_late_at: Option<Instant>,
     /// The number of frames that have settled nothing.
     pub(super) ignored: u64,
     /// Its key among the free connections.
     pub(super) free: Option<(Rank, Instant)>,
-    pub(super) wake_at: Option<Instant>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Phase {
+    #[default]
     Dialing,
     Open,
     /// A message has had no reply here. It takes no further one, but stays open until one needs its place.
@@ -227,15 +191,6 @@ pub(super) enum Phase {
     },
     /// With the reason for the messages that still wait there.
     Closing(&'static str),
-}
-
-impl Phase {
-    pub(super) fn is_spent(self) -> bool {
-        matches!(
-            self,
-            Self::Spent | Self::Draining { is_spent: true } | Self::Closing(_)
-        )
-    }
 }
 
 /// The order in which free connections are taken.
@@ -249,24 +204,9 @@ pub(super) enum Rank {
 }
 
 impl Connection {
-    pub(super) fn new(user: InterfaceId, now: Instant) -> Self {
-        Self {
-            user,
-            phase: Phase::Dialing,
-            queue: VecDeque::new(),
-            writing: None,
-            awaiting: Vec::new(),
-            bound: BTreeSet::new(),
-            recent: VecDeque::new(),
-            count: 0,
-            answered_through: 0,
-            used_at: now,
-            replied_at: None,
-            replied_late_at: None,
-            ignored: 0,
-            free: None,
-            wake_at: None,
-        }
+    pub(super) fn is_spent(&self) -> bool {
+        use Phase::{Closing, Draining, Spent};
+        matches!(self.phase, Spent | Draining { is_spent: true } | Closing(_))
     }
 
     /// Returns true for a forwarded reply after which the receiver has answered nothing here.
@@ -303,8 +243,8 @@ pub(super) enum Outcome {
     Refused,
     Silent,
     Committed,
-    Accepted,
-    RejectedLate,
+    /// The application has accepted it, or has refused it after its delivery.
+    Filed,
 }
 
 impl Sent {

@@ -88,7 +88,7 @@ impl Script {
                     "write"
                 }
                 Output::Close(connection) => {
-                    self.machine.ended(connection, &End::default());
+                    self.machine.ended(connection, End::Closed, None);
                     "close"
                 }
                 Output::Accept(_, _, reply) if reply.is_missing => "missing",
@@ -100,7 +100,7 @@ impl Script {
                 Output::Answer(..) => "unavailable",
                 Output::Drop(_) => "drop",
                 Output::Delay(..) => "delay",
-                Output::EndHold(_) | Output::Resume(_) => "resume",
+                Output::EndHold(_) | Output::Resume => "resume",
                 Output::Track(request)
                     if request.changes.as_ref().unwrap().abandoned_through > 0 =>
                 {
@@ -166,12 +166,12 @@ impl Script {
             self.addressee
         );
         self.machine
-            .received(self.connections[id], Ok(frame.as_bytes()));
+            .received(self.connections[id], frame.as_bytes());
         self.outputs()
     }
 
     fn hang_up(&mut self, id: InterfaceId) -> String {
-        self.machine.ended(self.connections[id], &End::default());
+        self.machine.ended(self.connections[id], End::Closed, None);
         self.outputs()
     }
 
@@ -384,15 +384,28 @@ fn forwarded_replies_before_a_reset_are_reported_and_later_ones_are_given_time()
         script.deliver(0, sequence, FORWARDED);
         assert_eq!(script.wait(20), "accept");
     }
-    let reset = End {
-        error: Some("reset".to_owned()),
-        ..End::default()
-    };
-    script.machine.ended(script.connections[0], &reset);
+    let reset = End::Failed("reset".to_owned());
+    script.machine.ended(script.connections[0], reset, None);
     assert_eq!(script.outputs(), "missing");
     script.deliver(0, 4, FORWARDED);
     script.machine.now += Duration::from_millis(999);
     assert_eq!([script.outputs(), script.wait(1)], ["", "accept"]);
+}
+
+#[test]
+fn a_forwarded_reply_is_neither_lost_unnoticed_nor_overtaken_when_the_receiver_closes() {
+    let briefly = |script: &mut Script| {
+        script.machine.now += Duration::from_millis(20);
+        script.outputs()
+    };
+    let mut script = Script::new("");
+    script.deliver(0, 1, FORWARDED);
+    assert_eq!([briefly(&mut script), script.wait(1)], ["", "accept"]);
+    script.deliver(0, 2, FORWARDED);
+    assert_eq!(briefly(&mut script), "accept");
+    assert_eq!(script.hang_up(0), "missing");
+    assert_eq!(script.deliver(0, 3, FORWARDED), "");
+    assert_eq!(script.wait(1), "dial write");
 }
 
 #[test]
@@ -426,7 +439,7 @@ fn a_reply_that_names_a_ward_is_about_no_other_wards_message() {
     let machine = &mut script.machine;
     machine.received(
         script.connections[0],
-        Ok(b"MSH|^~\\&|LIS|LAB|HIS|W1|1||ACK|1|P|2.5\rMSA|AR|1\r"),
+        b"MSH|^~\\&|LIS|LAB|HIS|W1|1||ACK|1|P|2.5\rMSA|AR|1\r",
     );
     machine.now += Duration::from_secs(1);
     machine.advance();
@@ -484,11 +497,7 @@ fn a_rejection_during_the_write_belongs_to_its_message() {
         script.machine.outputs.clear();
         assert_eq!(script.wait(3_600), "");
         let frame = format!("MSH|^~\\&|LIS|LAB|||1||ACK|1|P|2.5\rMSA|{msa}\r");
-        let end = End {
-            interrupted: Some(vec![frame.into()]),
-            ..End::default()
-        };
-        script.machine.ended(1, &end);
+        script.machine.ended(1, End::Closed, Some(&[frame.into()]));
         assert_eq!(script.outputs(), expected, "{msa}");
     }
 }
@@ -667,7 +676,7 @@ fn idle_rows_are_reused_unless_a_late_reply_may_need_them() {
         .collect();
     burst.into_iter().for_each(|id| script.machine.rest(id));
     script.outputs();
-    assert_eq!(script.machine.interfaces.ids().count(), 3);
+    assert_eq!(script.machine.interfaces.len(), 3);
     assert_eq!(script.machine.add(&"W0".into()), Some(0));
     assert_eq!(script.machine.add(&"W0".into()), None);
 }

@@ -1,7 +1,5 @@
-use ordo_client::proto::AwaitedReply;
-
 use super::*;
-use crate::outbound::late_replies::{Hint, Origin};
+use crate::outbound::late_replies::Origin;
 use crate::outbound::reply::{Reply, party_hash};
 
 /// Reads a message such as `A1`: its ward and its sequence. The laboratory has committed it, named the ward, and owes a
@@ -99,6 +97,8 @@ fn the_best_evidence_decides_what_a_reply_means() {
         ("A", Some(Likely), "A1", 1, "A1"),
         ("A", Some(Twinned), "A1", 1, "Open"),
         ("X", Some(Unbroken), "B1:u A1:u", 1, "A1"),
+        ("X", Some(Unbroken), "B1:ud A1:u", settled, "one of A1 B1"),
+        ("X", Some(Unbroken), "B1:udo A1:u", 1, "A1"),
         ("X", Some(Likely), "B1:u A1:u", settled, "one of A1 B1"),
         ("B", Some(Unbroken), "B1:u", settled, "B1"),
         ("X", Some(Likely), "B1:u+", settled, "one of A1 B1"),
