@@ -97,9 +97,12 @@ impl Machine {
             _ => !sent.is_pending() || length >= pending_max,
         };
         let excess = (length + 1).saturating_sub(RECENT_MAX);
-        if let Some(oldest) = connection.recent.range(..excess).position(is_dispensable) {
-            connection.recent.remove(oldest);
-        }
+        let oldest = connection.recent.range(..excess).position(is_dispensable);
+        let removed = oldest.and_then(|oldest| connection.recent.remove(oldest));
+        let unread = removed.filter(|sent| connection.may_be_unread(sent));
+        let older = &mut connection.older;
+        older.extend(unread);
+        older.drain(..older.partition_point(|sent| sent.begun_at + self.limits.ack <= now));
         connection.recent.push_back(sent);
     }
 

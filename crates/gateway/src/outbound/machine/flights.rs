@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use super::answers::Failure;
 use super::tables::Progress::{Answered, Committed, Doubted, Failed, Held, Writing, Written};
-use super::tables::{Connection, Phase, Sent};
+use super::tables::{Connection, Outcome, Phase, Sent};
 use super::{InterfaceId, Machine, Output, Row};
 use crate::outbound::header::Commit;
 use crate::outbound::socket::End;
 
 /// Time for which a forwarded reply waits, only to notice a connection that has ended.
 const FINAL_SILENCE: Duration = Duration::from_millis(20);
+/// Most messages that a connection has to carry before forwarded replies get that brief wait there.
+const PROVEN_AFTER: u64 = 32;
 /// Multiple of `silence_ms` for which a reply is waited for that may not come.
 pub(super) const PARTING_SILENCES: u32 = 10;
 pub(super) const CLOSED: &str = "the receiver closed the connection";
@@ -18,6 +20,12 @@ pub(super) const CLOSED: &str = "the receiver closed the connection";
 impl Machine {
     pub(super) fn short_wait(&self) -> Duration {
         (self.limits.silence * PARTING_SILENCES).min(self.limits.affinity)
+    }
+
+    /// Returns true if a connection has carried enough messages to expect that the receiver reads further ones.
+    fn is_proven(&self, connection: &Connection) -> bool {
+        let needed = u64::from(!self.is_one_per_connection());
+        connection.count > needed.max(self.receiver.dropped_after)
     }
 
     pub(super) fn examine_flight(&mut self, id: InterfaceId) {
@@ -29,11 +37,8 @@ impl Machine {
         let limits = &self.limits;
         let is_consent = self.is_silence_consent(header);
         let needs_application = header.commit == Commit::Waits;
-        // Only a connection's second message shows that the receiver reads more than one.
-        let is_kept = self.home(id).is_some_and(|(_, home)| home.count > 1);
-        let is_brief = header.forwarded.is_some()
-            && (is_kept || self.is_one_per_connection())
-            && !self.receiver.drops_unread;
+        let is_proven = self.home(id).is_some_and(|(_, home)| self.is_proven(home));
+        let is_brief = header.forwarded.is_some() && is_proven;
         let patience = match &flight.progress {
             Failed if flight.commit.is_some() => {
                 return self.hold_committed(id, "and has not answered since");
@@ -84,18 +89,21 @@ impl Machine {
     /// Makes up for the time that forwarded replies were not given, once their connection has ended. The next messages
     /// wait for the rest of it. Those that the receiver may not have read are reported.
     pub(super) fn make_up_for_brief_waits(&mut self, connection: &Connection, end: &End) {
-        let is_unread = |sent: &&Sent| connection.may_be_unread(sent);
-        let doubted_for = match (connection.phase, end) {
-            (Phase::Closing(_), _) => Duration::ZERO,
-            (_, End::Closed) if connection.count == 1 => Duration::ZERO,
-            (_, End::Closed) => self.limits.silence,
-            _ => self.limits.ack,
+        let is_idle = |last: &Sent| {
+            last.outcome != Outcome::Unanswered && self.now >= last.begun_at + self.limits.silence
         };
-        for sent in connection.recent.iter().filter(is_unread) {
+        let is_abrupt = match (connection.phase, end) {
+            (Phase::Closing(_), _) => false,
+            (_, End::Closed) if connection.recent.back().is_none_or(is_idle) => false,
+            (_, End::Closed) => connection.count > 1 && self.is_proven(connection),
+            _ => true,
+        };
+        let written = connection.older.iter().chain(&connection.recent);
+        for sent in written.filter(|sent| connection.may_be_unread(sent)) {
             let not_before = &mut self.interfaces[sent.interface].not_before;
             *not_before = Some(sent.begun_at + self.limits.silence).max(*not_before);
-            if self.now < sent.begun_at + doubted_for {
-                self.receiver.drops_unread = true;
+            if is_abrupt && self.now < sent.begun_at + self.limits.ack {
+                self.receiver.dropped_after = connection.count.min(PROVEN_AFTER);
                 let sequence = sent.job.position.sequence;
                 self.track(sent.interface, |changes| changes.missing = sequence);
             }

@@ -20,8 +20,8 @@ pub(super) struct Receiver {
     pub(super) is_nameless: bool,
     /// It has closed a connection shortly after a reply.
     pub(super) closes: bool,
-    /// It has reset a connection on which it may not have read some forwarded replies.
-    pub(super) drops_unread: bool,
+    /// The number of messages on the last connection that it ended while forwarded replies may have been unread.
+    pub(super) dropped_after: u64,
     /// The last wait for an application reply has expired, and none has come in time since.
     pub(super) was_awaited_in_vain: bool,
     /// Until then, a reply on one connection may be meant for a message of another.

@@ -76,8 +76,8 @@ impl Machine {
         let mut needed = BTreeSet::new();
         for connection in self.connections.values() {
             let carried = connection.recent.iter().chain(&connection.writing);
-            needed.extend(carried.map(|sent| sent.interface).chain([connection.user]));
-            needed.extend(&connection.awaiting);
+            needed.extend(carried.chain(&connection.older).map(|sent| sent.interface));
+            needed.extend(connection.awaiting.iter().chain([&connection.user]));
         }
         for id in &self.rows.idle - &needed {
             if !self.interfaces[id].is_queued && self.bound_to(id).is_none() {

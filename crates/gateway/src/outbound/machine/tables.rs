@@ -166,6 +166,8 @@ pub(super) struct Connection {
     /// The last messages, oldest first, and the number of all.
     pub(super) recent: VecDeque<Sent>,
     pub(super) count: u64,
+    /// The forwarded replies before `recent` that may be unread, for `ack_ms`.
+    pub(super) older: VecDeque<Sent>,
     /// The number of the newest flight that got a reply; 0 for none.
     pub(super) answered_through: u64,
     /// When a message was last written or settled.

@@ -403,9 +403,20 @@ fn a_forwarded_reply_is_neither_lost_unnoticed_nor_overtaken_when_the_receiver_c
     assert_eq!([briefly(&mut script), script.wait(1)], ["", "accept"]);
     script.deliver(0, 2, FORWARDED);
     assert_eq!(briefly(&mut script), "accept");
-    assert_eq!(script.hang_up(0), "missing");
-    assert_eq!(script.deliver(0, 3, FORWARDED), "");
+    for sequence in 3..=50 {
+        script.deliver(0, sequence, FORWARDED);
+        assert_eq!(briefly(&mut script), "accept");
+    }
+    assert_eq!(script.hang_up(0), ["missing"; 50].join(" "));
+    assert_eq!(script.deliver(0, 51, FORWARDED), "");
     assert_eq!(script.wait(1), "dial write");
+    for sequence in 52..=83 {
+        assert_eq!([briefly(&mut script), script.wait(1)], ["", "accept"]);
+        script.deliver(0, sequence, FORWARDED);
+    }
+    assert_eq!(briefly(&mut script), "accept");
+    script.wait(5);
+    assert_eq!(script.hang_up(0), "");
 }
 
 #[test]
