@@ -138,7 +138,10 @@ final class Dispatcher {
       reason = failures.handlerFailed(delivery.toString(), thrown, sendExceptionText);
       if (isOutage(thrown)) {
         Duration usual = backOff(delivery.subscription().outages());
-        return Answer.unavailable(delivery.outagePause(backOff(0), usual), reason);
+        Duration pause = delivery.outagePause(backOff(0), usual);
+        return Outages.mayHaveSent(thrown)
+            ? Answer.unavailableSent(pause, reason)
+            : Answer.unavailable(pause, reason);
       }
     }
     return retry(delivery, reason);

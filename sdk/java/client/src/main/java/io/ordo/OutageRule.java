@@ -1,6 +1,9 @@
 package io.ordo;
 
-/** Tells an outage, which counts no attempt, from the failure of one message. */
+/**
+ * Tells an outage, which counts no attempt, from the failure of one message. An outage counts a
+ * {@linkplain Delivery#repeats repeat}, unless the exception shows that there was no connection.
+ */
 @FunctionalInterface
 public interface OutageRule {
   /** Returns true if a consumer's handler would have thrown this for any message. */

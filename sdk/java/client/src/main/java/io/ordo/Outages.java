@@ -1,7 +1,9 @@
 package io.ordo;
 
+import java.net.SocketTimeoutException;
 import java.sql.SQLException;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.regex.Pattern;
@@ -11,36 +13,61 @@ import java.util.stream.Stream;
 final class Outages {
   private static final int CAUSES_MAX = 16;
 
-  /** Types are named, so that the client needs neither their libraries nor their modules. */
-  private static final Set<String> TYPES =
+  /**
+   * Exceptions that say that there was no connection to send on. Types are named, so that the
+   * client needs neither their libraries nor their modules.
+   */
+  private static final Set<String> UNCONNECTED_TYPES =
       Set.of(
-          "java.net.SocketException",
-          "java.net.SocketTimeoutException",
+          "java.net.ConnectException",
+          "java.net.NoRouteToHostException",
           "java.net.UnknownHostException",
-          "java.net.http.HttpTimeoutException",
+          "java.net.http.HttpConnectTimeoutException",
           "java.nio.channels.UnresolvedAddressException",
-          "java.sql.SQLNonTransientConnectionException",
-          "java.sql.SQLRecoverableException",
-          "java.sql.SQLTransientException",
           "javax.net.ssl.SSLHandshakeException",
-          "jakarta.persistence.LockTimeoutException",
-          "jakarta.persistence.QueryTimeoutException",
           "com.mchange.v2.resourcepool.TimeoutException",
           "oracle.ucp.NoAvailableConnectionsException",
+          "org.apache.hc.client5.http.ConnectTimeoutException",
           "org.apache.hc.core5.http.ConnectionRequestTimeoutException",
           "org.apache.http.conn.ConnectTimeoutException",
           "org.apache.tomcat.jdbc.pool.PoolExhaustedException",
+          "org.springframework.jdbc.CannotGetJdbcConnectionException",
+          "org.springframework.transaction.CannotCreateTransactionException");
+
+  private static final Set<String> NETWORK_TYPES =
+      Set.of(
+          "java.net.SocketException",
+          "java.net.SocketTimeoutException",
+          "java.net.http.HttpTimeoutException",
+          "org.springframework.web.client.HttpClientErrorException$TooManyRequests",
+          "org.springframework.web.client.HttpServerErrorException$BadGateway",
+          "org.springframework.web.client.HttpServerErrorException$GatewayTimeout",
+          "org.springframework.web.client.HttpServerErrorException$ServiceUnavailable");
+
+  /**
+   * These count only without a precise SQLSTATE. MariaDB's driver throws a transient connection
+   * exception for any state that it does not know, such as a trigger's 45000, and frameworks choose
+   * their type by the driver's.
+   */
+  private static final Set<String> DATABASE_TYPES =
+      Set.of(
+          "java.sql.SQLNonTransientConnectionException",
+          "java.sql.SQLRecoverableException",
+          "java.sql.SQLTransientException",
+          "jakarta.persistence.LockTimeoutException",
+          "jakarta.persistence.QueryTimeoutException",
           "org.hibernate.exception.JDBCConnectionException",
           "org.springframework.dao.DataAccessResourceFailureException",
           "org.springframework.dao.PessimisticLockingFailureException",
           "org.springframework.dao.QueryTimeoutException",
           "org.springframework.dao.RecoverableDataAccessException",
-          "org.springframework.transaction.CannotCreateTransactionException",
-          "org.springframework.transaction.TransactionTimedOutException",
-          "org.springframework.web.client.HttpClientErrorException$TooManyRequests",
-          "org.springframework.web.client.HttpServerErrorException$BadGateway",
-          "org.springframework.web.client.HttpServerErrorException$GatewayTimeout",
-          "org.springframework.web.client.HttpServerErrorException$ServiceUnavailable");
+          "org.springframework.transaction.TransactionTimedOutException");
+
+  /** No SQLSTATE, or the general ones of ODBC and SQL Server. */
+  private static final Pattern VAGUE_STATE = Pattern.compile("|(HY|S0|S1).*");
+
+  /** SQLSTATEs of a connection or login that was refused. */
+  private static final List<String> UNCONNECTED_STATES = List.of("08001", "08004", "28", "3D");
 
   /** SQLSTATEs of bad values, violated constraints and values that are too large. */
   private static final List<String> DATA_STATES = List.of("21", "22", "23", "40002", "44", "54");
@@ -71,13 +98,29 @@ final class Outages {
           "55", // lock timeout, object in use or not ready
           "57", // statement timeout, shutdown
           "58", // system error
+          "70100", // statement interrupted, in MySQL and MariaDB
+          "90020", // database in use, in H2
+          "90067", // connection broken, in H2
+          "90098", // database closed, in H2
+          "90121", // shutdown, in H2
           "HYT", // timeout
+          "XCL52", // statement timeout, in Derby
           "XX001", // damaged table
           "XX002"); // damaged index
 
-  /** HikariCP and DBCP say this without an SQLSTATE. */
-  private static final List<String> POOL_TEXTS =
-      List.of("Connection is closed", "Cannot get a connection");
+  /**
+   * HikariCP and DBCP have no connection. Their SQLSTATE, if any, is that of an earlier failure.
+   */
+  private static final Pattern POOL_TEXT =
+      Pattern.compile("Cannot get a connection|[\\w .-]+ - Connection is not available, request");
+
+  /** MySQL and MariaDB have only general SQLSTATEs for these. */
+  private static final Map<String, Set<Integer>> MYSQL_CODES =
+      Map.of(
+          // A full disk or table, a lock timeout, and read-only servers.
+          "HY000", Set.of(1021, 1114, 1205, 1290, 1836),
+          // A missing privilege, database or function, and a user's limits.
+          "42000", Set.of(1044, 1049, 1142, 1143, 1226, 1305));
 
   /** Oracle's SQLSTATEs each cover hundreds of unrelated errors. */
   private static final Pattern ORACLE_STATE = Pattern.compile("6\\d000|42000|72000|99999");
@@ -102,28 +145,65 @@ final class Outages {
 
   static boolean isOutage(Throwable thrown) {
     boolean outage = false;
-    Throwable cause = thrown;
-    for (int depth = 0; cause != null && depth < CAUSES_MAX; depth++, cause = cause.getCause()) {
-      List<String> types =
-          Stream.<Class<?>>iterate(cause.getClass(), Objects::nonNull, Class::getSuperclass)
-              .map(Class::getName)
-              .toList();
-      outage |= types.stream().anyMatch(TYPES::contains);
-      if (types.contains("java.sql.SQLException") && cause instanceof SQLException sql) {
+    boolean hasDatabaseType = false;
+    boolean hasPreciseState = false;
+    for (Throwable cause : causes(thrown)) {
+      outage |= isUnconnected(cause) || hasType(cause, NETWORK_TYPES);
+      hasDatabaseType |= hasType(cause, DATABASE_TYPES);
+      if (isSql(cause) && cause instanceof SQLException sql) {
         String state = Objects.toString(sql.getSQLState(), "");
         if (DATA_STATES.stream().anyMatch(state::startsWith) && !OUTAGE_STATES.contains(state)) {
           return false;
         }
-        outage |= isOfDatabase(state, sql.getErrorCode(), Objects.toString(sql.getMessage(), ""));
+        outage |= isOfDatabase(state, sql.getErrorCode(), textOf(cause));
+        hasPreciseState |=
+            !VAGUE_STATE.matcher(state).matches() && !textOf(cause).startsWith("ORA-");
       }
     }
-    return outage;
+    return outage || (hasDatabaseType && !hasPreciseState);
+  }
+
+  /** Returns false only if the exception shows that the handler got no connection. */
+  static boolean mayHaveSent(Throwable thrown) {
+    return causes(thrown).stream().noneMatch(Outages::isUnconnected);
+  }
+
+  private static boolean isUnconnected(Throwable cause) {
+    if (hasType(cause, UNCONNECTED_TYPES)) {
+      return true;
+    }
+    if (isSql(cause) && cause instanceof SQLException sql) {
+      String state = Objects.toString(sql.getSQLState(), "");
+      return UNCONNECTED_STATES.stream().anyMatch(state::startsWith)
+          || POOL_TEXT.matcher(textOf(cause)).lookingAt();
+    }
+    return cause instanceof SocketTimeoutException
+        && textOf(cause).equalsIgnoreCase("connect timed out");
   }
 
   private static boolean isOfDatabase(String state, int code, String text) {
     boolean isOracle = text.startsWith("ORA-") || ORACLE_STATE.matcher(state).matches();
     return OUTAGE_STATES.stream().anyMatch(state::startsWith)
-        || (state.isEmpty() && POOL_TEXTS.stream().anyMatch(text::startsWith))
+        || (state.isEmpty() && text.startsWith("Connection is closed")) // HikariCP
+        || (!text.startsWith("ORA-") && MYSQL_CODES.getOrDefault(state, Set.of()).contains(code))
         || (isOracle && ORACLE_CODES.stream().anyMatch(codes -> codes.contains(code)));
+  }
+
+  private static List<Throwable> causes(Throwable thrown) {
+    return Stream.iterate(thrown, Objects::nonNull, Throwable::getCause).limit(CAUSES_MAX).toList();
+  }
+
+  /** Comes before any use of the class, which a runtime without java.sql lacks. */
+  private static boolean isSql(Throwable cause) {
+    return hasType(cause, Set.of("java.sql.SQLException"));
+  }
+
+  private static boolean hasType(Throwable cause, Set<String> names) {
+    return Stream.<Class<?>>iterate(cause.getClass(), Objects::nonNull, Class::getSuperclass)
+        .anyMatch(type -> names.contains(type.getName()));
+  }
+
+  private static String textOf(Throwable cause) {
+    return Objects.toString(cause.getMessage(), "");
   }
 }
