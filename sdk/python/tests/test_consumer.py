@@ -1,4 +1,5 @@
 import asyncio
+import socket
 import ssl
 import threading
 from http.client import IncompleteRead
@@ -8,7 +9,7 @@ import psycopg
 import pytest
 
 import ordo
-from ordo import _lease, _pauses, _subscription
+from ordo import _lease, _outages, _pauses, _subscription
 
 from support import PATIENCE, SECRET, checkpoint_reaches, dead_letter, receive, send, until
 
@@ -291,13 +292,14 @@ async def test_a_user_can_replace_the_rule_for_outages(client, monkeypatch):
 
     @consumer.on("a")
     async def handle(delivery):
-        attempts.append(delivery.attempts)
+        attempts.append((delivery.attempts, delivery.repeats))
         if errors:
             raise errors.pop()
 
     async with consumer:
         await checkpoint_reaches(client, "a", 1)
-    assert attempts == [0, 0, 1]
+    assert attempts[:2] == [(0, 0), (0, 1)]
+    assert [count for count, _ in attempts] == [0, 0, 1]
 
 
 async def test_with_the_breaker_the_leader_spaces_the_tries_of_an_outage(client, monkeypatch):
@@ -346,3 +348,25 @@ def test_only_what_any_message_would_get_is_an_outage(tmp_path):
         assert ordo.is_outage(error)
     for error in (errors.UniqueViolation(), errors.ProgramLimitExceeded(), TimeoutError(), FileNotFoundError()):
         assert not ordo.is_outage(error)
+    assert not ordo.is_outage(after(ConnectionResetError(), errors.RaiseException()))
+    assert ordo.is_outage(after(errors.DeadlockDetected(), errors.InFailedSqlTransaction()))
+    assert not _outages.may_have_sent(refused.value)
+
+
+def test_a_message_may_have_been_sent_unless_there_was_no_connection():
+    for error in (ConnectionRefusedError(), after(ConnectionRefusedError(), RuntimeError()), socket.gaierror()):
+        assert not _outages.may_have_sent(error)
+    for error in (
+        TimeoutError("timed out"),
+        ConnectionResetError(),
+        psycopg.errors.AdminShutdown(),
+        after(TimeoutError("timed out"), ConnectionRefusedError()),
+        after(ConnectionRefusedError(), TimeoutError("timed out")),
+    ):
+        assert _outages.may_have_sent(error)
+
+
+def after(earlier, error):
+    """Returns `error` as if it had been raised while `earlier` was handled."""
+    error.__context__ = earlier
+    return error

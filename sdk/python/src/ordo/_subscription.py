@@ -15,6 +15,7 @@ from . import _values as values
 from ._delivery import ACK, Answer, Delivery, Grant, Position, SkipMarker, position_to_wire
 from ._errors import Failure, OrdoError
 from ._handlers import Handler, describe_failure, describe_invalid, in_own_context
+from ._outages import may_have_sent
 
 if TYPE_CHECKING:
     from ._consumer import Consumer
@@ -271,7 +272,7 @@ class Subscription:
                 # A skip marker is repeated here, and not by the leader.
                 if delivery._grant.has_breaker and isinstance(delivery, Delivery):
                     pause = self._consumer._pauses.failed(self._dependency, self._number, pause)
-                return Answer.unavailable(reason, after=pause)
+                return Answer.unavailable(reason, after=pause, sent=self._may_have_sent(error))
         elif result is None:
             return ACK
         elif isinstance(result, Answer):
@@ -291,6 +292,13 @@ class Subscription:
             # A rule that fails has not shown that the message is at fault.
             log.warning("is_outage raised %s", type(failure).__name__)
             return True
+
+    @staticmethod
+    def _may_have_sent(error: BaseException) -> bool:
+        try:
+            return may_have_sent(error)
+        except Exception:
+            return True  # The exception's own attributes have failed.
 
     def _settle(self, delivery: Delivery | SkipMarker, answer: Answer | None) -> bool:
         """Records the answer. Returns true if the next delivery can follow."""
