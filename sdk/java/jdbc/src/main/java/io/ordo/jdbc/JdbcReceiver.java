@@ -30,7 +30,8 @@ import javax.sql.DataSource;
  * }</pre>
  *
  * <ul>
- *   <li>A delivery that was already applied is acknowledged without calling the handler.
+ *   <li>A delivery that was already applied is acknowledged without calling the handler, once a
+ *       commit of this receiver has returned.
  *   <li>Transactions of one destination exclude each other, and one whose epoch is lower than the
  *       stored epoch is refused.
  *   <li>A handler's exception counts as an attempt. A database outage, a deadlock or a commit whose
@@ -42,7 +43,8 @@ import javax.sql.DataSource;
  * </ul>
  *
  * <p>Each delivery takes a connection from the data source, which should be a pool. Instances are
- * thread-safe, and one can serve any number of subscriptions.
+ * thread-safe, and one can serve any number of subscriptions. {@link #create}, {@link #position}
+ * and {@link #forget} get their connections on the calling thread.
  */
 public final class JdbcReceiver {
   private static final Duration TIMEOUT_DEFAULT = Duration.ofSeconds(30);
@@ -58,7 +60,7 @@ public final class JdbcReceiver {
   private JdbcReceiver(Database database, PositionTable table) {
     this.database = database;
     this.table = table;
-    store = (destination, names) -> table.positions(database, destination, names);
+    store = (destination, names) -> table.confirmedPositions(database, destination, names);
   }
 
   /** Like {@link #create(DataSource, String)}, with the table {@code ordo_positions}. */
@@ -79,6 +81,9 @@ public final class JdbcReceiver {
    *   PRIMARY KEY (interface_name, destination))
    * }</pre>
    *
+   * <p>The names must be case-sensitive. In MariaDB, add {@code CHARACTER SET utf8mb4 COLLATE
+   * utf8mb4_bin}.
+   *
    * @param table an unquoted name, optionally with a schema
    */
   public static JdbcReceiver create(DataSource dataSource, String table) throws SQLException {
@@ -87,10 +92,11 @@ public final class JdbcReceiver {
             Objects.requireNonNull(dataSource, "dataSource"),
             new CircuitBreaker(),
             TIMEOUT_DEFAULT,
-            Optional.empty());
+            Optional.empty(),
+            false);
     var positions = new PositionTable(table);
     try {
-      positions.prepare(database);
+      positions.prepare(database.onCaller());
     } catch (SQLException e) {
       if (!PositionTable.isPassing(e)) {
         throw e;
@@ -105,9 +111,7 @@ public final class JdbcReceiver {
    */
   public JdbcReceiver withTimeout(Duration timeout) {
     return new JdbcReceiver(
-        new Database(
-            database.source(), database.breaker(), checked(timeout), database.handlerTimeout()),
-        table);
+        database.withLimits(checked(timeout), database.handlerTimeout()), table);
   }
 
   /**
@@ -116,12 +120,7 @@ public final class JdbcReceiver {
    */
   public JdbcReceiver withHandlerTimeout(Duration timeout) {
     return new JdbcReceiver(
-        new Database(
-            database.source(),
-            database.breaker(),
-            database.timeout(),
-            Optional.of(checked(timeout))),
-        table);
+        database.withLimits(database.timeout(), Optional.of(checked(timeout))), table);
   }
 
   /**
@@ -191,7 +190,7 @@ public final class JdbcReceiver {
 
   /** Returns the position of the last delivery that was applied for a destination. */
   public Optional<Position> position(String interfaceName, String destination) throws SQLException {
-    return table.position(database, new PositionTable.Key(interfaceName, destination));
+    return table.position(database.onCaller(), new PositionTable.Key(interfaceName, destination));
   }
 
   /**
@@ -201,7 +200,7 @@ public final class JdbcReceiver {
    * loss of its messages, and holds the destination.
    */
   public boolean forget(String interfaceName, String destination) throws SQLException {
-    return table.delete(database, new PositionTable.Key(interfaceName, destination));
+    return table.delete(database.onCaller(), new PositionTable.Key(interfaceName, destination));
   }
 
   /** Returns the watch over a consumer's commits, which the first call starts. */
@@ -209,7 +208,9 @@ public final class JdbcReceiver {
     return watches.computeIfAbsent(
         consumer,
         unused -> {
-          var watch = new LossWatch(consumer, store);
+          var watch =
+              new LossWatch(
+                  consumer, (destination, names) -> table.positions(database, destination, names));
           watch.start(lookEvery, () -> watches.remove(consumer));
           return watch;
         });

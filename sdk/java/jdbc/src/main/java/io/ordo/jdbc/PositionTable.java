@@ -5,12 +5,15 @@ import io.ordo.Position;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.sql.Savepoint;
+import java.util.ArrayList;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.UUID;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
@@ -22,17 +25,26 @@ final class PositionTable {
   /** SQLSTATEs of a wrong login, database, schema or table. */
   private static final Pattern MISTAKE = Pattern.compile("(28|3D|3F|42).*");
 
+  /** Oracle's SQLSTATEs do not tell a wrong, locked or expired login from an outage. */
+  private static final Pattern ORACLE_MISTAKE = Pattern.compile("ORA-(01017|28000|28001)");
+
+  private static final String COLUMNS =
+      "interface_id, incarnation, last_sequence, epoch, interface_name, destination";
+
   record Key(String interfaceName, String destination) {
     Key {
       destination = destination.isEmpty() ? "default" : destination;
     }
   }
 
-  record Row(Position position, long epoch) {}
+  /** In a table that ignores case, the key of a row may differ from the one that found it. */
+  record Row(Key key, Position position, long epoch) {}
 
   private final String name;
   private volatile boolean prepared;
   private volatile boolean isPostgres;
+  private volatile boolean isMySql;
+  private final AtomicBoolean hasLeftCommit = new AtomicBoolean();
 
   PositionTable(String name) {
     if (!NAME.matcher(name).matches()) {
@@ -47,7 +59,14 @@ final class PositionTable {
   /** Returns true for an error that waiting may mend, unlike a mistake in the configuration. */
   static boolean isPassing(SQLException error) {
     return OutageRule.standard().isOutage(error)
-        && !MISTAKE.matcher(String.valueOf(error.getSQLState())).matches();
+        && Failures.sqlCauses(error).noneMatch(PositionTable::isMistake);
+  }
+
+  private static boolean isMistake(SQLException error) {
+    String state = String.valueOf(error.getSQLState());
+    return MISTAKE.matcher(state).matches()
+        || (state.equals("72000") && error.getErrorCode() == 1017)
+        || ORACLE_MISTAKE.matcher(String.valueOf(error.getMessage())).lookingAt();
   }
 
   /** Examines the database and creates the table, until that has succeeded once. */
@@ -56,6 +75,7 @@ final class PositionTable {
       return;
     }
     try (Transaction transaction = new Transaction(database)) {
+      isMySql = List.of("MariaDB", "MySQL").contains(String.valueOf(transaction.productName()));
       isPostgres = PostgresSessions.areSupported(transaction);
     }
     createUnlessPresent(database);
@@ -75,7 +95,9 @@ final class PositionTable {
           PRIMARY KEY (interface_name, destination))
         """;
     try (Transaction transaction = new Transaction(database)) {
-      transaction.execute(sql.formatted(name));
+      // Their default collations take "icu" and "ICU" for one name.
+      String options = isMySql ? "CHARACTER SET utf8mb4 COLLATE utf8mb4_bin" : "";
+      transaction.execute(sql.formatted(name) + options);
       transaction.commit();
     } catch (SQLException e) {
       // Another process may have created it at the same time.
@@ -89,33 +111,81 @@ final class PositionTable {
   Optional<Position> position(Database database, Key key) throws SQLException {
     prepare(database);
     try (Transaction transaction = new Transaction(database)) {
-      return read(transaction, key).map(Row::position);
+      return read(transaction, key).filter(row -> row.key().equals(key)).map(Row::position);
     }
   }
 
-  /** Leaves out the rows with sequence 0, which {@link #lock} has inserted only to lock them. */
+  /** Returns positions that a failover may still take back, so the cluster must not get them. */
   Map<String, Position> positions(Database database, String destination, List<String> names)
       throws SQLException {
     prepare(database);
-    String sql =
-        """
-        SELECT interface_id, incarnation, last_sequence, interface_name FROM %s
-        WHERE last_sequence > 0 AND destination = ? AND interface_name IN (%s)
-        """
-            .formatted(name, String.join(", ", Collections.nCopies(names.size(), "?")));
-    Object[] values = Stream.concat(Stream.of(destination), names.stream()).toArray();
     try (Transaction transaction = new Transaction(database)) {
-      return transaction.run(sql, PositionTable::positionsOf, values);
+      return read(transaction, destination, names);
+    }
+  }
+
+  /** Returns positions for the cluster, which takes them as acknowledgments. */
+  Map<String, Position> confirmedPositions(
+      Database database, String destination, List<String> names) throws SQLException {
+    prepare(database);
+    try (Transaction transaction = new Transaction(database)) {
+      Map<String, Position> positions = read(transaction, destination, names);
+      if (!positions.isEmpty()) {
+        confirm(transaction);
+      }
+      return positions;
+    }
+  }
+
+  /**
+   * Commits a write, which makes what the transaction has read as safe as the database's commits
+   * are. PostgreSQL shows a commit that no synchronous standby has, once its waiting session has
+   * been ended or the server has restarted. A standby that confirms a later commit has that one
+   * too.
+   *
+   * <p>It adds and removes a row of its own, since a stuck transaction may lock a position.
+   */
+  void confirm(Transaction transaction) throws SQLException {
+    Position none = new Position(new UUID(0, 0), 1, 0);
+    if (isPostgres) {
+      long mark = markOf(new Key("", "?"), none);
+      PostgresSessions.begin(transaction, mark);
+      // A session that waits for a standby outlives its connection, and each try would add one.
+      if (hasLeftCommit.getAndSet(false)) {
+        PostgresSessions.endOthers(transaction, mark);
+      }
+    }
+    Key key = new Key("?" + UUID.randomUUID(), "?");
+    Savepoint before = isPostgres ? transaction.savepoint() : null;
+    insert(transaction, new Row(key, none, 0));
+    try {
+      delete(transaction, key);
+    } catch (SQLException e) {
+      // The user may lack the privilege. PostgreSQL also waits after a write that was undone.
+      if (isPassing(e)) {
+        throw e;
+      } else if (isPostgres) {
+        transaction.rollBackTo(before);
+      } else {
+        transaction.rollBack();
+      }
+    }
+    try {
+      transaction.commit();
+    } catch (SQLException e) {
+      hasLeftCommit.set(true);
+      throw e;
     }
   }
 
   boolean delete(Database database, Key key) throws SQLException {
     prepare(database);
     try (Transaction transaction = new Transaction(database)) {
-      String sql = "DELETE FROM " + name + WHERE;
-      int rows = transaction.execute(sql, key.interfaceName(), key.destination());
+      boolean isDeleted =
+          read(transaction, key).filter(row -> row.key().equals(key)).isPresent()
+              && delete(transaction, key);
       transaction.commit();
-      return rows > 0;
+      return isDeleted;
     }
   }
 
@@ -123,18 +193,27 @@ final class PositionTable {
    * Locks a row until the end of the transaction, and returns it. If there is none, it inserts
    * {@code initial}; the primary key then refuses a concurrent transaction.
    */
-  Row lock(Transaction transaction, Key key, Row initial) throws SQLException {
+  Row lock(Transaction transaction, Row initial) throws SQLException {
+    Key key = initial.key();
     if (isPostgres) {
       PostgresSessions.begin(transaction, markOf(key, initial.position()));
     }
-    // Not every database has SELECT FOR UPDATE.
-    String lock = "UPDATE " + name + " SET epoch = epoch" + WHERE;
-    if (transaction.execute(lock, key.interfaceName(), key.destination()) > 0) {
-      return read(transaction, key).orElseThrow();
+    if (isMySql) {
+      // With useAffectedRows, their drivers do not count an UPDATE that changes nothing.
+      Optional<Row> row = read(transaction, key, " FOR UPDATE");
+      if (row.isPresent()) {
+        return row.get();
+      }
+      // Frees the locked gap, in which the first deliveries of two interfaces would deadlock.
+      transaction.rollBack();
+    } else {
+      // Not every database has SELECT FOR UPDATE.
+      String lock = "UPDATE " + name + " SET epoch = epoch" + WHERE;
+      if (transaction.execute(lock, key.interfaceName(), key.destination()) > 0) {
+        return read(transaction, key).orElseThrow();
+      }
     }
-    String columns = "interface_id, incarnation, last_sequence, epoch, interface_name, destination";
-    String insert = "INSERT INTO " + name + " (" + columns + ") VALUES (?, ?, ?, ?, ?, ?)";
-    transaction.execute(insert, values(key, initial));
+    insert(transaction, initial);
     return initial;
   }
 
@@ -150,12 +229,12 @@ final class PositionTable {
   }
 
   /** Replaces a row that this transaction has locked. */
-  void write(Transaction transaction, Key key, Row row) throws SQLException {
+  void write(Transaction transaction, Row row) throws SQLException {
     if (isPostgres) {
       PostgresSessions.limitIdleTime(transaction);
     }
     String set = " SET interface_id = ?, incarnation = ?, last_sequence = ?, epoch = ?";
-    if (transaction.execute("UPDATE " + name + set + WHERE, values(key, row)) != 1) {
+    if (transaction.execute("UPDATE " + name + set + WHERE, values(row)) != 1) {
       throw new SQLException("the locked row of " + name + " has disappeared");
     }
   }
@@ -172,43 +251,66 @@ final class PositionTable {
     }
   }
 
+  private void insert(Transaction transaction, Row row) throws SQLException {
+    String sql = "INSERT INTO " + name + " (" + COLUMNS + ") VALUES (?, ?, ?, ?, ?, ?)";
+    transaction.execute(sql, values(row));
+  }
+
+  private boolean delete(Transaction transaction, Key key) throws SQLException {
+    String sql = "DELETE FROM " + name + WHERE;
+    return transaction.execute(sql, key.interfaceName(), key.destination()) > 0;
+  }
+
   private Optional<Row> read(Transaction transaction, Key key) throws SQLException {
-    String sql = "SELECT interface_id, incarnation, last_sequence, epoch FROM " + name + WHERE;
-    return transaction.run(sql, PositionTable::rowOf, key.interfaceName(), key.destination());
+    return read(transaction, key, "");
   }
 
-  private static Optional<Row> rowOf(PreparedStatement query) throws SQLException {
-    try (ResultSet rows = query.getResultSet()) {
-      return rows.next()
-          ? Optional.of(new Row(positionOf(rows), rows.getLong(4)))
-          : Optional.empty();
-    }
+  private Optional<Row> read(Transaction transaction, Key key, String suffix) throws SQLException {
+    String sql = "SELECT " + COLUMNS + " FROM " + name + WHERE + suffix;
+    return transaction
+        .run(sql, PositionTable::rowsOf, key.interfaceName(), key.destination())
+        .stream()
+        .findAny();
   }
 
-  private static Map<String, Position> positionsOf(PreparedStatement query) throws SQLException {
+  /** Leaves out the rows with sequence 0, which {@link #lock} has inserted only to lock them. */
+  private Map<String, Position> read(
+      Transaction transaction, String destination, List<String> names) throws SQLException {
+    String sql =
+        "SELECT %s FROM %s WHERE last_sequence > 0 AND destination = ? AND interface_name IN (%s)"
+            .formatted(COLUMNS, name, String.join(", ", Collections.nCopies(names.size(), "?")));
+    Object[] values = Stream.concat(Stream.of(destination), names.stream()).toArray();
     Map<String, Position> positions = new HashMap<>();
-    try (ResultSet rows = query.getResultSet()) {
-      while (rows.next()) {
-        Position position = positionOf(rows);
-        positions.put(rows.getString(4), position);
+    for (Row row : transaction.run(sql, PositionTable::rowsOf, values)) {
+      if (row.key().destination().equals(destination)) {
+        positions.put(row.key().interfaceName(), row.position());
       }
     }
     return positions;
   }
 
-  private static Position positionOf(ResultSet row) throws SQLException {
-    return new Position(UUID.fromString(row.getString(1)), row.getInt(2), row.getLong(3));
+  private static List<Row> rowsOf(PreparedStatement query) throws SQLException {
+    List<Row> rows = new ArrayList<>();
+    try (ResultSet row = query.getResultSet()) {
+      while (row.next()) {
+        var position =
+            new Position(UUID.fromString(row.getString(1)), row.getInt(2), row.getLong(3));
+        long epoch = row.getLong(4);
+        rows.add(new Row(new Key(row.getString(5), row.getString(6)), position, epoch));
+      }
+    }
+    return rows;
   }
 
-  private static Object[] values(Key key, Row row) {
+  private static Object[] values(Row row) {
     Position position = row.position();
     return new Object[] {
       position.interfaceId().toString(),
       position.incarnation(),
       position.sequence(),
       row.epoch(),
-      key.interfaceName(),
-      key.destination()
+      row.key().interfaceName(),
+      row.key().destination()
     };
   }
 }

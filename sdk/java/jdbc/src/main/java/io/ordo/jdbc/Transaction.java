@@ -9,6 +9,7 @@ import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
+import java.sql.Savepoint;
 import java.time.Duration;
 import java.util.concurrent.Future;
 
@@ -37,7 +38,7 @@ final class Transaction implements AutoCloseable {
   Transaction(Database database, Runnable onStuck) throws SQLException {
     this.database = database;
     this.onStuck = onStuck;
-    connection = Watchdog.connect(database.source(), database.silenceMax());
+    connection = database.connect();
     limit(database.silenceMax());
     try {
       autoCommit = connection.getAutoCommit();
@@ -90,6 +91,14 @@ final class Transaction implements AutoCloseable {
     } finally {
       limit(database.silenceMax());
     }
+  }
+
+  Savepoint savepoint() throws SQLException {
+    return connection.setSavepoint();
+  }
+
+  void rollBackTo(Savepoint savepoint) throws SQLException {
+    connection.rollback(savepoint);
   }
 
   void commit() throws SQLException {

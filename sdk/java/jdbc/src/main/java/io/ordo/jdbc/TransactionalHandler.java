@@ -1,5 +1,7 @@
 package io.ordo.jdbc;
 
+import static io.ordo.jdbc.Failures.outage;
+
 import io.ordo.Answer;
 import io.ordo.Delivery;
 import io.ordo.DeliveryHandler;
@@ -15,7 +17,6 @@ import java.util.Optional;
 final class TransactionalHandler implements DeliveryHandler {
   private static final Duration PAUSE_MIN = Duration.ofMillis(250);
   private static final Duration PAUSE_MAX = Duration.ofMinutes(1);
-  private static final int CAUSES_MAX = 16;
 
   private final Database database;
   private final PositionTable table;
@@ -67,8 +68,8 @@ final class TransactionalHandler implements DeliveryHandler {
                               "the database or the handler exceeded its time limit")));
     } catch (SQLException | RuntimeException e) {
       return database.breaker().isDown()
-          ? giveWay(delivery, "cannot connect to the database" + describe(e))
-          : unavailable(delivery, "no connection to the database was free" + describe(e));
+          ? giveWay(delivery, outage(delivery, "cannot connect to the database", e))
+          : unavailable(delivery, outage(delivery, "no connection to the database was free", e));
     }
     try (transaction) {
       delivery.onAbort(transaction::abort);
@@ -76,16 +77,26 @@ final class TransactionalHandler implements DeliveryHandler {
       Row stored;
       try {
         Position start = new Position(position.interfaceId(), position.incarnation(), 0);
-        stored = table.lock(transaction, key, new Row(start, 0));
+        stored = table.lock(transaction, new Row(key, start, 0));
       } catch (SQLException | RuntimeException e) {
         return giveWay(
             delivery,
-            "cannot lock the position in the database"
-                + describe(e)
+            outage(delivery, "cannot lock the position in the database", e)
                 + unlock(transaction, delivery));
       }
       Optional<Answer> answer = check(stored, delivery);
-      return answer.isPresent() ? answer.get() : apply(transaction, delivery);
+      if (answer.isEmpty()) {
+        return apply(transaction, delivery);
+      }
+      try {
+        // The answer rests on a position whose commit may never have returned.
+        if (stored.position().sequence() > 0) {
+          table.confirm(transaction);
+        }
+        return answer.get();
+      } catch (SQLException | RuntimeException e) {
+        return unavailable(delivery, outage(delivery, "the commit was not confirmed", e));
+      }
     }
   }
 
@@ -97,7 +108,7 @@ final class TransactionalHandler implements DeliveryHandler {
       }
       return "";
     } catch (SQLException e) {
-      return ", or end the session that has it" + describe(e);
+      return ", or " + outage(delivery, "end the session that has it", e);
     }
   }
 
@@ -105,6 +116,15 @@ final class TransactionalHandler implements DeliveryHandler {
   private Optional<Answer> check(Row stored, Delivery delivery) {
     Position last = stored.position();
     Position next = delivery.position();
+    if (!stored.key().equals(key)) {
+      String other = stored.key().interfaceName() + ", destination " + stored.key().destination();
+      return Optional.of(
+          unavailable(
+              delivery,
+              "the table of positions takes this for "
+                  + other
+                  + "; give it a case-sensitive collation"));
+    }
     if (!last.interfaceId().equals(next.interfaceId())) {
       return Optional.of(
           unavailable(delivery, "the stored position is of another interface with this name"));
@@ -143,7 +163,7 @@ final class TransactionalHandler implements DeliveryHandler {
       }
       // Written last: if the handler has swallowed an error that ended the transaction, this
       // fails, whereas PostgreSQL's commit would silently roll back.
-      table.write(transaction, key, new Row(delivery.position(), delivery.epoch()));
+      table.write(transaction, new Row(key, delivery.position(), delivery.epoch()));
       if (delivery.isAborted()) {
         return unavailable(delivery, "the grant ended before the commit");
       }
@@ -158,14 +178,16 @@ final class TransactionalHandler implements DeliveryHandler {
       }
       return Answer.ack();
     } catch (Exception e) {
-      if (transaction.rollBack() && !outageRule.isOutage(e)) {
+      boolean isOfDatabase = committing || Failures.sqlCauses(e).findAny().isPresent();
+      // The consumer judges the rest, such as a call to another system, which no rollback undoes.
+      if (transaction.rollBack() && !(isOfDatabase && outageRule.isOutage(e))) {
         throw e;
       }
       // When it comes again, the stored position tells whether the commit took effect.
-      return committing
-          ? Answer.unavailableSent(
-              nextPause(delivery), "the commit was not confirmed" + describe(e))
-          : unavailable(delivery, "the database is unavailable" + describe(e));
+      String what = committing ? "the commit was not confirmed" : "the database is unavailable";
+      return isOfDatabase && !committing
+          ? unavailable(delivery, outage(delivery, what, e))
+          : Answer.unavailableSent(nextPause(delivery), outage(delivery, what, e));
     }
   }
 
@@ -186,24 +208,5 @@ final class TransactionalHandler implements DeliveryHandler {
     Duration doubled = current.multipliedBy(2);
     pause = doubled.compareTo(PAUSE_MAX) < 0 ? doubled : PAUSE_MAX;
     return delivery.outagePause(PAUSE_MIN, current);
-  }
-
-  /** Leaves out the text, in which drivers quote values. */
-  private static String describe(Exception error) {
-    return " ("
-        + sqlState(error).map(s -> "SQLSTATE " + s).orElse(error.getClass().getName())
-        + ")";
-  }
-
-  /** Looks through causes, because frameworks wrap the driver's exception. */
-  private static Optional<String> sqlState(Exception error) {
-    Throwable cause = error;
-    for (int i = 0; cause != null && i < CAUSES_MAX; i++) {
-      if (cause instanceof SQLException sql && sql.getSQLState() != null) {
-        return Optional.of(sql.getSQLState());
-      }
-      cause = cause.getCause();
-    }
-    return Optional.empty();
   }
 }

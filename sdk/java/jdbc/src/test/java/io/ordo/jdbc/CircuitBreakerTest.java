@@ -28,7 +28,7 @@ class CircuitBreakerTest {
           }
         };
     var database =
-        new Database(silent, new CircuitBreaker(), Duration.ofHours(1), Optional.empty());
+        new Database(silent, new CircuitBreaker(), Duration.ofHours(1), Optional.empty(), false);
     Runnable deliver =
         () ->
             assertThatThrownBy(() -> database.breaker().begin(database, () -> {}))

@@ -23,22 +23,29 @@ import io.ordo.admin.InterfaceConfig;
 import io.ordo.junit.OrdoExtension;
 import io.ordo.junit.OrdoServer;
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Proxy;
+import java.net.SocketTimeoutException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
+import java.sql.SQLTransientConnectionException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 import java.util.Random;
+import java.util.Set;
 import java.util.UUID;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.logging.Level;
+import java.util.logging.Logger;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.awaitility.Awaitility;
@@ -52,6 +59,7 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import org.postgresql.ds.PGSimpleDataSource;
 
 @Timeout(300)
 class JdbcReceiverTest {
@@ -62,6 +70,8 @@ class JdbcReceiverTest {
       InterfaceConfig.builder()
           .destination(DestinationConfig.named("default").maxAttempts(1).build())
           .build();
+
+  private static final Logger LOG = Logger.getLogger(JdbcReceiver.class.getName());
 
   private static Postgres postgres;
   private static JdbcReceiver receiver;
@@ -97,6 +107,7 @@ class JdbcReceiverTest {
 
   @AfterEach
   void disconnect() {
+    LOG.setFilter(null);
     client.close();
   }
 
@@ -193,7 +204,10 @@ class JdbcReceiverTest {
               }
               return postgres.dataSource().getConnection();
             });
-    AtomicInteger calls = new AtomicInteger();
+    List<Integer> repeats = new CopyOnWriteArrayList<>();
+    List<String> logged = new CopyOnWriteArrayList<>();
+    LOG.setLevel(Level.ALL);
+    LOG.setFilter(entry -> logged.add(entry.getMessage()));
     send("a", "b");
     JdbcReceiver.create(flaky)
         .subscribe(
@@ -201,17 +215,93 @@ class JdbcReceiverTest {
             name,
             (connection, delivery) -> {
               insert(connection, delivery);
-              int call = calls.incrementAndGet();
+              repeats.add(delivery.repeats());
+              int call = repeats.size();
               if (call == 1) {
                 refusals.set(1);
                 Postgres.execute(connection, "SELECT pg_terminate_backend(pg_backend_pid())");
               } else if (call == 3) {
-                throw new IllegalStateException(new SQLException("conflict", "40001"));
+                throw new IllegalStateException(new SQLException("patient 4711", "40001"));
+              } else if (call == 4) {
+                throw new UncheckedIOException(new SocketTimeoutException("Read timed out"));
               }
             });
     awaitCheckpoint(2);
     assertThat(results()).containsExactly("a", "b");
-    assertThat(calls).hasValue(4);
+    assertThat(repeats).hasSize(5);
+    assertThat(repeats.get(4)).isGreaterThan(repeats.get(3));
+    assertThat(logged)
+        .anyMatch(line -> line.contains("java.sql.SQLException (SQLSTATE 40001"))
+        .noneMatch(line -> line.contains("patient"));
+  }
+
+  /** Without a standby, no commit returns, but one whose session is ended becomes visible. */
+  @ParameterizedTest(name = "found by: {0}")
+  @ValueSource(strings = {"delivery", "subscription", "user who may not delete"})
+  void aPositionCountsOnlyAfterACommitHasReturned(String finder) throws Exception {
+    var source = new PGSimpleDataSource();
+    source.setUrl(((PGSimpleDataSource) postgres.dataSource()).getUrl());
+    source.setUser("test");
+    if (finder.startsWith("user")) {
+      postgres.execute(
+          "CREATE USER modest; GRANT SELECT, INSERT, UPDATE ON ordo_positions TO modest");
+      source.setUser("modest");
+    }
+    receiver.subscribe(consumer, name, this::insert);
+    send("a");
+    awaitCheckpoint(1);
+    if (!finder.equals("delivery")) {
+      consumer.close();
+    }
+    postgres.execute(updatePosition("last_sequence = 2"));
+    requireStandby("*");
+    try {
+      send("b");
+      if (!finder.equals("delivery")) {
+        JdbcReceiver.create(source).subscribe(client.consumer().start(), name, this::insert);
+      }
+      await()
+          .until(
+              () ->
+                  destination().checkpoint() == 2 || !backends("wait_event = 'SyncRep'").isEmpty());
+      assertThat(destination().checkpoint()).isEqualTo(1);
+    } finally {
+      requireStandby("");
+    }
+    awaitCheckpoint(2);
+    assertThat(results()).containsExactly("a");
+    assertThat(postgres.column("SELECT 1 FROM ordo_positions WHERE destination = '?'")).isEmpty();
+  }
+
+  @Test
+  void theApplicationsCallsConnectOnItsThread() throws Exception {
+    Set<Thread> threads = ConcurrentHashMap.newKeySet();
+    JdbcReceiver routed =
+        JdbcReceiver.create(
+            proxy(
+                DataSource.class,
+                (self, method, arguments) -> {
+                  threads.add(Thread.currentThread());
+                  return postgres.dataSource().getConnection();
+                }));
+    assertThat(routed.position(name, "default")).isEmpty();
+    assertThat(routed.forget(name, "default")).isFalse();
+    assertThat(threads).containsExactly(Thread.currentThread());
+  }
+
+  @Test
+  void aWrongOraclePasswordFailsAtTheStart() {
+    var denied = new SQLException("ORA-01017: invalid username/password", "72000", 1017);
+    for (SQLException error :
+        List.of(denied, new SQLTransientConnectionException("from a pool", "72000", denied))) {
+      DataSource source =
+          proxy(
+              DataSource.class,
+              (self, method, arguments) -> {
+                throw error;
+              });
+      assertThatThrownBy(() -> JdbcReceiver.create(source)).isSameAs(error);
+    }
   }
 
   @ParameterizedTest(name = "committed: {0}")
@@ -561,6 +651,21 @@ class JdbcReceiverTest {
         DELETE FROM ordo_positions; INSERT INTO ordo_positions TABLE positions_before;
         DROP TABLE results_before, positions_before
         """);
+  }
+
+  /** Returns once commits wait for a standby, or no longer do. */
+  private static void requireStandby(String names) throws Exception {
+    postgres.execute("ALTER SYSTEM SET synchronous_standby_names = '" + names + "'");
+    postgres.execute("SELECT pg_reload_conf()");
+    if (names.isEmpty()) {
+      await().until(() -> backends("wait_event = 'SyncRep'").isEmpty());
+      return;
+    }
+    // The checkpointer puts the setting into effect. It reads the file before it takes a request,
+    // and the server has told it to by the time that a new session has the setting.
+    await().until(() -> postgres.column("SHOW synchronous_standby_names").contains(names));
+    postgres.execute("CHECKPOINT");
+    postgres.execute("CHECKPOINT");
   }
 
   private void mend() throws Exception {
