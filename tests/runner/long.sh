@@ -115,6 +115,7 @@ section_python-long() {
 }
 
 section_java-long() {
+    mariadb_server
     section_java -Dlong
 }
 
@@ -149,6 +150,7 @@ section_full() {
     PROPTEST_CASES=400 ORDO_LOG_SEEDS=400 section_unit
     ORDO_TEST_FULL=1 ORDO_KILL_CYCLES=30 ORDO_POWER_IMAGES=200 ORDO_OPERATE_ROUNDS=3 \
         process_tests --test end_to_end -- faults:: operations::operate::
+    ORDO_ADVICE_SEEDS=40 rust_tests --test end_to_end -- cli::repairs::advice::
     ORDO_REPAIR_SEEDS=0..200 rust_tests --test end_to_end -- cli::repairs::property::
     ignored_tests end_to_end operations::reclaim::
     ORDO_TEST_FULL=1 section_web tests/web/api.test.js

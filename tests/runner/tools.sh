@@ -71,6 +71,11 @@ postgres_server() {
     if ! { command -v initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb'; } >/dev/null; then ordo_install postgresql; fi
 }
 
+# Unlike mariadb-server, this package starts no service.
+mariadb_server() {
+    if ! { command -v mariadbd || [[ -x /usr/sbin/mariadbd ]]; } >/dev/null; then ordo_install mariadb-server-core; fi
+}
+
 maven() {
     java_tools
     (cd sdk/java && mvn --batch-mode --no-transfer-progress "-Djava.io.tmpdir=$TMPDIR" "$@")
