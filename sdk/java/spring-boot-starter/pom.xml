@@ -38,6 +38,12 @@
       <optional>true</optional>
     </dependency>
     <dependency>
+      <groupId>org.springframework</groupId>
+      <artifactId>spring-tx</artifactId>
+      <version>${spring.version}</version>
+      <optional>true</optional>
+    </dependency>
+    <dependency>
       <groupId>io.ordo</groupId>
       <artifactId>ordo-opentelemetry</artifactId>
       <version>${project.version}</version>

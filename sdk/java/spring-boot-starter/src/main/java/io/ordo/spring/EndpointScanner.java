@@ -45,6 +45,10 @@ final class EndpointScanner {
   }
 
   private static final Pattern NAME = Pattern.compile("[A-Za-z0-9._/-]{1,255}");
+  private static final boolean HAS_TRANSACTIONS =
+      ClassUtils.isPresent(
+          "org.springframework.transaction.interceptor.TransactionAttributeSource",
+          EndpointScanner.class.getClassLoader());
 
   private final ConfigurableListableBeanFactory beans;
   private final OrdoClient client;
@@ -105,6 +109,9 @@ final class EndpointScanner {
         }
         endpoints.put(
             name, factory.create(name, beans.getBean(beanName), method, found.getValue()));
+        if (HAS_TRANSACTIONS) {
+          RollbackCheck.run(beans, type, method);
+        }
       } catch (RuntimeException e) {
         throw new BeanInitializationException(
             "@%s on %s.%s: %s"

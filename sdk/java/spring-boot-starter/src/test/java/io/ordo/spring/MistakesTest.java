@@ -7,16 +7,22 @@ import static org.junit.jupiter.params.provider.Arguments.arguments;
 import io.ordo.Assignment;
 import io.ordo.Delivery;
 import io.ordo.Outcome;
+import java.io.IOException;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.Arguments;
 import org.junit.jupiter.params.provider.MethodSource;
 import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.annotation.Scope;
 import org.springframework.scheduling.annotation.Async;
+import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
+import org.springframework.transaction.annotation.Transactional;
 
 /** Mistakes in annotated methods fail the startup, with the method's name. */
 class MistakesTest {
@@ -57,6 +63,34 @@ class MistakesTest {
                     .getFailure()
                     .hasMessageContaining(bean.getName() + ".handle")
                     .hasMessageContaining(text));
+  }
+
+  @Test
+  @ExtendWith(OutputCaptureExtension.class)
+  void aTransactionThatCommitsAfterAnExceptionGetsAWarning(CapturedOutput output) {
+    application()
+        .withPropertyValues("ordo.auto-startup=false")
+        .withBean(AnnotationTransactionAttributeSource.class)
+        .withUserConfiguration(Transactions.class)
+        .run(context -> assertThat(context).hasNotFailed());
+    assertThat(output.getAll().lines().filter(line -> line.contains("rollbackFor")))
+        .singleElement()
+        .asString()
+        .contains(
+            "Transactions.commits commits its transaction when it throws java.io.IOException");
+  }
+
+  @Transactional
+  static class Transactions {
+    @OrdoConsumer("a")
+    public void commits() throws IOException {}
+
+    @OrdoConsumer("b")
+    public void throwsOnlyUnchecked() {}
+
+    @OrdoConsumer("c")
+    @Transactional(rollbackFor = IOException.class)
+    public void rollsBack() throws IOException {}
   }
 
   @Test
