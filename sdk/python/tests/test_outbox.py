@@ -69,15 +69,15 @@ class Shop(contextlib.ExitStack):
         for item in items:
             place_order(self.db, "ann", item)
 
-    def relay(self) -> subprocess.Popen[str]:
-        environment = {**self.server.environment(), "DATABASE_URL": self.url}
+    def relay(self, timeout: int = 3600) -> subprocess.Popen[str]:
+        environment = {**self.server.environment(), "DATABASE_URL": self.url, "DATABASE_TIMEOUT_SECONDS": str(timeout)}
         process = subprocess.Popen([sys.executable, PROGRAM], env=environment, stderr=subprocess.PIPE, text=True)
         self.enter_context(process)
         self.callback(process.kill)
         return process
 
-    def failure(self) -> str:
-        relay = self.relay()
+    def failure(self, relay: subprocess.Popen[str] | None = None) -> str:
+        relay = relay or self.relay()
         errors = relay.communicate(timeout=PATIENCE)[1]
         assert relay.returncode == 1
         return errors
@@ -119,6 +119,7 @@ class Shop(contextlib.ExitStack):
         """Leaves the messages and the producer number that a restore would."""
         await self.client.admin.delete_interface("orders", discard=True)
         await self.create_interface()
+        self.db.execute("DELETE FROM outbox_interface")
         message_id = self.value("SELECT id FROM outbox WHERE number = 1")
         await self.client.producer(name="outbox").send("orders", "a", message_id=message_id, producer_sequence=1)
 
@@ -209,6 +210,24 @@ async def test_rows_that_ordo_lost_are_sent_again_before_new_ones(shop: Shop) ->
     shop.db.execute("UPDATE outbox SET sent_at = sent_at - interval '31 days';" + PRUNE)
     assert "its next row is missing" in shop.failure()
     assert await shop.received() == ["a"]
+
+
+async def test_an_interface_that_is_created_anew_gets_no_old_rows(shop: Shop) -> None:
+    shop.order(*"ab")
+    running = shop.relay()
+    await shop.drain()
+    await shop.client.admin.delete_interface("orders", discard=True)
+    await shop.create_interface()
+    shop.order("c")
+    assert "orders was created anew" in shop.failure(running)
+    assert "orders was created anew" in shop.failure()
+    assert (await shop.client.admin.get_interface("orders")).last_sequence == 0
+
+
+async def test_a_relay_exits_if_the_database_does_not_answer(shop: Shop) -> None:
+    with shop.db.transaction():
+        shop.db.execute(BLOCK_READ)
+        assert "timeout" in shop.failure(shop.relay(timeout=1)).lower()
 
 
 def test_the_guide_quotes_the_program() -> None:

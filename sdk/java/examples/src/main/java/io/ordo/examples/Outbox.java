@@ -3,6 +3,7 @@ package io.ordo.examples;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.Objects.requireNonNull;
 
+import io.ordo.Admin;
 import io.ordo.Message;
 import io.ordo.OrdoClient;
 import io.ordo.Producer;
@@ -11,6 +12,7 @@ import io.ordo.RefusedException;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
+import java.util.Properties;
 import java.util.UUID;
 
 /**
@@ -32,7 +34,12 @@ public final class Outbox {
     }
   }
 
-  static boolean relayNext(Connection db, Producer producer, String name) throws SQLException {
+  static void checkInterface(Connection db, Admin admin, String name) throws SQLException {
+    execute(db, "SELECT outbox_check(?, ?)", name, admin.getInterface(name).id());
+  }
+
+  static boolean relayNext(Connection db, Producer producer, Admin admin, String name)
+      throws SQLException {
     Row row = next(db, name);
     if (row == null) {
       return false;
@@ -49,6 +56,7 @@ public final class Outbox {
         throw new IllegalStateException(
             "row %d of %s was refused, and later rows wait".formatted(row.number(), name), e);
       }
+      checkInterface(db, admin, name);
       // Ordo was restored, and lacks earlier rows.
       sent = e.expectedProducerSequence().orElseThrow() - 1;
     }
@@ -81,13 +89,26 @@ public final class Outbox {
     }
   }
 
+  /**
+   * Limits each wait, or a silent connection would stop the relay unnoticed. The URL may override
+   * it.
+   */
+  static Connection connect(String url) throws SQLException {
+    Properties seconds = new Properties();
+    seconds.setProperty("loginTimeout", "30");
+    seconds.setProperty("socketTimeout", "30");
+    return DriverManager.getConnection(url, seconds);
+  }
+
   public static void main(String[] args) throws SQLException, InterruptedException {
     String url = requireNonNull(System.getenv("JDBC_URL"), "set JDBC_URL to the database's URL");
-    try (Connection db = DriverManager.getConnection(url);
+    try (Connection db = connect(url);
         OrdoClient client = OrdoClient.fromEnvironment()) {
       Producer producer = client.producer().name("outbox").start();
+      Admin admin = client.admin();
+      checkInterface(db, admin, "orders");
       while (true) {
-        if (!relayNext(db, producer, "orders")) {
+        if (!relayNext(db, producer, admin, "orders")) {
           Thread.sleep(100);
         }
       }

@@ -154,10 +154,33 @@ class OutboxIT {
     // This is the relay's view of a restore to the time when only row 1 was delivered.
     admin.deleteInterface("orders", true);
     createInterface();
+    execute(db, "DELETE FROM outbox_interface");
     setNumber(0, 1);
     order("d");
     drain();
     assertThat(received()).isEqualTo("bcd");
+  }
+
+  @Test
+  void anInterfaceThatIsCreatedAnewGetsNoOldRows() throws Exception {
+    order("a", "b");
+    Outbox.checkInterface(db, admin, "orders");
+    drain();
+    admin.deleteInterface("orders", true);
+    createInterface();
+    order("c");
+    assertThatThrownBy(this::drain).hasMessageContaining("orders was created anew");
+    setNumber(0, 2);
+    execute(db, "DELETE FROM outbox_interface");
+    drain();
+    assertThat(received()).isEqualTo("c");
+  }
+
+  @Test
+  void theRelaysConnectionHasATimeLimit() throws Exception {
+    try (Connection limited = Outbox.connect(postgres.url())) {
+      assertThat(limited.getNetworkTimeout()).isPositive();
+    }
   }
 
   /** It forgets ids almost at once, as any interface does after a long time. */
@@ -178,7 +201,7 @@ class OutboxIT {
   private int drain() throws SQLException {
     try (Producer producer = client.producer().name("outbox").start()) {
       int steps = 0;
-      while (Outbox.relayNext(db, producer, "orders")) {
+      while (Outbox.relayNext(db, producer, admin, "orders")) {
         steps++;
       }
       return steps;
@@ -193,7 +216,7 @@ class OutboxIT {
     var builder = new ProcessBuilder("./run", "Outbox").redirectError(Redirect.INHERIT);
     builder.environment().keySet().removeIf(name -> name.startsWith("ORDO_"));
     builder.environment().put("ORDO_CLUSTER", ordo.address());
-    builder.environment().put("JDBC_URL", postgres.url());
+    builder.environment().put("JDBC_URL", postgres.url() + "&loginTimeout=0&socketTimeout=0");
     try (Connection blocker = postgres.connect()) {
       blocker.setAutoCommit(false);
       execute(blocker, lock);
