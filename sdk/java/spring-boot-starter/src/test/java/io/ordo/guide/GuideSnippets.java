@@ -25,6 +25,7 @@ import io.ordo.spring.OrdoWorker;
 import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.time.Duration;
 import javax.net.ssl.SSLContext;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.extension.RegisterExtension;
@@ -114,7 +115,7 @@ abstract class GuideSnippets {
       return order.contains("\rPID|") ? Outcome.complete() : Outcome.reject("no PID segment");
     }
 
-    @Transactional
+    @Transactional(rollbackFor = Exception.class)
     @OrdoText(hl7 = true)
     @OrdoConsumer(interfacePrefix = "ward/", ownPrefix = true, destination = "lis")
     public void store(String order, @OrdoHeader("ward") String ward) {
@@ -125,14 +126,17 @@ abstract class GuideSnippets {
   @Bean
   Consumer ordersConsumer(OrdoClient client, DataSource dataSource) throws SQLException {
     Consumer consumer = client.consumer().start();
-    JdbcReceiver.create(dataSource).ownPrefix(consumer, "ward/", "lis", this::insert);
+    JdbcReceiver.create(dataSource)
+        .withHandlerTimeout(Duration.ofSeconds(30))
+        .ownPrefix(consumer, "ward/", "lis", this::insert);
     return consumer;
   }
 
   abstract void insert(Connection connection, Delivery delivery);
 
   void storeExactlyOnce(Consumer consumer, DataSource dataSource) throws SQLException {
-    JdbcReceiver receiver = JdbcReceiver.create(dataSource);
+    JdbcReceiver receiver =
+        JdbcReceiver.create(dataSource).withHandlerTimeout(Duration.ofSeconds(30));
     receiver.subscribe(
         consumer,
         "orders",
