@@ -55,8 +55,11 @@ impl Machine {
             Some(_) => Outcome::Filed,
         };
         let may_be_unfiled = matches!(outcome, Outcome::Silent | Outcome::Committed);
-        let awaited = self.awaited_after(id, &job.header, reply.as_ref());
-        let awaited = awaited.filter(|_| may_be_unfiled);
+        let awaited = if may_be_unfiled {
+            self.awaited_after(id, &job.header, reply.as_ref())
+        } else {
+            None
+        };
         self.record(id, &flight, reply.as_ref(), outcome, awaited);
         if outcome == Outcome::Committed || (outcome == Outcome::Filed && job.header.asks_commit) {
             self.receiver.commits = Some(outcome == Outcome::Committed);

@@ -140,7 +140,9 @@ impl Machine {
         }
         let connection = self.connections.remove(&id).expect("it was just read");
         self.receiver.closes |= is_shortly;
-        if let Some(first) = connection.recent.front().filter(|_| connection.count <= 2) {
+        if connection.count <= 2
+            && let Some(first) = connection.recent.front()
+        {
             let is_only_answer = first.flight == connection.answered_through;
             self.interfaces[first.interface].is_cut |= is_shortly && is_only_answer;
         }
@@ -378,7 +380,7 @@ impl Machine {
         let interface = &self.interfaces[next];
         let may_send =
             interface.wants_to_send() && (interface.home == Some(id) || !self.must_wait(next));
-        if let Some(job) = interface.job.as_deref().filter(|_| may_send).cloned() {
+        if may_send && let Some(job) = interface.job.as_deref().cloned() {
             match self.fit(&self.connections[&id], &job, rank) {
                 Fit::Never => return self.drain(id),
                 Fit::Busy => self.postpone(next, SHORTLY),

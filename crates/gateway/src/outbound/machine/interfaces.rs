@@ -267,7 +267,12 @@ impl Machine {
             self.short_wait()
         };
         let is_owed = interface.is_owed(self.now) && self.replies_later();
-        let owed = interface.replies_due_at.filter(|_| is_owed).map(|due_at| {
+        let due_at = if is_owed {
+            interface.replies_due_at
+        } else {
+            None
+        };
+        let owed = due_at.map(|due_at| {
             let rest = self.limits.ack_max.saturating_sub(patience);
             self.now + (due_at - self.now).saturating_sub(rest)
         });
