@@ -52,7 +52,7 @@ pub use ordo_wire::mask::FieldMask;
 pub use ordo_wire::token::{Secret, SecretError};
 pub use ordo_wire::v1 as proto;
 pub use ordo_wire::v1::{Header, Reason, ReceiverReply, SkipReason};
-pub use producer::{Accepted, Message, OnRefusal, Producer, ProducerBuilder, Receipt};
+pub use producer::{Accepted, Message, OnRefusal, Original, Producer, ProducerBuilder, Receipt};
 pub use uuid::Uuid;
 pub use watch::Watch;
 pub use worker::{Assignment, Drainer, Extender, Outcome, Worker, WorkerBuilder, WorkerStats};

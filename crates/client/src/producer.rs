@@ -125,6 +125,16 @@ pub struct Accepted {
     pub duplicate: bool,
 }
 
+/// What the cluster says about the message that a duplicate repeats; see [`Receipt::with_original`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Original {
+    /// An operator has discarded a dead letter of it. Sending the same contents again does not bring it back.
+    pub is_discarded: bool,
+    /// It was sent with another key, or only one of the two has a key.
+    pub has_other_key: bool,
+}
+
 /// Treatment of messages that are temporarily refused (window full, interface paused, node full).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnRefusal {
@@ -519,13 +529,31 @@ impl fmt::Debug for Producer {
 #[derive(Debug)]
 #[must_use = "await the receipt to learn whether the message was accepted"]
 pub struct Receipt {
-    answer: oneshot::Receiver<Result<Accepted, SendError>>,
+    answer: oneshot::Receiver<Result<(Accepted, Original), SendError>>,
 }
 
 impl Future for Receipt {
     type Output = Result<Accepted, SendError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.poll_answer(context).map_ok(|(accepted, _)| accepted)
+    }
+}
+
+impl Receipt {
+    /// Waits for the answer like the receipt itself, and adds what is known about a duplicate's original. Both of its
+    /// fields are false for a new message. If the future is dropped before the answer, the receipt can be awaited again.
+    ///
+    /// # Errors
+    /// See [`SendError`].
+    pub async fn with_original(&mut self) -> Result<(Accepted, Original), SendError> {
+        std::future::poll_fn(|context| self.poll_answer(context)).await
+    }
+
+    fn poll_answer(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<(Accepted, Original), SendError>> {
         ready!(poll_budget(context));
         Poll::Ready(match ready!(Pin::new(&mut self.answer).poll(context)) {
             Ok(result) => result,

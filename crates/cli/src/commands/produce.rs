@@ -1,6 +1,6 @@
 //! `ordo produce`.
 
-mod hl7_file;
+pub(super) mod hl7_file;
 mod id_retention;
 mod item;
 mod lines;
@@ -16,7 +16,8 @@ use anyhow::{Result, anyhow, bail};
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressStyle};
 use ordo_client::{
-    Accepted, Admin, Message, OnRefusal, Producer, Reason, Receipt, SendError, Uuid, proto,
+    Accepted, Admin, Message, OnRefusal, Original, Producer, Reason, Receipt, SendError, Uuid,
+    proto,
 };
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -189,6 +190,10 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     duplicate: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    original_discarded: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    other_key: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<&'a str>,
 }
 
@@ -321,11 +326,11 @@ impl Run {
     async fn settle(&mut self, unanswered: usize) -> Result<()> {
         while self.waiting.len() > unanswered {
             // The message stays in the queue until its outcome is known, so that an interruption can name it.
-            let answer = match timeout(PATIENCE, &mut self.waiting[0].receipt).await {
+            let answer = match timeout(PATIENCE, self.waiting[0].receipt.with_original()).await {
                 Ok(answer) => answer,
                 Err(_) => {
                     self.explain_wait(&self.waiting[0].label).await;
-                    (&mut self.waiting[0].receipt).await
+                    self.waiting[0].receipt.with_original().await
                 }
             };
             let first = &self.waiting[0];
@@ -334,7 +339,9 @@ impl Run {
             } = *first;
             let label = first.label.clone();
             match answer {
-                Ok(accepted) => self.accepted(&label, message_id, accepted)?,
+                Ok((accepted, original)) => {
+                    self.accepted(&label, message_id, accepted, original)?
+                }
                 Err(error) => {
                     self.progress
                         .answered_with(&label, number, message_id, &error);
@@ -360,7 +367,13 @@ impl Run {
         });
     }
 
-    fn accepted(&mut self, label: &str, message_id: Uuid, accepted: Accepted) -> Result<()> {
+    fn accepted(
+        &mut self,
+        label: &str,
+        message_id: Uuid,
+        accepted: Accepted,
+        original: Original,
+    ) -> Result<()> {
         let Accepted {
             sequence,
             duplicate,
@@ -377,6 +390,20 @@ impl Run {
             }
         }
         self.bar.inc(1);
+        let warn = |text: &str| {
+            let text = format!("warning: {label} is a duplicate of #{sequence}, {text}");
+            self.bar.suspend(|| output::note(&text));
+        };
+        if original.is_discarded {
+            warn(
+                "whose dead letter was discarded; it is not delivered again unless its contents or its id change",
+            );
+        }
+        if original.has_other_key {
+            warn(
+                "which has another key; it was not stored, so give it its own id if it is another message",
+            );
+        }
         if !self.output.is_json() {
             return Ok(());
         }
@@ -385,6 +412,8 @@ impl Run {
             message_id: Some(message_id.to_string()),
             sequence: Some(sequence),
             duplicate: Some(duplicate),
+            original_discarded: original.is_discarded.then_some(true),
+            other_key: original.has_other_key.then_some(true),
             error: None,
         })
     }
@@ -438,6 +467,8 @@ impl Run {
                 message_id,
                 sequence: None,
                 duplicate: None,
+                original_discarded: None,
+                other_key: None,
                 error: Some(text),
             });
         }

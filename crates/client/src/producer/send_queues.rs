@@ -6,7 +6,7 @@
 //! refusal. So the queue waits until all its messages in flight are answered, and for the requested pause, and then
 //! resumes with the first refused message.
 
-use super::{Accepted, OnRefusal};
+use super::{Accepted, OnRefusal, Original};
 use crate::error::{Refusal, SendError};
 use ordo_wire::limits::{FRAME_BYTES_TARGET, FRAME_ITEMS_MAX, FRAME_PARTS_MAX, unanswered_max};
 use ordo_wire::v1::ingest_result::Result as Item;
@@ -40,7 +40,7 @@ pub(super) struct Entry {
     /// A stream ended while it was unanswered: the node may still accept it from there, whatever answer it gets
     /// elsewhere.
     pub(super) in_doubt: bool,
-    pub(super) reply: oneshot::Sender<Result<Accepted, SendError>>,
+    pub(super) reply: oneshot::Sender<Result<(Accepted, Original), SendError>>,
 }
 
 struct SendQueue {
@@ -288,11 +288,15 @@ impl SendQueues {
                 queue.pauses = 0;
                 queue.received = accepted.sequence;
                 queue.allowance = queue.allowance.saturating_add(1);
+                let original = Original {
+                    is_discarded: accepted.original_discarded,
+                    has_other_key: accepted.other_key,
+                };
                 let accepted = Accepted {
                     sequence: accepted.sequence,
                     duplicate: accepted.duplicate,
                 };
-                self.answer(entry, Ok(accepted));
+                self.answer(entry, Ok((accepted, original)));
             }
             Some(Item::Refused(refused)) if refused.refusal == 0 => {
                 let mut refusal = Refusal::of_item(refused.reason, refused.text, 0);
@@ -402,7 +406,7 @@ impl SendQueues {
         mem::take(&mut self.freed)
     }
 
-    fn answer(&mut self, entry: Entry, result: Result<Accepted, SendError>) {
+    fn answer(&mut self, entry: Entry, result: Result<(Accepted, Original), SendError>) {
         self.unanswered -= 1;
         self.freed.messages += 1;
         self.freed.bytes += entry.cost as usize;

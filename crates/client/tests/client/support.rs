@@ -23,6 +23,7 @@ pub fn accepted(sequence: u64, duplicate: bool) -> Item {
     Item::Accepted(IngestAccepted {
         sequence,
         duplicate,
+        ..Default::default()
     })
 }
 

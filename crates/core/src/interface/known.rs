@@ -184,6 +184,13 @@ impl Interface {
         newest.is_some_and(|(_, variant)| variant.discarded)
     }
 
+    /// True if an operator has given up a dead letter of this message, for as long as that is remembered.
+    #[must_use]
+    pub fn was_discarded(&self, sequence: Sequence) -> bool {
+        let variant = self.variants.get(sequence);
+        variant.is_some_and(|variant| variant.discarded || variant.retained_since.is_some())
+    }
+
     /// Returns the id of a known message, and the hash of its ingested bytes.
     pub(crate) fn identity_of(&self, sequence: Sequence) -> Option<(MessageId, Digest)> {
         if let Some(slot) = self.slot(sequence) {

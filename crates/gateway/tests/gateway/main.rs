@@ -115,6 +115,7 @@ fn accepted(sequence: u64) -> IngestResponse {
     result(Item::Accepted(IngestAccepted {
         sequence,
         duplicate,
+        ..Default::default()
     }))
 }
 

@@ -1,6 +1,7 @@
 //! The Ingest service: frames in, one proposal per frame, results in order.
 
 mod accept;
+mod originals;
 #[cfg(test)]
 mod tests;
 
@@ -115,7 +116,7 @@ impl Pump {
                 () = context.stop.cancelled(), if !ending => self.end(stopped(&context)),
                 () = run_over(&mut self.stream.leadership, run), if !ending => self.lose(),
                 failure = self.stream.caller.ended(), if !ending => self.end(failure),
-                (frame, proposed) = self.pending.next() => self.answered(frame, proposed),
+                (frame, proposed) = self.pending.next() => self.answered(frame, proposed).await,
                 permit = responses.reserve(), if writes => {
                     let Ok(permit) = permit else {
                         tracing::debug!("an ingest client disconnected before it received its results");
@@ -186,11 +187,12 @@ impl Pump {
     }
 
     /// Handles the replies to the oldest frame.
-    fn answered(&mut self, frame: Frame, proposed: Proposed) {
+    async fn answered(&mut self, frame: Frame, proposed: Proposed) {
         let context = &self.stream.context;
-        let results = proposed
-            .map_err(|error| failed(context, error))
-            .and_then(|replies| frame.results(context, replies));
+        let results = match proposed {
+            Ok(replies) => frame.results(context, replies).await,
+            Err(error) => Err(failed(context, error)),
+        };
         match results {
             Ok(results) => {
                 if self.results.is_empty() {

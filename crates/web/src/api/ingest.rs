@@ -7,7 +7,7 @@ use axum::Extension;
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
-use ordo_client::{Accepted, Header, Message, Producer, Reason, SendError, Uuid};
+use ordo_client::{Accepted, Header, Message, Original, Producer, Reason, SendError, Uuid};
 use ordo_server::http_content::{is_multipart, message_headers};
 use ordo_wire::convert::{TRACE_HEADERS, digest, header_from_proto};
 use serde::Serialize;
@@ -47,6 +47,15 @@ struct AcceptedMessage {
     sequence: u64,
     /// True if it was known already, and this repeats the first response.
     duplicate: bool,
+    /// Only for a duplicate, and only if true: an operator has discarded a dead letter of the original, and the same
+    /// contents do not bring it back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    original_discarded: Option<bool>,
+    /// Only for a duplicate, and only if true: the original was sent with another `Ordo-Key`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    other_key: Option<bool>,
 }
 
 /// Send a message
@@ -86,14 +95,13 @@ async fn send_message(
     let limit = caller.app.config.timeout;
     let sent = send(&producer, &query.interface, message.with_id(id), limit);
     let problem = match timeout(limit + GRACE, sent).await {
-        Ok(Ok(Accepted {
-            sequence,
-            duplicate,
-        })) => {
+        Ok(Ok((accepted, original))) => {
             return Ok(Json(AcceptedMessage {
                 message_id: id.to_string(),
-                sequence,
-                duplicate,
+                sequence: accepted.sequence,
+                duplicate: accepted.duplicate,
+                original_discarded: original.is_discarded.then_some(true),
+                other_key: original.has_other_key.then_some(true),
             }));
         }
         Ok(Err(error)) => problem(&error, id),
@@ -114,13 +122,15 @@ async fn send(
     interface: &str,
     message: Message,
     limit: Duration,
-) -> Result<Accepted, SendError> {
+) -> Result<(Accepted, Original), SendError> {
+    let try_once = async |message| {
+        let mut receipt = producer.try_enqueue(interface, message)?;
+        receipt.with_original().await
+    };
     let begin = Instant::now();
-    match producer.send(interface, message.clone()).await {
+    match try_once(message.clone()).await {
         // A producer counts its time without a leader from the end of its last stream, which may be long ago.
-        Err(SendError::Unsent(_)) if begin.elapsed() < limit / 2 => {
-            producer.send(interface, message).await
-        }
+        Err(SendError::Unsent(_)) if begin.elapsed() < limit / 2 => try_once(message).await,
         result => result,
     }
 }

@@ -108,6 +108,15 @@ async fn messages_and_orders_are_known_beyond_memory_and_after_a_restore() {
         shell.json("ordo interface show I").await["last_sequence"],
         1605
     );
+    let lab = "ordo produce lab --hl7-dir new";
+    shell
+        .ok(&format!(
+            "ordo interface create lab && {lab} && ordo resolve lab 1 skip --destination default && ordo dlq discard lab 1"
+        ))
+        .await;
+    shell.says(lab, 0, "whose dead letter was discarded").await;
+    let with_key = format!("{lab} --key ann");
+    shell.says(&with_key, 0, "which has another key").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

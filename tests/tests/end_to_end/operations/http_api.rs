@@ -130,6 +130,9 @@ async fn callers_act_with_their_own_roles_and_never_with_the_servers() {
         again,
         json!({ "message_id": first["message_id"], "sequence": 1, "duplicate": true })
     );
+    let other_key = head(2).replace("patient-4711", "patient-1147");
+    let (_, again) = producer.gets(200, SEND, &other_key, "order").await;
+    assert_eq!(again["other_key"], true);
     assert_eq!(
         producer.gets(409, SEND, &head(3), "other").await.1["sequence"],
         1

@@ -4,7 +4,7 @@ use ordo_wire::v1::{IngestAccepted, IngestRefused};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, VecDeque};
 
-type Answer = oneshot::Receiver<Result<Accepted, SendError>>;
+type Answer = oneshot::Receiver<Result<(Accepted, Original), SendError>>;
 
 fn entry(id: u8, bytes: usize) -> (Entry, Answer) {
     let (reply, answer) = oneshot::channel();
@@ -48,7 +48,7 @@ fn accepted(sequence: u64) -> IngestResult {
     IngestResult {
         result: Some(Item::Accepted(IngestAccepted {
             sequence,
-            duplicate: false,
+            ..Default::default()
         })),
     }
 }
@@ -200,7 +200,7 @@ fn after_a_refusal_everything_from_there_goes_again_in_order_naming_the_latest()
         [("a", vec![2, 3, 4, 5], 3)]
     );
     assert_eq!(
-        answers[0].try_recv().unwrap().unwrap(),
+        answers[0].try_recv().unwrap().unwrap().0,
         Accepted {
             sequence: 1,
             duplicate: false

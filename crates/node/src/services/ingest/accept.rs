@@ -3,6 +3,7 @@
 use super::super::leadership::{failed, run_ended, stopped};
 use super::super::store::store_failed;
 use super::super::views::view_named;
+use super::originals::{self, Duplicate, KeyHash};
 use crate::access::Caller;
 use crate::context::Context;
 use crate::proposer::{Pending, RunId, headers_bytes};
@@ -47,7 +48,11 @@ enum MessageHandling {
     /// Refused: the result is known.
     Refused(Box<IngestRefused>),
     /// Proposed: the next reply is the result.
-    Proposed { payload_bytes: u64 },
+    Proposed {
+        payload_bytes: u64,
+        interface: InterfaceId,
+        key: KeyHash,
+    },
     /// Refused for good: the next reply says if its producer sequence was used up.
     Consumed(Box<IngestRefused>),
 }
@@ -78,22 +83,40 @@ struct CheckedBatch {
 
 impl Frame {
     /// The results, in the order of the messages.
-    pub(super) fn results(
+    pub(super) async fn results(
         self,
         context: &Context,
         replies: Vec<Reply>,
     ) -> Result<Vec<v1::IngestResult>, Failure> {
         let mut replies = replies.into_iter();
         let mut results = Vec::with_capacity(self.plan.len());
+        let mut duplicates = Vec::new();
         let mut messages = 0;
         let mut bytes = 0;
         for plan in self.plan {
             let result = match plan {
                 MessageHandling::Refused(refused) => ingest_result::Result::Refused(*refused),
-                MessageHandling::Proposed { payload_bytes } => {
+                MessageHandling::Proposed {
+                    payload_bytes,
+                    interface,
+                    key,
+                } => {
                     messages += 1;
                     bytes += payload_bytes;
-                    result_of(replies.next().ok_or_else(run_ended)?)?
+                    let reply = replies.next().ok_or_else(run_ended)?;
+                    if let Reply::Ingested {
+                        sequence,
+                        duplicate: true,
+                    } = reply
+                    {
+                        duplicates.push(Duplicate {
+                            at: results.len(),
+                            interface,
+                            sequence,
+                            key,
+                        });
+                    }
+                    result_of(reply)?
                 }
                 MessageHandling::Consumed(refused) => match replies.next().ok_or_else(run_ended)? {
                     Reply::Refused(Refusal::ProducerRefused(_)) => {
@@ -111,6 +134,9 @@ impl Frame {
         }
         context.metrics.ingested.inc_by(messages);
         context.metrics.ingested_bytes.inc_by(bytes);
+        if !duplicates.is_empty() {
+            originals::describe(context, &duplicates, &mut results).await;
+        }
         Ok(results)
     }
 }
@@ -123,6 +149,7 @@ fn result_of(reply: Reply) -> Result<ingest_result::Result, Failure> {
         } => Ok(ingest_result::Result::Accepted(v1::IngestAccepted {
             sequence: sequence.0,
             duplicate,
+            ..Default::default()
         })),
         Reply::Refused(Refusal::Superseded) => Err(run_ended()),
         // This ends the stream. With an ordinary refusal, later messages could be accepted after a repair or a switch
@@ -472,6 +499,8 @@ fn check_all(
         let at = accepted.plan.len();
         accepted.plan.push(MessageHandling::Proposed {
             payload_bytes: checked.ingest.payload.len() as u64,
+            interface: view.id,
+            key: KeyHash::of(checked.ingest.key.as_ref()),
         });
         accepted.candidates.push(Candidate {
             ingest: checked.ingest,
