@@ -451,6 +451,8 @@ async fn consume(
             sequence,
             message_id: delivery.message_id(),
             content: content(&delivery),
+            // During an upgrade, the leader may be of a version that marks only the head.
+            repeats: None,
             raw: false,
         });
         event_log.record(EventBody::Answer {

@@ -187,6 +187,9 @@ pub enum EventBody {
         message_id: Uuid,
         /// The message, or the marker in its place.
         content: Content,
+        /// Its repeats, if the consumer records them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        repeats: Option<u32>,
         /// See [`EventBody::Granted`].
         #[serde(default, skip_serializing_if = "is_false")]
         raw: bool,

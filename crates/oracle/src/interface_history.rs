@@ -165,6 +165,7 @@ pub struct Delivered<'h> {
     pub sequence: u64,
     pub message_id: Uuid,
     pub content: &'h Content,
+    pub repeats: Option<u32>,
     pub raw: bool,
 }
 

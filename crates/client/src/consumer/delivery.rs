@@ -240,8 +240,8 @@ impl Delivery {
         self.received.wire.attempts
     }
 
-    /// Number of earlier tries that may have reached the receiver: those answered with [`Answer::Unavailable`] and
-    /// `sent`.
+    /// Not 0 if an earlier try may have reached the receiver: it was answered with [`Answer::Unavailable`] and `sent`,
+    /// or may have been in flight without an answer. It is a lower bound on the number of such tries.
     #[must_use]
     pub fn repeats(&self) -> u32 {
         self.received.wire.repeats
@@ -413,7 +413,7 @@ impl Delivery {
     /// Returns when work on this delivery must stop because another consumer may get the grant soon: 5 s after the last
     /// answered heartbeat was sent, when the cluster says that the grant is over, or when
     /// [`Consumer::close`](super::Consumer::close) has waited long enough. The handler then drops its work, and may
-    /// answer [`Answer::Unavailable`]: if this consumer still holds the grant, the delivery comes again.
+    /// answer [`Answer::unavailable_sent`]: if this consumer still holds the grant, the delivery comes again.
     /// [`Subscription::run`](super::Subscription::run) does all of this by itself.
     pub async fn revoked(&self) {
         tokio::select! {

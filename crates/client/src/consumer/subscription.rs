@@ -401,6 +401,8 @@ mod tests {
             }
             let first = {
                 let mut begun = begun.lock().unwrap();
+                let is_again = begun.contains(&delivery.sequence());
+                assert_eq!(delivery.repeats(), u32::from(is_again));
                 begun.push(delivery.sequence());
                 begun.len() == 1
             };

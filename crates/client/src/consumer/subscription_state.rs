@@ -385,13 +385,17 @@ impl SubscriptionState {
     }
 
     /// Puts back a delivery that was begun and aborted under a grant this consumer still holds: it is the next one
-    /// again.
+    /// again, with a repeat. A relay's repeats stay the cluster's, by which it tells whether an answer was recorded.
     pub(super) fn put_back(&self, received: &Received) {
         let mut state = self.state();
         let handled = state.handled.map_or(0, |handled| handled.sequence);
         let current = state.grant == Some(received.grant) && !state.void;
         if current && received.wire.sequence > handled {
-            state.queue.push_front(received.clone());
+            let mut again = received.clone();
+            if state.relay.is_none() {
+                again.wire.repeats = again.wire.repeats.saturating_add(1);
+            }
+            state.queue.push_front(again);
         }
     }
 

@@ -3,14 +3,17 @@
 //! The queue holds no messages. It reads the released slots from the state, in order and as far as the consumer's
 //! credits allow, and remembers only what is unacknowledged. A new epoch restarts at the checkpoint, so a refusal, a
 //! reconnect and a change of leader are all handled in the same way.
+//!
+//! The state counts repeats only for the head. The queue marks whatever else may have been sent before with one repeat,
+//! which is not replicated and counts toward no limit. A relay gets the head alone, so it needs no such mark.
 
 use super::frames::{Content, DeliverPush, Delivery, LastSeen, SubscribeEvent};
 use super::relays::Relay;
 use crate::ids::{DestinationKey, SubscriptionKey};
 use ordo_core::limits::PASSED_AT_ONCE;
 use ordo_core::{
-    ClusterTime, ConsumerId, Destination, DestinationNumber, Epoch, FeatureLevel, Incarnation,
-    Interface, Sequence, Slot, Turn,
+    ClusterTime, ConsumerId, Destination, DestinationNumber, Epoch, FeatureLevel, GapPhase,
+    Incarnation, Interface, Sequence, Slot, Turn, WallTime,
 };
 use ordo_wire::convert::skip_reason;
 use ordo_wire::lease::SILENCE_MAX;
@@ -42,6 +45,8 @@ pub(crate) struct DeliveryQueue {
     pub(super) active: Option<Active>,
     /// The last sequence that may have been sent under earlier epochs.
     pub(super) sent_before: Sequence,
+    /// A head whose every delivery the consumer has answered. The state knows its repeats, so it is not marked.
+    answered: Option<Sequence>,
     /// The epoch under which sending stopped last, and the last sequence that may have been sent under it.
     pub(super) last_sent: (Epoch, Sequence),
     /// The head that a relay may have begun to pass to its receiver, with the destination's `suspended_until` at that
@@ -111,6 +116,10 @@ pub(super) struct Active {
     unacknowledged_bytes: u64,
     /// Until the checkpoint moves beyond this sequence, only the head is sent, as a probe.
     probe: Option<Sequence>,
+    /// The destination's [`last_try`] when this epoch began.
+    began_after: Option<(Sequence, usize, WallTime)>,
+    /// The queue's `answered` head, once it was sent under this epoch.
+    answered_before: Option<Sequence>,
     pub(super) relay: Option<Box<Relay>>,
 }
 
@@ -128,6 +137,7 @@ impl DeliveryQueue {
             subscribers: VecDeque::new(),
             active: None,
             sent_before,
+            answered: None,
             last_sent: Default::default(),
             granted_to: None,
             unanswered: None,
@@ -240,6 +250,7 @@ impl DeliveryQueue {
     /// For example, 5 to 8 are sent under epoch 3, and the consumer acknowledges 5 and reconnects. Under epoch 4
     /// sending restarts at 6, and `sent_before` records that everything up to 8 may have been sent.
     pub(super) fn follow(&mut self, interface: &Interface, destination: &Destination) {
+        self.note_answer(destination);
         let holder = destination.holder.as_ref().map(|holder| holder.consumer);
         let granted = holder
             .and_then(|consumer| self.of_consumer(consumer))
@@ -284,8 +295,30 @@ impl DeliveryQueue {
             unacknowledged: VecDeque::new(),
             unacknowledged_bytes: 0,
             probe: tried.then_some(destination.checkpoint),
+            began_after: last_try(destination),
+            answered_before: None,
             relay,
         });
+    }
+
+    /// Notes if the epoch has ended with an answer to the head, and no earlier delivery of that is in doubt.
+    ///
+    /// For example, 5 to 7 are sent for the first time, and the consumer asks to retry 5. Then 5 comes again unmarked,
+    /// and 6 and 7 with a repeat. If the consumer asks to retry 6 too, 6 keeps its mark.
+    fn note_answer(&mut self, destination: &Destination) {
+        let Some(active) = &self.active else {
+            return;
+        };
+        let head = destination.checkpoint.next();
+        let was_certain = head > self.sent_before || active.answered_before == Some(head);
+        // The leader's own check of a position adds a try as well, while the head may be with the receiver.
+        let gap = destination.extension.gap;
+        let is_behind = gap.is_some_and(|gap| gap.phase == GapPhase::Missing);
+        let is_answered =
+            last_try(destination).is_some_and(|last| Some(last) != active.began_after);
+        if active.epoch != destination.epoch && is_answered && was_certain && !is_behind {
+            self.answered = Some(head);
+        }
     }
 
     /// Stops sending under an epoch.
@@ -375,14 +408,20 @@ impl DeliveryQueue {
             let bytes = slot.payload_bytes;
             active.unacknowledged.push_back((sequence, bytes));
             active.unacknowledged_bytes += u64::from(bytes);
-            deliveries.push(delivery(
+            let mut delivery = delivery(
                 interface,
                 destination,
                 self.key.destination,
                 sequence,
                 slot,
                 active.last_message,
-            ));
+            );
+            if self.answered == Some(sequence) {
+                active.answered_before = self.answered.take();
+            } else if sequence <= self.sent_before && !subscriber.is_relay {
+                delivery.repeats = delivery.repeats.max(1);
+            }
+            deliveries.push(delivery);
             if level >= FeatureLevel::V7 && slot.is_message_for(number) {
                 active.last_message = sequence;
             }
@@ -504,6 +543,12 @@ pub(super) fn head_of(destination: &Destination) -> (Sequence, ClusterTime) {
     (destination.checkpoint.next(), destination.suspended_until)
 }
 
+/// Identifies the latest unsuccessful try of the head, if there was one.
+fn last_try(destination: &Destination) -> Option<(Sequence, usize, WallTime)> {
+    let tries = &destination.tries;
+    Some((destination.checkpoint, tries.len(), tries.last()?.at))
+}
+
 fn delivery(
     interface: &Interface,
     destination: &Destination,
@@ -611,6 +656,8 @@ mod tests {
             unacknowledged: (1..=1_000).map(|n| (Sequence(n), 0)).collect(),
             unacknowledged_bytes: 0,
             probe: None,
+            began_after: None,
+            answered_before: None,
             relay: None,
         };
         active.acknowledge(Sequence(999));

@@ -343,6 +343,7 @@ impl Server {
             sequence: delivery.sequence(),
             message_id: delivery.message_id(),
             content,
+            repeats: Some(delivery.repeats()),
             raw: false,
         });
         if let Some(message) = delivery.message() {

@@ -246,6 +246,7 @@ impl Life<'_> {
                 sequence: delivery.sequence,
                 message_id,
                 content,
+                repeats: Some(delivery.repeats),
                 raw: true,
             });
             let interface = &self.plan.interface;

@@ -39,6 +39,7 @@ mod reads_are_fresh;
 mod reads_make_sense;
 mod refusals_hold_their_key;
 mod refused_leaves_nothing;
+mod repeats_are_marked;
 mod sequence_has_one_message;
 mod skips_have_causes;
 mod stage_has_one_payload;
@@ -154,6 +155,7 @@ pub const ALL: &[Check] = checks![
     failures_were_reported,
     checkpoints_are_earned,
     effects_happen_once,
+    repeats_are_marked,
     reads_make_sense,
     reads_are_fresh,
     nothing_unlawful,

@@ -349,6 +349,7 @@ impl<'h> Index<'h> {
                 sequence,
                 message_id,
                 content,
+                repeats,
                 raw,
             } => {
                 let history = self.history(interface)?;
@@ -361,6 +362,7 @@ impl<'h> Index<'h> {
                     sequence: *sequence,
                     message_id: *message_id,
                     content,
+                    repeats: *repeats,
                     raw: *raw,
                 });
             }

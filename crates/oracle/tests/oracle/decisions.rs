@@ -175,6 +175,7 @@ pub fn redrive_of_first() -> EventBody {
             digest: Digest(1),
             redrive_of: 1,
         },
+        repeats: None,
         raw: false,
     }
 }

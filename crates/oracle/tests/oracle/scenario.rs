@@ -190,6 +190,7 @@ impl Scenario {
             sequence,
             message_id,
             content,
+            repeats: None,
             raw: false,
         };
         self.tell(consumer, body)
@@ -201,6 +202,24 @@ impl Scenario {
             redrive_of: 0,
         };
         self.content(consumer, epoch, sequence, content)
+    }
+
+    /// Delivers the first message to a consumer that records its repeats.
+    pub fn repeated(self, consumer: &str, epoch: u64, repeats: u32) -> Self {
+        let body = EventBody::Delivered {
+            interface: name("i"),
+            destination: name("ward"),
+            epoch,
+            sequence: 1,
+            message_id: A,
+            content: Content::Message {
+                digest: Digest(1),
+                redrive_of: 0,
+            },
+            repeats: Some(repeats),
+            raw: false,
+        };
+        self.granted(consumer, epoch, 0).tell(consumer, body)
     }
 
     pub fn skipped(self, epoch: u64, sequence: u64, cause: SkipCause) -> Self {

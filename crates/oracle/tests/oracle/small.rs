@@ -325,6 +325,16 @@ fn a_checkpoint_that_nobody_earned_is_found() {
 }
 
 #[test]
+fn a_second_delivery_without_a_repeat_is_found() {
+    let first = || Scenario::two(&[]).repeated("c", 1, 0);
+    first().repeated("d", 2, 1).passes();
+    first().repeated("d", 2, 0).breaks("repeats_are_marked");
+    let answered = first().answers("c", 1, 1, AnswerKind::Unavailable);
+    let again = answered.repeated("c", 2, 0).passes();
+    again.repeated("d", 3, 0).breaks("repeats_are_marked");
+}
+
+#[test]
 fn a_message_that_a_receiver_never_got_is_found() {
     // An acknowledgement of something never received: the grant begins after it.
     let scenario = Scenario::two(&[])

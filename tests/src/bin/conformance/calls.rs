@@ -135,6 +135,7 @@ pub fn record_delivery(log: &EventLog, delivery: &Delivery) -> Result<()> {
         sequence: delivery.position.sequence,
         message_id: delivery.message_id,
         content,
+        repeats: None,
         raw: false,
     });
     Ok(())

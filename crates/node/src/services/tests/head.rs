@@ -266,3 +266,96 @@ async fn a_conflict_names_the_sequence_it_conflicts_with() {
     );
     node.stop().await;
 }
+
+/// The sequences and repeats of the next `count` deliveries.
+async fn repeats(deliver: &mut DeliverCalls, count: usize) -> Vec<(u64, u32)> {
+    let all = deliver.until(|all| deliveries(all).len() == count).await;
+    let all = deliveries(&all);
+    all.iter().map(|it| (it.sequence, it.repeats)).collect()
+}
+
+#[tokio::test]
+async fn whatever_was_in_flight_without_an_answer_comes_again_with_a_repeat() {
+    let not_sent = |sequence, epoch| {
+        let down = v1::AnswerUnavailable::default();
+        answer(sequence, epoch, v1::answer::Answer::Unavailable(down))
+    };
+    let mut node = node().await;
+    node.create("a", v1::InterfaceConfig::default()).await;
+    let mut ingest = node.ingest().await;
+    let messages = (1..=3).map(|n| message(n, b"1")).collect();
+    ingest.send(batch("a", messages)).await;
+    ingest.results(3).await;
+    let mut deliver = node.deliver("a").await;
+    assert_eq!(repeats(&mut deliver, 3).await, [(1, 0), (2, 0), (3, 0)]);
+
+    // The consumer knows that the head has not arrived, and says nothing about the others.
+    for epoch in [1, 2] {
+        deliver.send(not_sent(1, epoch)).await;
+        assert_eq!(repeats(&mut deliver, 1).await, [(1, 0)]);
+    }
+    deliver.send(ack(1, 3)).await;
+    assert_eq!(repeats(&mut deliver, 2).await, [(2, 1), (3, 1)]);
+    ingest.send(batch("a", vec![message(4, b"1")])).await;
+    assert_eq!(repeats(&mut deliver, 1).await, [(4, 0)]);
+    deliver.send(not_sent(2, 3)).await;
+    assert_eq!(repeats(&mut deliver, 1).await, [(2, 1)]);
+    deliver.send(ack(2, 4)).await;
+    assert_eq!(repeats(&mut deliver, 2).await, [(3, 1), (4, 1)]);
+    ingest.send(batch("a", vec![message(5, b"1")])).await;
+    assert_eq!(repeats(&mut deliver, 1).await, [(5, 0)]);
+
+    drop((ingest, deliver));
+    let mut node = node.restart().await;
+    let mut deliver = node.deliver("a").await;
+    assert_eq!(repeats(&mut deliver, 3).await, [(3, 1), (4, 1), (5, 1)]);
+    let interface = node.get("a").await;
+    assert_eq!(interface.destinations[0].repeats, 0, "no limit sees a mark");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_response_to_a_duplicate_says_if_the_original_was_discarded_or_had_another_key() {
+    let keyed = |n, key: &'static str| v1::IngestMessage {
+        key: key.into(),
+        ..message(n, b"1")
+    };
+    let mut node = node().await;
+    node.create("a", v1::InterfaceConfig::default()).await;
+    let mut ingest = node.ingest().await;
+    let mut send = async |messages: Vec<v1::IngestMessage>| {
+        let count = messages.len();
+        ingest.send(batch("a", messages)).await;
+        let results = ingest.results(count).await;
+        let remarks = results.iter().map(|result| match result {
+            ingest_result::Result::Accepted(it) => (it.original_discarded, it.other_key),
+            refused => panic!("{refused:?}"),
+        });
+        remarks.collect::<Vec<_>>()
+    };
+    let plain = (false, false);
+    let other_key = (false, true);
+    let first = vec![keyed(1, "p"), keyed(2, "p"), keyed(1, "q"), keyed(1, "p")];
+    assert_eq!(send(first).await, [plain, plain, other_key, plain]);
+
+    // Both are finished from here on, so their keys are in the store.
+    let mut deliver = node.deliver("a").await;
+    deliver.until(|all| deliveries(all).len() == 2).await;
+    deliver.send(ack(1, 1)).await;
+    deliver.until(|all| !all.results.is_empty()).await;
+    let reject = v1::answer::Answer::Reject(v1::AnswerReject::default());
+    deliver.send(answer(2, 1, reject)).await;
+    deliver.until(|all| !all.results.is_empty()).await;
+    assert_eq!(send(vec![keyed(2, "p")]).await, [plain]);
+    let discard = v1::DiscardDeadLetterRequest {
+        interface: "a".into(),
+        sequence: 2,
+        destination: "default".into(),
+        ..Default::default()
+    };
+    node.admin.discard_dead_letter(discard).await.unwrap();
+    let again = vec![keyed(1, "p"), keyed(1, "q"), keyed(1, ""), keyed(2, "p")];
+    let discarded = (true, false);
+    assert_eq!(send(again).await, [plain, other_key, other_key, discarded]);
+    node.stop().await;
+}

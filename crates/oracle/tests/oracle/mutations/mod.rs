@@ -101,7 +101,11 @@ fn every_mutation_of_a_right_history_is_found() {
 fn every_check_finds_a_mutation() {
     let found: BTreeSet<_> = MUTATIONS.iter().flat_map(|m| m.found_by).collect();
     // These only judge what another kind of mutation shows first, so they have scenarios of their own.
-    let alone = ["every_call_in_its_time", "one_outcome"];
+    let alone = [
+        "every_call_in_its_time",
+        "one_outcome",
+        "repeats_are_marked",
+    ];
     let alone = [
         &alone[..],
         crate::decisions::CHECKS,

@@ -70,6 +70,7 @@ impl Sequential {
                 sequence,
                 message_id,
                 content,
+                repeats: None,
                 raw: holder == 1,
             };
             self.record(["c0", "c1"][holder], body);
