@@ -91,7 +91,8 @@ impl CommandContext<'_> {
 
 impl InterfaceContext<'_> {
     /// Delays a message's next assignment by `after_ms`, and stores `state` for the worker that gets that assignment.
-    /// The message's first deferral in a stage starts the time until its deadline.
+    /// The message's first deferral in a stage starts the time until its deadline. A deferral shows that the stage
+    /// works, so the attempts start again: isolated errors among many polls must not add up.
     pub(super) fn defer(
         &mut self,
         assigned: Assigned,
@@ -110,9 +111,15 @@ impl InterfaceContext<'_> {
                 deadline_ms,
             });
         }
+        let resets_attempts = self.level >= FeatureLevel::V8;
         let slot = self.current_mut(assigned)?;
         slot.turn = slot.turn.next();
-        slot.set_back(|by| by.not_before = now.after_ms(after_ms));
+        slot.set_back(|by| {
+            by.not_before = now.after_ms(after_ms);
+            if resets_attempts {
+                by.attempts = 0;
+            }
+        });
         let details = slot.details_mut();
         let is_first = details.deferrals == 0;
         details.deferrals = details.deferrals.saturating_add(1);

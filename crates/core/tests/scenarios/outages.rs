@@ -177,6 +177,20 @@ fn a_deferred_message_waits_and_its_worker_gets_its_state_back() {
 }
 
 #[test]
+fn a_deferral_resets_the_attempts_from_level_8_on() {
+    for (level, attempts) in [(7, 1), (8, 0)] {
+        run(&format!("
+            raise to={level}                -> done
+            interface lab stages=book deadline=1000 breaker=0   -> version 1
+            ingest a                        -> 1
+            retry 1 book                    -> done
+            defer 1 book after=300          -> done
+            slot 1                          -> pending book turn 3 attempts {attempts} losses 0 from 300
+        "));
+    }
+}
+
+#[test]
 fn a_message_fails_at_the_deadline_that_its_first_deferral_began() {
     run("
         interface lab stages=book deadline=1000 on_failure=halt -> version 1

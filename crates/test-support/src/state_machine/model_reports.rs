@@ -343,7 +343,11 @@ impl InterfaceModel {
         let stage = self.message(sequence).expect("it is pending").stage;
         let clock = self.stages[stage].clock;
         let allowed = self.stages[stage].config.deadline_ms;
+        let resets_attempts = self.level >= FeatureLevel::V8;
         let message = self.message_mut(sequence);
+        if resets_attempts {
+            message.attempts = 0;
+        }
         if message.deferrals == 0 {
             message.events.push(EventKind::Deferred);
         }
