@@ -40,9 +40,10 @@ const PAUSE: Duration = Duration::from_secs(1);
                           75        Retry and count an attempt\n  \
                           126, 127  The shell could not run the program: same as 69\n\n\
                           Any other status is treated as 75. The last line on standard error is recorded as the \
-                          reason. If the program is killed, the message may have reached the receiver; it is \
-                          redelivered without counting an attempt. If it has used up a message's attempts and \
-                          accepted no message, this command ends with exit status 1.\n\n\
+                          reason. If a signal or --exec-timeout ends the program, the message may have reached the \
+                          receiver; it is redelivered without counting an attempt. The same goes for the statuses \
+                          137 and 143 while this command is stopping. If the program has used up a message's \
+                          attempts and accepted no message, this command ends with exit status 1.\n\n\
                           The program's environment contains ORDO_INTERFACE, ORDO_INTERFACE_ID, ORDO_INCARNATION, \
                           ORDO_SEQUENCE, ORDO_ORIGIN, ORDO_EPOCH, ORDO_MESSAGE_ID and ORDO_KEY.\n\n\
                           {}", exec::HELP)
@@ -161,6 +162,9 @@ async fn consume(
         let second_signal = async {
             signals.arrived().await;
             is_stopping = true;
+            if let Receiver::Program(exec, _) = receiver {
+                exec.begin_stopping();
+            }
             signals.settled().await;
             output::note("stopping after the message in flight; a second signal kills its program");
             signals.arrived().await;

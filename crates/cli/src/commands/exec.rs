@@ -15,7 +15,7 @@ use ordo_cli_support::connection::TOKEN_VARIABLE;
 use ordo_client::Header;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 use self::group::{Group, Guard};
@@ -42,6 +42,9 @@ const KILLED: [i32; 2] = [128 + 9, 128 + 15];
 pub const TIMEOUT: &str = "600";
 /// Time after a program's exit in which its children may still write its output, as a process substitution does.
 const OUTPUT_GRACE: Duration = Duration::from_millis(200);
+/// Time for which a killed program's verdict waits for a request to stop. A service manager signals all processes of a
+/// service at once, and this one may notice the program's end before its own signal.
+const STOP_GRACE: Duration = Duration::from_millis(500);
 /// Most finished programs whose background processes are left running; each costs two file descriptors.
 const BACKGROUND_MAX: usize = 256;
 const BACKGROUND_CHECK_EVERY: Duration = Duration::from_millis(200);
@@ -74,6 +77,7 @@ pub struct Exec {
     background: Arc<Semaphore>,
     /// Header variables of this process, which belong to another message.
     inherited: Vec<String>,
+    stopping: watch::Sender<bool>,
 }
 
 /// The exit status by which a program filters a message, if it can.
@@ -118,7 +122,8 @@ pub enum Verdict {
     Filter(String),
     /// Exit status 69, or the program could not be run.
     Unavailable(String),
-    /// Ended by a signal or for its time limit: nobody knows how far it got.
+    /// Ended by a signal or for its time limit, or with exit status 137 or 143 while this process is stopping: nobody
+    /// knows how far it got.
     Killed(String),
 }
 
@@ -158,7 +163,18 @@ impl Exec {
             inherited: names
                 .filter(|name| name.starts_with(HEADER_PREFIX))
                 .collect(),
+            stopping: watch::Sender::new(false),
         }
+    }
+
+    /// Records that this process was asked to stop, which may also be what ends its programs.
+    pub fn begin_stopping(&self) {
+        self.stopping.send_replace(true);
+    }
+
+    /// Returns true after [`Self::begin_stopping`] on any clone.
+    pub fn is_stopping(&self) -> bool {
+        *self.stopping.borrow()
     }
 
     /// Replaces the exit status that filters a message.
@@ -212,11 +228,24 @@ impl Exec {
             pipes.take_output(),
             &pipes.last_error_line(),
         );
+        let has_ended = group.has_ended();
+        let Verdict::Killed(reason) = verdict else {
+            if !has_ended {
+                self.leave_running(group, pipes);
+            }
+            return verdict;
+        };
         // What a killed program has started must not run beside the next try.
-        if !group.has_ended() && !matches!(verdict, Verdict::Killed(_)) {
-            self.leave_running(group, pipes);
+        drop(group);
+        let mut stopping = self.stopping.subscribe();
+        let stop = stopping.wait_for(|is_stopping| *is_stopping);
+        let is_stopping = timeout(STOP_GRACE, stop).await.is_ok();
+        if status.code().is_some() && !is_stopping {
+            // The message may be the cause, as when it makes a command run out of memory.
+            Verdict::Retry(reason)
+        } else {
+            Verdict::Killed(reason)
         }
-        verdict
     }
 
     fn start(
@@ -549,6 +578,20 @@ mod tests {
             run("kill -9 $$", "").await,
             Verdict::Killed("the program was ended by signal 9".into())
         );
+    }
+
+    #[tokio::test]
+    async fn exit_statuses_137_and_143_are_failed_attempts_unless_this_process_is_stopping() {
+        let check = async |status| {
+            let reason = format!("the program was killed (exit status {status})");
+            let exec = Exec::new(format!("exit {status}"), Duration::ZERO);
+            let verdict = exec.run(&Bytes::new(), &[], &[]).await;
+            assert_eq!(verdict, Verdict::Retry(reason.clone()));
+            exec.begin_stopping();
+            let verdict = exec.run(&Bytes::new(), &[], &[]).await;
+            assert_eq!(verdict, Verdict::Killed(reason));
+        };
+        tokio::join!(check(137), check(143));
     }
 
     #[tokio::test]

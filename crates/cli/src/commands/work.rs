@@ -29,7 +29,8 @@ const PAUSE: Duration = Duration::from_secs(1);
                           77        Filter: the message is skipped (see --filter-status)\n  \
                           126, 127  The shell could not run the program: same as 69\n\n\
                           Any other status is treated as 75. The last line on standard error is recorded as the \
-                          reason.\n\n\
+                          reason. While the worker is stopping, a program that fails or is killed counts no \
+                          attempt.\n\n\
                           To defer a message without counting an attempt, print a line such as `defer 15m` first \
                           on standard output and exit with 75. The message is assigned again after that time, and \
                           the rest of the output is saved as its state.\n\n\
@@ -100,6 +101,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         ended = worker.ended() => return Ok(ended?),
         error = refused => return Err(error.into()),
         () = signals.arrived() => {}
+    }
+    if let Some(exec) = &exec {
+        exec.begin_stopping();
     }
     let stats = worker.stats();
     tracing::info!(recorded = stats.recorded, stale = stats.stale, "draining");
@@ -180,6 +184,13 @@ async fn run_program(exec: &Exec, assignment: &Assignment) -> Verdict {
     let verdict = exec
         .run(assignment.payload(), assignment.headers(), &variables)
         .await;
+    let verdict = match verdict {
+        // The signal that stops the worker has probably reached the program too.
+        Verdict::Retry(reason) | Verdict::Killed(reason) if exec.is_stopping() => {
+            Verdict::Unavailable(format!("the worker was stopping: {reason}"))
+        }
+        verdict => verdict,
+    };
     // These are mistakes in the program or outages, which would otherwise show only in the message's history.
     let problem = match &verdict {
         Verdict::InvalidDefer(reason) | Verdict::Unavailable(reason) => reason,

@@ -68,6 +68,29 @@ async fn sigterm_lets_the_program_finish_and_a_second_one_counts_a_repeat() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_program_that_ends_because_its_worker_or_consumer_is_stopped_counts_no_attempt() {
+    let shell = Shell::new().await;
+    shell
+        .ok("ordo interface create I --stage s,max_attempts=1 --destination default,max_attempts=1 && seq 2 | ordo produce I")
+        .await;
+    let stop = "kill $PPID; until grep -qE \"draining|stopping\" errors; do sleep 0.01; done";
+    let both_run = "touch $ORDO_SEQUENCE; until test -e 1 -a -e 2; do sleep 0.01; done";
+    let first_only = "test $ORDO_SEQUENCE = 1 || { until grep -q draining errors; do sleep 0.01; done; exit 1; }";
+    shell
+        .ok(&format!(
+            "ORDO_LOG=info ordo work --stage s --exec '{both_run}; {first_only}; {stop}; kill $$' 2>errors"
+        ))
+        .await;
+    let _worker = shell.start("ordo work --stage s --exec true");
+    shell
+        .ok(&format!(
+            "ordo consume I --exec '{stop}; exit 143' 2>errors"
+        ))
+        .await;
+    assert_eq!(shell.ok("ordo consume I --count 2").await, "1\n2\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_program_reads_headers_and_the_items_of_an_order() {
     let shell = Shell::new().await;
     let order = "I 67e55044-10b1-426f-9247-bb680e5fe0c8";
@@ -158,11 +181,11 @@ async fn a_program_that_fails_is_taken_neither_for_a_filter_nor_for_a_success() 
     shell.ok("ordo interface create I --destination default,max_attempts=1 && seq 4 | ordo produce I").await;
     shell
         .says(
-            "ordo consume I --exec 'grep -q 2 || exit 1; ! mkdir killed || exit 137' --count 1",
+            "ordo consume I --exec 'grep -q 2 || exit 1; ! mkdir killed || kill -9 $$' --count 1",
             0,
             "1 dead letter",
         )
         .await;
-    let until_stopped = "ordo consume I --exec false & until ordo dlq show I 4; do sleep 0.1; done; kill $!; wait $!";
+    let until_stopped = "ordo consume I --exec 'exit 137' & until ordo dlq show I 4; do sleep 0.1; done; kill $!; wait $!";
     shell.says(until_stopped, 1, "2 dead letters").await;
 }
