@@ -21,6 +21,15 @@ async fn lines_are_cleaned_unless_raw_and_whole_files_never() {
         let got = shell.ok(&format!("ordo consume I --count {count}")).await;
         assert_eq!(got, "\u{feff}a\r\n\r\nb\r\n");
     }
+    shell.write("a10", "{\n  \"item\": 1\n}\n");
+    shell.write("a2", "{}");
+    for (options, warning) in [
+        ("--file a10", "line 1 is only the beginning of a JSON"),
+        ("--whole a10 a2", r#""a10" is sent before "a2""#),
+    ] {
+        let line = format!("ordo produce I {options}");
+        shell.says(&line, 0, warning).await;
+    }
     let truncated = r"printf '\377\376a\0\n\0b' | ordo produce I";
     shell
         .says(
@@ -59,6 +68,8 @@ async fn several_hl7_messages_in_a_file_are_split_or_refused() {
         .ok(&format!(r"{HL7}; hl7 1 '\r'; echo; hl7 2 '\r'; echo"))
         .await;
     assert_eq!(shell.ok("ordo consume I --count 2").await, clean);
+    let numbered = "cp in/a.hl7 in/a9.hl7 && cp in/a.hl7 in/a10.hl7 && ordo produce I --hl7-dir in";
+    shell.says(numbered, 0, r#"a10.hl7" is sent before"#).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,6 +3,7 @@
 use std::io::{BufRead, Read};
 
 use anyhow::{Result, bail, ensure};
+use serde::de::IgnoredAny;
 
 use super::hl7_file;
 use super::item::Item;
@@ -22,6 +23,7 @@ pub fn read(
     };
     let mut number = 0_u64;
     let mut blank = 0_u64;
+    let mut warns_of_json = !raw;
     // A header without other segments, which is sent once the next line shows that it is a whole message.
     let mut header: Option<Item> = None;
     while let Some((bytes, has_line_feed)) = next_line(&mut input, number + 1)? {
@@ -38,6 +40,14 @@ pub fn read(
                 blank += 1;
                 continue;
             };
+            if warns_of_json && is_unfinished_json(line) {
+                warns_of_json = false;
+                output::note(&format!(
+                    "warning: line {number} is only the beginning of a JSON document, and each line is sent as a \
+                     message of its own; send a file as one message with --whole, or put each document on one line, \
+                     as `jq -c .` does"
+                ));
+            }
             let is_hl7 = !raw && hl7_file::is_hl7(line);
             if let Some(header) = header.take() {
                 if hl7_file::segment_name(line).is_some() && !is_hl7 {
@@ -101,6 +111,18 @@ fn cleaned(line: &[u8]) -> Option<&[u8]> {
     Some(&line[..line.len().min(end + usize::from(is_segment_end))])
 }
 
+/// True for the first line of an indented document, such as `{` or `{"items": [`.
+fn is_unfinished_json(line: &[u8]) -> bool {
+    match line.trim_ascii() {
+        // Documents of one line are the usual input, and are not parsed.
+        [b'{', .., b'}'] | [b'[', .., b']'] => false,
+        [b'{' | b'[', ..] => {
+            serde_json::from_slice::<IgnoredAny>(line).is_err_and(|error| error.is_eof())
+        }
+        _ => false,
+    }
+}
+
 fn check(line: &[u8]) -> Result<(), String> {
     if line.contains(&0) {
         return Err(
@@ -151,6 +173,16 @@ mod tests {
         ];
         for file in files {
             assert_eq!(messages(file, false).unwrap(), ["a", "b"], "{file:?}");
+        }
+    }
+
+    #[test]
+    fn the_beginning_of_a_json_document_is_told_from_other_lines() {
+        for line in ["{", " [ ", r#"{"items": ["#, r#"{"a": 1,"#, r#"[{"a": 1}"#] {
+            assert!(is_unfinished_json(line.as_bytes()), "{line}");
+        }
+        for line in ["{}", r#"{"a": [1]}"#, "[1]", "[INFO] a,", "{name} {", "a {"] {
+            assert!(!is_unfinished_json(line.as_bytes()), "{line}");
         }
     }
 

@@ -28,9 +28,12 @@ pub enum Source {
 impl Source {
     pub fn open(args: &Args) -> Result<Self> {
         if let Some(directory) = &args.hl7_dir {
-            return Ok(Self::Hl7(files_of(directory)?));
+            let mut files = files_of(directory)?;
+            warn_of_numeric_order(files.make_contiguous());
+            return Ok(Self::Hl7(files));
         }
         if !args.whole.is_empty() {
+            warn_of_numeric_order(&args.whole);
             return Ok(Self::Files(args.whole.clone()));
         }
         if let Some(path) = &args.file {
@@ -96,6 +99,34 @@ impl Source {
         }
         Ok(())
     }
+}
+
+fn warn_of_numeric_order(files: &[PathBuf]) {
+    let mut pairs = files.iter().zip(files.iter().skip(1));
+    if let Some((first, second)) = pairs.find(|(first, second)| is_misordered(first, second)) {
+        output::note(&format!(
+            "warning: {first:?} is sent before {second:?}, because the names are sorted as text; to send files in the \
+             order of their numbers, give those the same width with leading zeros"
+        ));
+    }
+}
+
+/// True if `first` comes first as text, but has the higher number where the names differ, as `a10` and `a2` do.
+fn is_misordered(first: &Path, second: &Path) -> bool {
+    fn runs(path: &Path) -> impl Iterator<Item = &[u8]> {
+        let name = path.as_os_str().as_encoded_bytes();
+        name.chunk_by(|left, right| left.is_ascii_digit() == right.is_ascii_digit())
+    }
+    // Digits without leading zeros, after their count: this orders numbers of any length.
+    fn number(run: &[u8]) -> Option<(usize, &[u8])> {
+        let digits = &run[run.iter().take_while(|byte| **byte == b'0').count()..];
+        run[0].is_ascii_digit().then_some((digits.len(), digits))
+    }
+    let difference = runs(first)
+        .zip(runs(second))
+        .find(|(left, right)| left != right);
+    let numbers = difference.and_then(|(left, right)| number(left).zip(number(right)));
+    first < second && numbers.is_some_and(|(left, right)| left > right)
 }
 
 fn label_of(path: &Path) -> String {
@@ -202,6 +233,24 @@ mod tests {
         assert_eq!(second.label, "b.hl7");
         assert!(second.message.unwrap().0.is_some());
         assert!(items.blocking_recv().is_none());
+    }
+
+    #[test]
+    fn names_are_misordered_where_text_and_numbers_disagree() {
+        for (first, second, expected) in [
+            ("a10.hl7", "a2.hl7", true),
+            ("a10.hl7", "a1_b.hl7", true),
+            ("7/10-smith", "7/9-jones", true),
+            ("100000000000000000000", "99999999999999999999", true),
+            ("a02.hl7", "a10.hl7", false),
+            ("a009.hl7", "a10.hl7", false),
+            ("a10.hl7", "b2.hl7", false),
+            // No sorting gives this order, so it was chosen.
+            ("a2.hl7", "a1.hl7", false),
+        ] {
+            let found = is_misordered(Path::new(first), Path::new(second));
+            assert_eq!(found, expected, "{first} {second}");
+        }
     }
 
     #[test]
