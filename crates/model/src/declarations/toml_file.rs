@@ -13,6 +13,10 @@ use crate::settings::{Key, literals};
 /// Most settings of a template or an interface with those that it inherits: several times as many as there are.
 const ENTRIES_MAX: usize = 2_000;
 
+/// Most tables, keys and array items in a file. The parser builds the whole document first, at up to 1.3 KB for each, so
+/// a limit on bytes would not do: 30 MB of `1,` take 8 GB.
+const ITEMS_MAX: usize = 1_000_000;
+
 type Table = Vec<(Spanned<String>, Node)>;
 
 /// A TOML value whose keys know their positions. Reading it by hand finds all errors, where serde stops at the first.
@@ -32,6 +36,14 @@ struct File<'a, 'b> {
 
 /// Reads the interfaces of a file.
 pub(super) fn read(text: &str, reader: &mut Reader<'_>) {
+    let items = count_items(text);
+    if items > ITEMS_MAX {
+        let text = format!(
+            "the file is too large to parse: it has {items} tables, keys and array items; allowed: {ITEMS_MAX}; \
+             split it, or use templates or CSV"
+        );
+        return reader.errors.add(0, "", &text);
+    }
     let lines = Lines::of(text);
     let mut root = match toml::from_str(text) {
         Ok(Node::Table(root)) => root,
@@ -75,6 +87,38 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) {
             (key, _) => file.error(line, key, "expected [template.NAME] or [[interface]]"),
         }
     }
+}
+
+/// Counts tables, keys and array items by their punctuation outside of strings and comments, without parsing.
+fn count_items(text: &str) -> usize {
+    let mut rest = text.as_bytes();
+    let mut count = 0;
+    while let [byte, after @ ..] = rest {
+        count += usize::from(b"=,.[{".contains(byte));
+        rest = match byte {
+            b'#' => &rest[rest.iter().take_while(|byte| **byte != b'\n').count()..],
+            b'"' | b'\'' => after_string(rest),
+            b'[' => rest.strip_prefix(b"[[interface]]").unwrap_or(after),
+            _ => after,
+        };
+    }
+    count
+}
+
+/// Skips the string that `text` begins with.
+fn after_string(text: &[u8]) -> &[u8] {
+    let quote = text[0];
+    let width = if text.starts_with(&[quote; 3]) { 3 } else { 1 };
+    let (delimiter, mut rest) = text.split_at(width);
+    while !rest.starts_with(delimiter) {
+        rest = match rest {
+            [b'\\', _, after @ ..] if quote == b'"' => after,
+            [_, after @ ..] => after,
+            [] => return rest,
+        };
+    }
+    // A string of several lines may have quotes of its own just before its delimiter.
+    &rest[rest.iter().take_while(|byte| **byte == quote).count()..]
 }
 
 impl File<'_, '_> {
@@ -298,5 +342,34 @@ impl<'de> Visitor<'de> for NodeVisitor {
             table.push((key, access.next_value()?));
         }
         Ok(Node::Table(table))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::declarations::{self, Format};
+
+    #[test]
+    fn punctuation_in_strings_and_comments_is_no_item() {
+        for (text, items) in [
+            (
+                "[[interface]]\nname = 'a.b' # it's, a.\nstage.s.lease = 1",
+                5,
+            ),
+            (r#"a = ["", "\",", '\', 1]"#, 5),
+            (r#"a = ["""",'"""", ''',''', {b = 1}]"#, 6),
+            ("a = 'open, ", 1),
+        ] {
+            assert_eq!(count_items(text), items, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_file_with_too_many_items_is_refused_before_it_is_parsed() {
+        let text = format!("a = [{}]", "1,".repeat(ITEMS_MAX));
+        let errors = declarations::read(text.as_bytes(), Format::Toml, "").unwrap_err();
+        let expected = "it has 1000002 tables, keys and array items; allowed: 1000000";
+        assert!(errors.to_string().contains(expected), "{errors}");
     }
 }
