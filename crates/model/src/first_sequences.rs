@@ -144,7 +144,10 @@ fn column_of_sequences(file: &Listed, wanted: Option<&str>) -> Result<usize, Str
             .any(|(_, heading)| is_about_sequences(heading));
         others.retain(|(at, heading)| {
             is_about_sequences(heading)
-                || has_candidate && !is_decided && may_have_numbers(file, *at)
+                || has_candidate
+                    && !is_decided
+                    && !is_other_quantity(heading)
+                    && may_have_numbers(file, *at)
         });
     }
     match others[..] {
@@ -163,6 +166,16 @@ fn column_of_sequences(file: &Listed, wanted: Option<&str>) -> Result<usize, Str
 /// True for `last_seq` or `max(sequence)`. A column such as `checkpoint_id` or `seq` may only number the table's rows.
 fn is_conclusive(heading: &str) -> bool {
     heading.contains("seq") && (heading.contains("last") || heading.contains("max"))
+}
+
+/// True for `port`, `tcp_port_no` or `updated_at`, whose numbers are no sequences, and false for `last_updated_id`.
+fn is_other_quantity(heading: &str) -> bool {
+    const SUBJECTS: &str = "port ip host address timeout interval ms seconds date time timestamp at year created \
+                            updated modified enabled active status priority retries comment description";
+    let subject = heading
+        .rsplit('_')
+        .find(|word| !["no", "nr", "num", "number"].contains(word));
+    SUBJECTS.split(' ').any(|word| Some(word) == subject)
 }
 
 /// True if a cell of the column is a number, even one with separators or an exponent, or if no cell has a value.
@@ -257,6 +270,8 @@ mod tests {
         assert!(headless.is_err_and(|error| error.to_string().contains("no header")));
         for plain in [
             "name,port,last_seq\na,2575,41",
+            "name,port,seq\na,2575,41",
+            "Name,IP,TCP Port No,Checkpoint,Enabled,Updated At\na,10.0.0.1,2575,41,1,",
             "name,checkpoint_id,updated\na,41,2026-01-05",
         ] {
             assert_eq!(read(plain), r#"{"a": 42}"#);
@@ -286,6 +301,7 @@ mod tests {
                 r#"["checkpoint_id", "last_no"] with --column"#,
             ),
             ("seq,name,last_no\n7,a,500\n", "--column"),
+            ("name,port,seq,last_updated_id\na,2575,7,500\n", "--column"),
             ("name,port\na,2575\n", "exactly one column"),
             ("interface_id,name,seq\n7,a,1\n", "exactly one must be"),
             ("site,channel,seq\nx,a,1\n", "exactly one must be"),
