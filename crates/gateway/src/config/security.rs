@@ -108,7 +108,8 @@ impl GatewayConfig {
         all.chain(self.http.map(http)).collect()
     }
 
-    /// Describes every address beyond loopback on which messages may travel in plaintext.
+    /// Describes every address beyond loopback on which messages may travel in plaintext, doubtful TLS files, and
+    /// webhooks without `require_outcome`.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         // The HTTP pages contain no messages.
@@ -125,7 +126,8 @@ impl GatewayConfig {
         let exposed = self.endpoints().into_iter().filter(is_exposed);
         let tls = Tls::load(self, &Metrics::new());
         let of_files = tls.map(|tls| tls.files.warnings()).unwrap_or_default();
-        exposed.map(warning).chain(of_files).collect()
+        let of_tls = exposed.map(warning).chain(of_files);
+        of_tls.chain(self.outcome_warnings()).collect()
     }
 
     /// The TLS files of the connections to the cluster, if those use TLS.

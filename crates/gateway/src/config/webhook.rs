@@ -81,6 +81,8 @@ pub struct StageConfig {
     pub name: String,
     /// Only interfaces whose names begin with this are served.
     pub interface_prefix: String,
+    /// Every body that is not empty replaces the payload, even a placeholder such as `null`.
+    pub literal_bodies: bool,
     /// The endpoint.
     pub webhook: WebhookConfig,
     /// TLS on its connections: set exactly if the URL is https.
@@ -243,12 +245,14 @@ pub(super) fn read_send(table: &mut Table<'_>) -> Option<WebhookConfig> {
 pub(super) fn read_stage(i: usize, mut table: Table<'_>) -> StageConfig {
     let name = table.required("name", "the name of a stage");
     let interface_prefix = table.get("interface_prefix", "the beginning of interface names");
+    let literal_bodies = table.get("literal_bodies", "true or false");
     let webhook = read(&mut table);
     let tls = security::read_webhook(optional_table(&mut table, "tls"), &webhook.url);
     table.finish();
     StageConfig {
         name: name.unwrap_or_else(|| format!("-{i}")),
         interface_prefix: interface_prefix.unwrap_or_default(),
+        literal_bodies: literal_bodies.unwrap_or_default(),
         webhook,
         tls,
     }
@@ -311,6 +315,32 @@ fn secret_path(table: &mut Table<'_>, name: &'static str, allowed: &str) -> Opti
 }
 
 impl GatewayConfig {
+    /// Describes every webhook that takes any 2xx response for its endpoint's answer.
+    pub(super) fn outcome_warnings(&self) -> impl Iterator<Item = String> {
+        let send = self.send.iter().enumerate().filter_map(|(i, send)| {
+            Some((
+                format!("send[{i}]"),
+                send.webhook.as_ref()?,
+                "counts as a delivery",
+            ))
+        });
+        let stage = self.stage.iter().enumerate().map(|(i, stage)| {
+            (
+                format!("stage[{i}]"),
+                &stage.webhook,
+                "replaces the payload",
+            )
+        });
+        send.chain(stage)
+            .filter(|(_, webhook, _)| !webhook.require_outcome)
+            .map(|(key, _, effect)| {
+                format!(
+                    "{key}: without require_outcome, a proxy's maintenance page with status 200 {effect}; have the \
+                     endpoint send the header ordo-outcome, then set require_outcome = true"
+                )
+            })
+    }
+
     pub(super) fn check_stages(&self, problems: &mut Vec<Problem>) {
         for (i, stage) in self.stage.iter().enumerate() {
             let key = |name: &str| format!("stage[{i}].{name}");

@@ -49,6 +49,7 @@ const OTHERS: [&str; 11] = [
 pub(crate) struct Stage {
     name: String,
     interface_prefix: String,
+    literal_bodies: bool,
     endpoint: Endpoint,
     pause_min: Duration,
     /// The sequences that were rejected in a row, fewer than `rejects_max`, of each interface that has any.
@@ -68,6 +69,7 @@ impl Stage {
         Arc::new(Self {
             name: config.name.clone(),
             interface_prefix: config.interface_prefix.clone(),
+            literal_bodies: config.literal_bodies,
             endpoint,
             pause_min,
             rejections: Mutex::default(),
@@ -173,7 +175,8 @@ impl Stage {
         let pause = endpoint.pause(&response, self.pause_min);
         match meaning {
             OnStatus::Ack => check_whole(&response, endpoint.config.require_outcome)
-                .and_then(|()| outcome_of(response, reason, self.pause_min))
+                .map(|()| self.without_placeholder(assignment, response))
+                .and_then(|response| outcome_of(response, reason, self.pause_min))
                 .unwrap_or_else(|error| {
                     tracing::warn!(
                         ?assignment,
@@ -194,6 +197,27 @@ impl Stage {
             OnStatus::Reject => Outcome::reject(reason),
             OnStatus::Unavailable | OnStatus::Hold => Outcome::unavailable(pause, reason),
         }
+    }
+
+    /// Empties a body that a framework has probably sent by default, so that the payload stays as it is.
+    fn without_placeholder(&self, assignment: &Assignment, mut response: Response) -> Response {
+        if self.literal_bodies || !completes(&response) {
+            return response;
+        }
+        if let Some(body) = &mut response.body
+            && !body.is_empty()
+            && is_default(body)
+        {
+            body.clear();
+            if self.may_warn() {
+                tracing::warn!(
+                    ?assignment,
+                    address = self.endpoint.address(),
+                    "ignoring a placeholder body such as null or OK, so the payload stays as it is; set literal_bodies = true to replace it, or respond with 204 to keep it (logged once a minute)"
+                );
+            }
+        }
+        response
     }
 
     fn may_warn(&self) -> bool {
@@ -345,7 +369,7 @@ fn completion_of(response: Response) -> Result<Outcome, String> {
         .any(|(name, _)| name.eq_ignore_ascii_case("content-type"));
     let mut outcome = match response.body {
         None => return Err(format!("its body has more than {BODY_BYTES_MAX} bytes")),
-        Some(body) if is_default(&body) => Outcome::complete(),
+        Some(body) if body.is_empty() => Outcome::complete(),
         Some(_) if is_multipart(map) && !keeps_type => {
             return Err(format!(
                 "a multipart body needs its content-type, with the boundary, in {HEADERS}"

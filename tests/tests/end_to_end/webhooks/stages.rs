@@ -137,6 +137,21 @@ pub async fn only_what_the_endpoint_meant_replaces_a_payload(world: &World) {
             column(&delivered, "content-length"),
             vec![script.to_string().len().to_string(); deliveries]
         );
+        let log = std::fs::read_to_string(&gateway.log).unwrap();
+        assert!(log.contains("ignoring a placeholder body"), "{log}");
+        assert_eq!(log.contains("without require_outcome"), !is_strict, "{log}");
         gateway.stop().await;
     }
+
+    world.create("literal", &["literal"]).await;
+    let redacted = json!([{ "status": 200, "body": "null" }]);
+    world.send("literal", redacted).await;
+    let stage = "[[stage]]\nname = 'literal'\nliteral_bodies = true\n";
+    let gateway = world.gateway(&format!("{stage}{}", world.endpoint()));
+    let consumer = world.nodes.cluster().unwrap().consumer().start().unwrap();
+    let mut subscription = consumer.subscribe(ordo_client::SubscribeTo::interface("literal"));
+    let next = tokio::time::timeout(ordo_tests::PATIENCE, subscription.next()).await;
+    let delivery = next.unwrap().unwrap().unwrap();
+    assert_eq!(&delivery.payload()[..], b"null");
+    gateway.stop().await;
 }

@@ -31,6 +31,19 @@ fn allowed_plaintext_is_a_warning() {
 }
 
 #[test]
+fn a_webhook_without_require_outcome_is_a_warning() {
+    let warnings = |setting: &str| {
+        let text = format!("{CLUSTER}{SEND}url = 'http://[::1]:81'\n{setting}{STAGE}{setting}");
+        GatewayConfig::parse(&text).unwrap().warnings()
+    };
+    let lenient = warnings("");
+    assert_eq!(lenient.len(), 2, "{lenient:?}");
+    assert!(lenient[0].starts_with("send[0]: without require_outcome"));
+    assert!(lenient[1].starts_with("stage[0]: without require_outcome"));
+    assert!(warnings("require_outcome = true\n").is_empty());
+}
+
+#[test]
 fn statuses_have_defaults_that_a_class_and_then_a_status_override() {
     for (meaning, statuses) in [
         (OnStatus::Ack, &[200, 202, 204, 299][..]),
@@ -69,6 +82,11 @@ fn invalid_settings_are_reported_under_their_keys_without_secrets() {
         (send("address = '127.0.0.1:1'"), "send[0].address"),
         (send("on_ae = 'reject'"), "send[0].on_ae"),
         (send("timeout_ms = '11m'"), "send[0].timeout_ms"),
+        (send("literal_bodies = true"), "send[0].literal_bodies"),
+        (
+            format!("{STAGE}literal_bodies = 1"),
+            "stage[0].literal_bodies",
+        ),
         (send("concurrency = 0"), "send[0].concurrency"),
         (send("content_type = ''"), "send[0].content_type"),
         (send("status = { 99 = 'ack' }"), "send[0].status"),
