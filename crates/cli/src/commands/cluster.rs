@@ -282,7 +282,7 @@ async fn promote(admin: &Admin, node_id: u64, time_max: Duration) -> Result<(), 
     let began = Instant::now();
     let mut waiting = Waiting::default();
     loop {
-        match admin.promote_node(node_id).await {
+        match admin.promote_compared_node(node_id).await {
             Err(error)
                 if error.refusal().text.starts_with(STATE_NOT_COMPARED)
                     && began.elapsed() < time_max =>

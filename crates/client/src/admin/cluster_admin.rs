@@ -92,12 +92,28 @@ impl Admin {
         Ok(self.call(Kind::Change, node).await?.warning)
     }
 
-    /// Makes a learner a voter.
+    /// Makes a learner a voter. If the comparison of its state hash takes longer than 5 s, that ends after the promotion.
     ///
     /// # Errors
     /// See [`CallError`].
     pub async fn promote_node(&self, node_id: u64) -> Result<(), CallError> {
-        let request = PromoteNodeRequest { node_id };
+        let request = PromoteNodeRequest {
+            node_id,
+            require_comparison: false,
+        };
+        self.call(Kind::Change, request).await?;
+        Ok(())
+    }
+
+    /// Makes a learner a voter only if its state hash is known to be a voter's.
+    ///
+    /// # Errors
+    /// See [`CallError`]. A refusal with a retry delay means that the comparison goes on, so repeat the call.
+    pub async fn promote_compared_node(&self, node_id: u64) -> Result<(), CallError> {
+        let request = PromoteNodeRequest {
+            node_id,
+            require_comparison: true,
+        };
         self.call(Kind::Change, request).await?;
         Ok(())
     }

@@ -19,8 +19,18 @@ const COMPARED_WITHIN: Duration = Duration::from_secs(5);
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
 impl Membership {
-    /// Makes a learner that has caught up a voter.
+    /// Makes a learner that has caught up a voter, if its state hash is known to be a voter's.
     pub async fn promote(&self, node_id: u64) -> Result<(), Failure> {
+        self.promote_with(node_id, true).await
+    }
+
+    /// The same, but a slow comparison refuses the call only if the caller requires one. Clients before version 0.6 do
+    /// not repeat a refused promotion.
+    pub(crate) async fn promote_with(
+        &self,
+        node_id: u64,
+        requires_comparison: bool,
+    ) -> Result<(), Failure> {
         let _alone = self.changing.lock().await;
         let metrics = self.settled().await?;
         let Some(member) = metrics.membership_config.get_node(&node_id).cloned() else {
@@ -52,7 +62,10 @@ impl Membership {
         }
         self.check_quorum(Change::Promote(node_id), &Answers::new())
             .await?;
-        if self.compare_learner(node_id, &member).await? {
+        if self
+            .compare_learner(node_id, &member, requires_comparison)
+            .await?
+        {
             // A node may have failed meanwhile.
             self.check_quorum(Change::Promote(node_id), &Answers::new())
                 .await?;
@@ -61,8 +74,14 @@ impl Membership {
             .await
     }
 
-    /// Refuses a learner unless its state hash is known to be a voter's. Returns true if it had to wait for that.
-    async fn compare_learner(&self, node_id: u64, member: &Member) -> Result<bool, Failure> {
+    /// Refuses a learner whose state hash differs, or is not known in time although that `is_required`. Returns true if
+    /// it had to wait.
+    async fn compare_learner(
+        &self,
+        node_id: u64,
+        member: &Member,
+        is_required: bool,
+    ) -> Result<bool, Failure> {
         if self.peers.levels.cluster.get() < FeatureLevel::V3 {
             return Ok(false);
         }
@@ -81,6 +100,13 @@ impl Membership {
             }
             if began.elapsed() >= COMPARED_WITHIN {
                 answer.map_err(|status| unreachable(node_id, &member.peer, &status))?;
+                if !is_required {
+                    tracing::warn!(
+                        node_id,
+                        "promoting a learner whose state is not compared yet"
+                    );
+                    return Ok(true);
+                }
                 let text = format!(
                     "{STATE_NOT_COMPARED}: node {node_id} and a voter have to read all of theirs, which they do not \
                      while their disk space is short"

@@ -45,6 +45,28 @@ fn leads(cluster: &Cluster) -> Option<u64> {
 }
 
 #[tokio::test]
+async fn a_slow_comparison_does_not_fail_the_promotion_of_a_caller_that_requires_none() {
+    let (mut cluster, _) = three().await;
+    let learner = cluster.leader().await % 3 + 1;
+    let floor = cluster.context(learner).config.limits.disk_free_bytes;
+    cluster.stop(learner).await;
+    std::fs::remove_dir_all(cluster.data_dir(learner)).unwrap();
+    // With this much space a node is healthy, but does not hash its state.
+    let measure: Measure = Arc::new(move || (Some(1), Some(floor + floor / 5)));
+    let seams = Seams {
+        resources: Some(measure),
+        ..Seams::default()
+    };
+    cluster.start_node(learner, seams).await;
+    let node = cluster.peers[learner as usize - 1].clone();
+    let added = cluster.ask_leader(async |admin| admin.add(node.clone(), true).await);
+    added.await.unwrap();
+    let promoted = cluster.ask_leader(async |admin| admin.promote_with(learner, false).await);
+    promoted.await.unwrap();
+    cluster.shutdown().await;
+}
+
+#[tokio::test]
 async fn a_followers_full_disk_is_borne_until_it_is_the_quorums() {
     let (mut cluster, disks) = three().await;
     let leader = cluster.leader().await;

@@ -78,7 +78,10 @@ impl Operator {
     ) -> Result<v1::PromoteNodeResponse, Failure> {
         let node_id = check_node_id(request.node_id)?;
         self.record("promote", format!("node {node_id}")).await?;
-        self.reader.context.cluster.promote(node_id).await?;
+        let cluster = &self.reader.context.cluster;
+        cluster
+            .promote_with(node_id, request.require_comparison)
+            .await?;
         Ok(v1::PromoteNodeResponse {})
     }
 
