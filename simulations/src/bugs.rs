@@ -223,6 +223,10 @@ bugs! {
     IgnoredOrderStopsOthers,
     /// A gateway takes an internal error of the receiver for the order's fault.
     OutageRejectsOrders,
+    /// A repair drops the repeat of a later message although the redrive before it has passed.
+    NeededRepeatDropped,
+    /// A repair leaves the later waiting messages of a key before its copy.
+    LaterMessagesNotMoved,
 }
 
 impl Bug {
@@ -242,6 +246,7 @@ impl Bug {
             | Self::ConnectionOutlivesGrant
             | Self::IgnoredOrderStopsOthers
             | Self::OutageRejectsOrders => Scenario::Gateway,
+            Self::NeededRepeatDropped | Self::LaterMessagesNotMoved => Scenario::Repairs,
             _ => Scenario::Faults,
         }
     }

@@ -172,6 +172,14 @@ impl Rules for FaultyRules {
         }
     }
 
+    fn drops_repeat(&self, have_failed: bool) -> bool {
+        have_failed || has(Bug::NeededRepeatDropped)
+    }
+
+    fn moves_behind_repair(&self) -> bool {
+        !has(Bug::LaterMessagesNotMoved)
+    }
+
     fn parks(&self, is_held: bool) -> bool {
         is_held && !has(Bug::HeldKeyOvertaken)
     }

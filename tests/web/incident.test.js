@@ -340,8 +340,8 @@ test("ordo status groups the same incident, and its commands fix it as they are 
   const commands = printed.match(/(?<=^ +)ordo .*/gm);
   const fixes = commands.filter((command) => /^ordo (delivery resume |resolve .* retry$|dlq redrive )/.test(command));
   assert.equal(fixes.length, 3, printed);
-  // The others only look.
-  for (const command of commands.filter((command) => !fixes.includes(command))) {
+  // The others only look, except for the one that gives the messages up.
+  for (const command of commands.filter((command) => !fixes.includes(command) && !command.includes(" discard "))) {
     const shown = await shell(command);
     assert.ok(shown.includes(command.endsWith("--dry-run") ? `${POISONED}` : `lab/${EDITED}`), `${command}: ${shown}`);
     assert.doesNotMatch(shown, /archive\//, command);

@@ -41,6 +41,7 @@ mod remove_destination;
 mod repair;
 mod repair_check;
 mod repair_copies;
+mod repair_repeats;
 mod report;
 mod resolve;
 mod restore;

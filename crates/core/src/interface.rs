@@ -60,8 +60,8 @@ pub use lineage::{EditStart, Lineage, OperatorEdit};
 pub use orders::{Order, OrderItem, OrderRow};
 pub use rejected::RejectedMessages;
 pub use repairs::{
-    OpenRepairs, REPAIR_HOLD_REASON, RepairCheck, RepairHold, RepairProgress, RepairVerdict,
-    Repairs, StoredRepair, UnfinishedRepair, WaitingCopy, WaitingPlace,
+    NEEDLESS_REPEAT, OpenRepairs, REPAIR_HOLD_REASON, RepairCheck, RepairHold, RepairProgress,
+    RepairVerdict, Repairs, StoredRepair, UnfinishedRepair, WaitingCopy, WaitingPlace,
 };
 pub use restored::{Branch, Receiver, ReceiverAhead, Restored};
 pub use settlement::{

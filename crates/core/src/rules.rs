@@ -192,6 +192,18 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         destination
     }
 
+    /// Returns true if a repeat is dropped, which it is if all redrives that it follows have failed again (guarantee 10).
+    #[must_use]
+    fn drops_repeat(&self, have_failed: bool) -> bool {
+        have_failed
+    }
+
+    /// Returns true if later messages move behind the copies of a repair, which they always do (guarantee 10).
+    #[must_use]
+    fn moves_behind_repair(&self) -> bool {
+        true
+    }
+
     /// Returns true if a message is parked at its release, which it is while its key is held.
     #[must_use]
     fn parks(&self, is_held: bool) -> bool {

@@ -137,6 +137,17 @@ pub struct Page {
 }
 
 impl Selection {
+    /// Leaves out what has failed since the dry run that printed a plan's id.
+    #[must_use]
+    pub fn until_preview(mut self, plan_id: Option<&str>) -> Self {
+        if let Some((_, before)) = plan_id.and_then(crate::instance::time_range_of)
+            && !(1..before).contains(&self.filter.failed_before_ms)
+        {
+            self.filter.failed_before_ms = before;
+        }
+        self
+    }
+
     /// Counts the dead letters in at most `calls_max` calls. One is usually enough, unless the filter has a time, a key, a
     /// reason or a sequence: then each call reads up to 20,000 dead letters.
     pub async fn summarize(&self, admin: &Admin, calls_max: usize) -> Result<Summary, CallError> {

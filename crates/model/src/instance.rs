@@ -81,6 +81,19 @@ pub fn plan_id<'a>(steps: impl IntoIterator<Item = (&'a str, String)>) -> String
     format!("{:012x}@{incarnation}", digest.as_u128() >> 80)
 }
 
+/// Adds a range of times to a plan's id, so that its confirmation leaves out what has come since.
+pub fn with_time_range(plan_id: &str, (from, before): (u64, u64)) -> String {
+    plan_id.replace('@', &format!("-{from:x}-{:x}@", before - from))
+}
+
+/// The times of the first selected message and just after the last, if a plan's id has them.
+pub fn time_range_of(plan_id: &str) -> Option<(u64, u64)> {
+    let mut parts = plan_id.split_once('@')?.0.split('-').skip(1);
+    let mut next = || u64::from_str_radix(parts.next()?, 16).ok();
+    let from = next()?;
+    Some((from, from.checked_add(next()?)?))
+}
+
 /// The id of the plan to end the holds that a restore has put on the interfaces with a prefix.
 pub async fn release_plan_id(
     admin: &Admin,

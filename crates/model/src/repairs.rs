@@ -25,6 +25,41 @@ pub struct OpenRepairs {
     pub plan_id: String,
     /// In order of their names.
     pub interfaces: Vec<OpenRepair>,
+    /// If none is open, the last repair of the past 24 hours. Only `ordo repair show` and the console look for it.
+    pub last: Option<LastRepair>,
+}
+
+/// A repair that has ended.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct LastRepair {
+    /// Its id.
+    pub id: String,
+    /// What it has sent and when, for people.
+    pub sentence: String,
+    /// Says so if its stages have changed no message; otherwise empty.
+    pub warning: String,
+}
+
+impl From<proto::LastRepair> for LastRepair {
+    fn from(wire: proto::LastRepair) -> Self {
+        let warning = match wire.all_unchanged {
+            0 => String::new(),
+            compared => format!(
+                "Every reprocessed copy is identical to the version that it replaces ({compared} compared), so the old \
+                 worker may still be running. If so, keep the deliveries held, replace it, and reprocess again."
+            ),
+        };
+        Self {
+            sentence: format!(
+                "The last repair, at {}, has queued {} on {}, and no difference from its preview is left.",
+                crate::time(wire.at_ms),
+                counted(wire.messages, "message"),
+                counted(wire.interfaces, "interface")
+            ),
+            id: wire.id,
+            warning,
+        }
+    }
 }
 
 /// What is open on one interface.
@@ -208,7 +243,7 @@ impl OpenRepairs {
         };
         let mut request = ListRepairsRequest {
             prefix: prefix.clone(),
-            after: String::new(),
+            ..ListRepairsRequest::default()
         };
         let mut open = Self::default();
         loop {
@@ -235,6 +270,24 @@ impl OpenRepairs {
             )
         }));
         Ok(open)
+    }
+
+    /// Looks for the last repair, if none is open.
+    pub async fn add_last(&mut self, admin: &Admin, scope: &Filter) -> Result<(), CallError> {
+        if self.interfaces.is_empty() {
+            let request = ListRepairsRequest {
+                prefix: format!("{}{}", scope.interface, scope.prefix),
+                with_last: true,
+                is_last_of_one: !scope.interface.is_empty(),
+                ..ListRepairsRequest::default()
+            };
+            self.last = admin
+                .list_repairs(request)
+                .await?
+                .last
+                .map(LastRepair::from);
+        }
+        Ok(())
     }
 
     /// The interfaces that have differences.

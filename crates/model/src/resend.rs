@@ -23,8 +23,9 @@ use ordo_wire::status::Failure;
 pub use self::report::{Report, Step, reason_text};
 use self::selection::{Matches, in_scope, interfaces_of};
 use crate::browse::Filter;
+pub use crate::instance::time_range_of;
 use crate::repairs::OpenRepairs;
-use crate::{instance, iso_time, refused};
+use crate::{dead_letters, instance, iso_time, refused};
 
 /// Most messages that one plan selects.
 pub const MESSAGES_MAX: u32 = ordo_core::limits::REPAIR_SEQUENCES_MAX as u32;
@@ -149,17 +150,14 @@ pub struct Part {
     is_unknown: bool,
 }
 
-/// The times of the first selected message and just after the last, if a plan's id has them.
-pub fn time_range_of(plan_id: &str) -> Option<(u64, u64)> {
-    let mut parts = plan_id.split_once('@')?.0.split('-').skip(1);
-    let mut next = || u64::from_str_radix(parts.next()?, 16).ok();
-    let from = next()?;
-    Some((from, from.checked_add(next()?)?))
-}
-
 /// Returns true if the cluster stores repairs, checks their results, and can redrive as a repair.
 pub async fn has_checked_repairs(admin: &Admin) -> Result<bool, CallError> {
     admin.has_level(FeatureLevel::V7.0).await
+}
+
+/// Returns true if the cluster can select by the time of processing, and read what a message entered its stages with.
+pub async fn has_level_8(admin: &Admin) -> Result<bool, CallError> {
+    admin.has_level(FeatureLevel::V8.0).await
 }
 
 /// Warns of named sequences that are outdated, for a caller that sends them by the calls without an id.
@@ -292,6 +290,32 @@ impl RepairPlan {
         Ok(plan)
     }
 
+    /// Plans the redrive of the dead letters of a selection. Those that have failed since a confirmed plan stay out.
+    pub async fn of_dead_letters(
+        admin: &Admin,
+        selection: dead_letters::Selection,
+        repair: Repair,
+    ) -> Result<Self, CallError> {
+        let confirmed = repair.plan_id.as_deref().and_then(time_range_of);
+        let selection = selection.until_preview(repair.plan_id.as_deref());
+        let (selected, last_ms) = selection::dead_letters(admin, &selection).await?;
+        let scope = Filter {
+            interface: selection.interface,
+            prefix: selection.prefix,
+            ..Filter::default()
+        };
+        let mut plan = Self::new(admin, repair).await?;
+        plan.add(admin, selected, RepairSelection::Unspecified)
+            .await?;
+        plan.identify_in(
+            admin,
+            &scope,
+            confirmed.or(last_ms.map(|last_ms| (0, last_ms + 1))),
+        )
+        .await?;
+        Ok(plan)
+    }
+
     /// Sets its id. What an earlier run has repaired may no longer be selected, so it asks the other interfaces if need be.
     async fn identify_in(
         &mut self,
@@ -328,6 +352,10 @@ impl RepairPlan {
         {
             filter.destination.clone_from(only);
         }
+        let missed = match repair.plan_id {
+            None => selection::missed(admin, &filter, repair.kind).await?,
+            Some(_) => None,
+        };
         // Neither new messages nor the repair's own copies join a confirmed plan.
         let confirmed = repair.plan_id.as_deref().and_then(time_range_of);
         if let Some((from, before)) =
@@ -346,7 +374,7 @@ impl RepairPlan {
             _ => RepairSelection::NotAccepted,
         };
         let mut plan = Self::new(admin, repair).await?;
-        plan.notes = found.notes;
+        plan.notes = found.notes.into_iter().chain(missed).collect();
         plan.add(admin, found.by_interface.into_values().collect(), selection)
             .await?;
         plan.identify_in(admin, &filter, confirmed.or(found.time_range))
@@ -515,13 +543,11 @@ impl RepairPlan {
                 format!("{what} {}", part.response.preview),
             )
         }));
-        if let Some((from, before)) = time_range {
-            self.id = self
-                .id
-                .replace('@', &format!("-{from:x}-{:x}@", before - from));
+        if let Some(range) = time_range {
+            self.id = instance::with_time_range(&self.id, range);
         }
         instance::check_plan(repair.plan_id.as_deref(), &self.id).map_err(|error| match (self.appended_before(), time_range) {
-            (0, _) | (_, None) => error,
+            (0, _) | (_, None | Some((0, _))) => error,
             (appended, Some((_, before))) => refused(Failure::new(Reason::Stale, format!(
                 "an earlier run of this plan has sent {appended} messages, but the rest or the options have changed since; \
                  nothing more was sent. Run `ordo resend --finish`, then a new dry run for the messages before {}",

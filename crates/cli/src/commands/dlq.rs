@@ -1,34 +1,25 @@
 //! `ordo dlq`.
 
 mod across;
+mod discard;
+mod export;
 mod filter;
 pub mod in_order;
 mod originals;
+mod redrive;
 
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 use clap::ArgGroup;
-use futures_util::{StreamExt, TryStreamExt, stream};
-use ordo_client::proto::{
-    DeadLetterFilter, DiscardDeadLetterRequest, DiscardDeadLettersRequest,
-    RedriveDeadLetterRequest, RedriveDeadLettersRequest, RedriveDeadLettersResponse,
-};
-use ordo_client::{Admin, CallError, Reason, proto};
-use ordo_model::dead_letters::{Action, from_original};
-use ordo_model::resend::RepairPlan;
-use serde_json::json;
+use ordo_client::proto::{self, DeadLetterFilter};
 
 use self::filter::{Filter, Interfaces, Name, OF_MANY, Selection, all};
-use self::in_order::InOrder;
-use super::resolve::{Edit, edited_dead_letter};
-use super::{needs_reader, planned, require_interfaces};
+use super::edit::Edit;
+use super::needs_reader;
 use crate::args::Global;
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
-use crate::exit::UsageError;
 use crate::output::{self, Output};
-use crate::views::{DeadLetter, DeadLetterRow, RedriveRow, overtaken};
+use crate::views::{DeadLetter, DeadLetterRow};
 
-/// Dead letters fetched at once for an export.
-const FETCHED_AT_ONCE: usize = 8;
 /// Dead letters listed at once across interfaces.
 const LISTED_AT_ONCE: u32 = 1_000;
 
@@ -130,9 +121,6 @@ pub struct EditArgs {
     /// ones again. The output is then that of `ordo resend`. Needs feature level 7.
     #[arg(long)]
     repeat_later: bool,
-    /// Give the message this key, as when the patient was wrong. Needs feature level 7.
-    #[arg(long, value_name = "KEY", value_parser = crate::values::key, conflicts_with = "from_original")]
-    set_key: Option<bytes::Bytes>,
     /// Show what would be sent, without changing anything. Needs feature level 7.
     #[arg(long)]
     dry_run: bool,
@@ -217,80 +205,10 @@ pub async fn run(global: &Global, mut command: Command) -> Result<()> {
             }
             output.card(&DeadLetter::new(dead_letter, show.payload))
         }
-        Command::Redrive(redrive) => {
-            redrive.selection.check()?;
-            redrive
-                .selection
-                .check_confirmed(redrive.yes || redrive.dry_run)?;
-            if redrive.is_repair() {
-                return redrive.repair(&admin, output).await;
-            }
-            let admin = redrive.selection.admin(&admin, redrive.dry_run).await?;
-            redrive.confirm(&admin).await?;
-            match redrive.selection.sequence {
-                Some(sequence) => redrive_one(&admin, output, redrive, sequence).await,
-                None if redrive.from_original && !redrive.dry_run => {
-                    originals::redrive(&admin, output, &redrive.selection).await
-                }
-                None if redrive.selection.interface.is_none() => {
-                    if redrive.limit.is_some() {
-                        bail!(UsageError("--limit needs an interface's name".to_owned()));
-                    }
-                    let selection = &redrive.selection;
-                    across::change(&admin, output, Action::Redrive, selection, redrive.dry_run)
-                        .await
-                }
-                None => redrive_many(&admin, output, redrive).await,
-            }
-        }
-        Command::Edit(EditArgs {
-            name,
-            turn,
-            edit,
-            expected,
-            repeat_later,
-            set_key,
-            dry_run,
-            plan,
-        }) => {
-            let admin = expected.pin(&admin, &name.interface, false).await?;
-            let destination = name.destination(&admin).await?;
-            let interface = &name.interface;
-            let sequence = name.sequence;
-            let edit = edited_dead_letter(&admin, interface, sequence, &destination, edit).await?;
-            let selected = in_order::one(&admin, interface, sequence, &destination).await?;
-            let in_order = InOrder {
-                repeat_later,
-                dry_run,
-                plan: &plan,
-                key: set_key,
-            };
-            if in_order.is_wanted() {
-                expected.check(&admin, interface).await?;
-                return in_order.run(&admin, output, selected, Some(edit)).await;
-            }
-            let forecast =
-                RepairPlan::of_plain_redrive(&admin, vec![selected], edit.from_original).await?;
-            planned::confirm(&forecast.risks_without_moves()).await?;
-            let request = RedriveDeadLetterRequest {
-                interface: name.interface,
-                sequence,
-                destination,
-                in_place_only: false,
-                edit: Some(edit),
-                turn: turn.unwrap_or(0),
-            };
-            redriven(&admin, output, request).await
-        }
-        Command::Discard(discard) => {
-            discard.selection.check()?;
-            discard
-                .selection
-                .check_confirmed(discard.yes || discard.dry_run)?;
-            let admin = discard.selection.admin(&admin, discard.dry_run).await?;
-            self::discard(&admin, output, discard).await
-        }
-        Command::Export(export) => self::export(&admin, output, export).await,
+        Command::Redrive(args) => redrive::run(&admin, output, args).await,
+        Command::Edit(args) => redrive::edit(&admin, output, args).await,
+        Command::Discard(args) => discard::run(&admin, output, args).await,
+        Command::Export(args) => export::run(&admin, output, args).await,
     }
 }
 
@@ -325,133 +243,6 @@ fn name_of(selection: Selection, sequence: u64) -> Name {
     }
 }
 
-async fn redrive_one(admin: &Admin, output: Output, redrive: Redrive, sequence: u64) -> Result<()> {
-    let turn = redrive.selection.turn.unwrap_or(0);
-    let name = name_of(redrive.selection, sequence);
-    let destination = name.destination(admin).await?;
-    let interface = name.interface;
-    if redrive.dry_run {
-        return dry_run_of_one(admin, output, &interface, sequence, &destination).await;
-    }
-    let request = RedriveDeadLetterRequest {
-        interface,
-        sequence,
-        destination,
-        in_place_only: redrive.in_place_only,
-        edit: redrive.from_original.then(from_original),
-        turn,
-    };
-    redriven(admin, output, request).await
-}
-
-/// Redrives a dead letter and says where it is now.
-async fn redriven(admin: &Admin, output: Output, request: RedriveDeadLetterRequest) -> Result<()> {
-    let name = format!("{} #{}", request.interface, request.sequence);
-    let contents = match &request.edit {
-        Some(edit) if edit.from_original => ", from its original",
-        Some(_) => ", with the new contents",
-        None => "",
-    };
-    let answer = admin.redrive_dead_letter_with(request).await?;
-    let mut sentence = if answer.in_place {
-        format!("{name} was redriven in place{contents}")
-    } else {
-        let sequence = answer.sequence;
-        format!("{name} was redriven at the tail as #{sequence}{contents}")
-    };
-    if answer.overtaken_by_key > 0 {
-        sentence.push_str(&format!("\n{}", overtaken(answer.overtaken_by_key)));
-    }
-    let object = json!({
-        "in_place": answer.in_place,
-        "sequence": answer.sequence,
-        "overtaken_by_key": answer.overtaken_by_key,
-        "is_order_unknown": answer.is_order_unknown,
-    });
-    output.done(&sentence, &object)
-}
-
-/// A node tells this of all that fit a filter: of one dead letter, by the moment in which it failed.
-async fn dry_run_of_one(
-    admin: &Admin,
-    output: Output,
-    interface: &str,
-    sequence: u64,
-    destination: &str,
-) -> Result<()> {
-    let call = admin.get_dead_letter(interface, sequence, destination);
-    let dead_letter = call.await?.dead_letter.unwrap_or_default();
-    let request = RedriveDeadLettersRequest {
-        interface: interface.to_owned(),
-        filter: Some(DeadLetterFilter {
-            destination: destination.to_owned(),
-            failed_from_ms: dead_letter.failed_at_ms,
-            failed_before_ms: dead_letter.failed_at_ms + 1,
-            ..DeadLetterFilter::default()
-        }),
-        limit: 0,
-        dry_run: true,
-    };
-    let mut answer = admin.redrive_dead_letters(request).await?;
-    answer
-        .redrives
-        .retain(|redrive| redrive.sequence == sequence && redrive.destination == destination);
-    if !answer.redrives.is_empty() {
-        (answer.being_redriven, answer.key_held) = (0, 0);
-    }
-    warn_of_unserved(admin, interface, &dead_letter.stages_left).await;
-    answer.more = false;
-    redrive_rows(output, answer)
-}
-
-async fn redrive_many(admin: &Admin, output: Output, redrive: Redrive) -> Result<()> {
-    // With other filters, scripts rely on status 0 although some are left out.
-    let needs_all = redrive.selection.has_group() && !redrive.dry_run;
-    let interface = redrive.selection.interface.unwrap_or_default();
-    let request = RedriveDeadLettersRequest {
-        interface: interface.clone(),
-        filter: Some(redrive.selection.filter.to_proto()),
-        limit: redrive.limit.unwrap_or(0),
-        dry_run: redrive.dry_run,
-    };
-    let answer = admin.redrive_dead_letters(request).await?;
-    if redrive.dry_run {
-        warn_of_unserved(admin, &interface, &answer.stages).await;
-    }
-    let key_held = answer.key_held;
-    let printed = redrive_rows(output, answer);
-    if needs_all {
-        across::require_no_held_key(key_held)?;
-    }
-    printed
-}
-
-async fn warn_of_unserved(admin: &Admin, interface: &str, stages: &[String]) {
-    for warning in ordo_model::stages::unserved(admin, interface, stages).await {
-        output::note(&format!("warning: {warning}"));
-    }
-}
-
-fn redrive_rows(output: Output, answer: RedriveDeadLettersResponse) -> Result<()> {
-    let redrives = answer.redrives.iter();
-    let out_of_order = redrives
-        .filter(|redrive| redrive.overtaken_by_key > 0)
-        .count();
-    let rows: Vec<_> = answer.redrives.into_iter().map(RedriveRow::from).collect();
-    output.rows(&rows, "no dead letters that can be redriven now")?;
-    if out_of_order > 0 {
-        output.remark(&format!(
-            "warning: out of order within a key: later messages with the same key are delivered before {out_of_order} of these"
-        ))?;
-    }
-    if answer.keys_counted_from > 1 {
-        let from = answer.keys_counted_from;
-        eprintln!("messages with the same key are counted starting at #{from}");
-    }
-    note_left(answer.more, answer.being_redriven, answer.key_held);
-    Ok(())
-}
-
 /// Reports what matches and was left out.
 fn note_left(more: bool, being_redriven: u64, key_held: u64) {
     if more {
@@ -467,141 +258,6 @@ fn note_left(more: bool, being_redriven: u64, key_held: u64) {
             "{key_held} matching dead letters were left out: their key is held; see `ordo held`"
         );
     }
-}
-
-async fn discard(admin: &Admin, output: Output, discard: Discard) -> Result<()> {
-    let selection = discard.selection;
-    if selection.interface.is_none() {
-        return across::change(admin, output, Action::Discard, &selection, discard.dry_run).await;
-    }
-    let Some(sequence) = selection.sequence else {
-        return discard_many(admin, output, selection, discard.dry_run).await;
-    };
-    let turn = selection.turn.unwrap_or(0);
-    let name = name_of(selection, sequence);
-    let destination = name.destination(admin).await?;
-    let interface = name.interface;
-    if discard.dry_run {
-        let found = admin
-            .get_dead_letter(&interface, sequence, &destination)
-            .await?;
-        return rows(
-            output,
-            found.dead_letter.into_iter().collect(),
-            found.withheld,
-        );
-    }
-    let sentence = format!("discarded the dead letter of {interface} #{sequence}");
-    let object = json!({ "interface": interface, "sequence": sequence, "discarded": true });
-    let request = DiscardDeadLetterRequest {
-        interface,
-        sequence,
-        destination,
-        turn,
-    };
-    admin.discard_dead_letter_with(request).await?;
-    output.done(&sentence, &object)
-}
-
-async fn discard_many(
-    admin: &Admin,
-    output: Output,
-    selection: Selection,
-    dry_run: bool,
-) -> Result<()> {
-    let needs_all = selection.has_group();
-    let interface = selection.interface.unwrap_or_default();
-    let request = DiscardDeadLettersRequest {
-        interface: interface.clone(),
-        filter: Some(selection.filter.to_proto()),
-        limit: 0,
-        dry_run,
-    };
-    let mut answer = admin.discard_dead_letters(request.clone()).await?;
-    if dry_run {
-        rows(output, answer.dead_letters, answer.withheld)?;
-        note_left(answer.more, answer.being_redriven, answer.key_held);
-        return Ok(());
-    }
-    let mut discarded = answer.dead_letters.len();
-    while answer.more && !answer.dead_letters.is_empty() {
-        let more = admin.discard_dead_letters(request.clone()).await;
-        answer =
-            more.with_context(|| format!("failed after discarding {discarded} dead letters"))?;
-        discarded += answer.dead_letters.len();
-    }
-    let object = json!({ "interface": interface, "discarded": discarded });
-    let printed = output.done(
-        &format!("discarded {discarded} dead letters of {interface}"),
-        &object,
-    );
-    note_left(answer.more, answer.being_redriven, answer.key_held);
-    if needs_all {
-        across::require_no_held_key(answer.key_held)?;
-    }
-    printed
-}
-
-async fn export(admin: &Admin, output: Output, export: Export) -> Result<()> {
-    let selection = export.interfaces.with(for_reading(&export.filter));
-    if !selection.interface.is_empty() {
-        let (found, withheld) = all(
-            admin,
-            &selection.interface,
-            &selection.filter,
-            0,
-            usize::MAX,
-        )
-        .await?;
-        if withheld {
-            return Err(denied());
-        }
-        let found = found
-            .into_iter()
-            .map(|dead_letter| DeadLetterRow::new(dead_letter, false));
-        return export_each(admin, output, found).await;
-    }
-    require_interfaces(admin, &selection.prefix).await?;
-    let mut cursor = String::new();
-    loop {
-        let page = selection.page(admin, &cursor, LISTED_AT_ONCE, 1).await?;
-        export_each(admin, output, page.dead_letters).await?;
-        if page.next_cursor.is_empty() {
-            return Ok(());
-        }
-        cursor = page.next_cursor;
-    }
-}
-
-fn denied() -> anyhow::Error {
-    needs_reader("exporting dead letters")
-}
-
-async fn export_each(
-    admin: &Admin,
-    output: Output,
-    found: impl IntoIterator<Item = DeadLetterRow>,
-) -> Result<()> {
-    let fetched = stream::iter(found).map(async |found| {
-        let fetched = admin.get_dead_letter(&found.interface, found.sequence, &found.destination);
-        match fetched.await {
-            Ok(dead_letter) if dead_letter.withheld => Err(denied()),
-            Ok(dead_letter) => Ok(Some(dead_letter)),
-            Err(error) if is_gone(&error) => Ok(None),
-            Err(error) => Err(anyhow::Error::from(error)),
-        }
-    });
-    let mut fetched = fetched.buffered(FETCHED_AT_ONCE);
-    while let Some(dead_letter) = fetched.try_next().await? {
-        if let Some(dead_letter) = dead_letter {
-            output.json_line(&DeadLetter::new(dead_letter, true))?;
-        }
-    }
-    Ok(())
-}
-
-fn is_gone(error: &CallError) -> bool {
-    matches!(error, CallError::Refused(refusal) if refusal.reason == Reason::UnknownDeadLetter)
 }
 
 #[cfg(test)]
@@ -657,6 +313,7 @@ mod tests {
             "redrive RAD --cause bad_luck",
             "discard RAD --older-than long",
             "edit RAD 7",
+            "edit RAD 7 --set-key P1 --from-original",
             "redrive --group 0123456789ab",
             "redrive RAD --prefix lab/",
             "discard --prefix=",

@@ -83,8 +83,9 @@ pub struct Read {
     /// Print the receiver's last reply that was not a plain acceptance, up to 16 KiB.
     #[arg(long)]
     reply: bool,
-    /// Print the newest version, which an edit or a repair may have made under another sequence. Needs the role operator too.
-    #[arg(long, conflicts_with_all = ["original", "reply"])]
+    /// Print the newest version, which an edit or a repair may have made under another sequence. With --original, print
+    /// what that version entered its first stage with, which may be an edit. Needs the role operator too.
+    #[arg(long, conflicts_with = "reply")]
     newest: bool,
 }
 
@@ -257,6 +258,7 @@ impl Read {
             output::note(&format!("the newest version is #{}", self.sequence));
         }
         let part = match (self.original, self.reply) {
+            (true, _) if self.newest => MessagePart::BeforeStages,
             (true, _) => MessagePart::Original,
             (_, true) => MessagePart::Reply,
             _ => MessagePart::Unspecified,

@@ -29,6 +29,7 @@ mod controls;
 pub mod delivery;
 pub mod dev;
 pub mod dlq;
+mod edit;
 pub mod exec;
 mod expected;
 pub mod gateway;

@@ -6,7 +6,7 @@ use std::pin::pin;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use ordo_cli_support::shutdown::Signals;
-use ordo_client::proto::{RepairKind, RepairReason};
+use ordo_client::proto::{RepairKind, RepairReason, RepairSelection};
 use ordo_client::{Admin, Reason};
 use ordo_model::refused;
 use ordo_model::resend::{RepairPlan, Report};
@@ -32,7 +32,8 @@ pub fn warn(risks: &[String]) {
     }
 }
 
-/// Prints the risks, if there are any. On a terminal it then asks whether to go on.
+/// Prints the risks, if there are any. On a terminal it then asks whether to go on. The forms of commands that version
+/// 0.5.0 had only [`warn`], because scripts that are started from a terminal use them.
 pub async fn confirm(risks: &[String]) -> Result<()> {
     warn(risks);
     if risks.is_empty() || !is_interactive() {
@@ -80,7 +81,14 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
         };
         bail!(NotFound(text.to_owned()));
     }
-    if is_unseen && is_interactive() {
+    let is_new_form = kind == RepairKind::Redrive
+        || kind == RepairKind::Reprocess && plan.repair.edit.is_some()
+        || !plan.repair.key.is_empty()
+        || plan
+            .parts
+            .iter()
+            .any(|part| part.request.selection() == RepairSelection::Differing);
+    if is_unseen && is_new_form && is_interactive() {
         let mut risks = plan.risks();
         risks.extend(plan.keyless_redrives());
         confirm(&risks).await?;

@@ -113,7 +113,15 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 open = OpenRepairs::read(&admin, &filter).await?;
             }
             if open.interfaces.is_empty() {
-                return output.done("no repair is open", &open);
+                open.add_last(&admin, &filter).await?;
+                let mut text = "no repair is open".to_owned();
+                if let Some(last) = &open.last {
+                    text += &format!("\n{}", last.sentence);
+                    if !last.warning.is_empty() {
+                        text += &format!("\nwarning: {}", last.warning);
+                    }
+                }
+                return output.done(&text, &open);
             }
             // A closed pipe must not hide the status.
             let _ = output.done(&lines(&open, scope).join("\n"), &open);

@@ -11,13 +11,15 @@ use ordo_client::proto::{
 };
 use ordo_model::ORDER_UNKNOWN;
 use ordo_model::browse::Filter;
-use ordo_model::resend::{Repair, RepairPlan, Selected, newest_version, time_range_of};
+use ordo_model::resend::{
+    Repair, RepairPlan, Selected, has_level_8, newest_version, time_range_of,
+};
 use serde_json::json;
 
 use crate::args::{self, Global};
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::commands::message::Filters;
-use crate::commands::{needs_reader, planned, resolve};
+use crate::commands::{edit, needs_reader, planned};
 use crate::exit::{NotFound, UsageError};
 use crate::output::Output;
 use crate::values;
@@ -168,13 +170,11 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 repair.destinations.push("default".to_owned());
             }
             if is_edit {
-                let mut base = first;
                 if !args.reprocess {
                     repair.kind = RepairKind::Edit;
-                    base = newest_version(&admin, &interface, first, &repair.destinations)
-                        .await?
-                        .unwrap_or(first);
                 }
+                let newest = newest_version(&admin, &interface, first, &repair.destinations);
+                let base = newest.await?.unwrap_or(first);
                 // A file may have been read from the named sequence, so the plan has to say if that is replaced.
                 if args.payload.is_none() {
                     selected.sequences = vec![base];
@@ -219,15 +219,18 @@ async fn edited(
     interface: String,
     sequence: u64,
 ) -> Result<MessageEdit> {
+    let part = if !args.reprocess {
+        MessagePart::Unspecified
+    } else if has_level_8(admin).await? {
+        MessagePart::BeforeStages
+    } else {
+        MessagePart::Original
+    };
     let current = admin
         .read_message(ReadMessageRequest {
             interface,
             sequence,
-            part: if args.reprocess {
-                MessagePart::Original.into()
-            } else {
-                0
-            },
+            part: part.into(),
             ..Default::default()
         })
         .await?;
@@ -238,8 +241,8 @@ async fn edited(
         payload: args
             .payload
             .as_deref()
-            .map_or(Ok(current.payload), resolve::read)?,
-        headers: resolve::merged(current.headers, args.set_header.clone()),
+            .map_or(Ok(current.payload), edit::read)?,
+        headers: edit::merged(current.headers, args.set_header.clone()),
         from_original: false,
     })
 }
@@ -273,9 +276,6 @@ async fn range(
     };
     let plan = RepairPlan::for_warnings(admin, vec![selected], repair).await;
     let mut warnings = plan.risks_without_moves();
-    if planned::is_interactive() {
-        planned::confirm(&warnings).await?;
-    }
     warnings.extend(plan.outdated());
     let answer = admin.resend_messages(request).await?;
     let first = answer.first_sequence;

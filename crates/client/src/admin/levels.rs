@@ -20,6 +20,8 @@ pub(super) const LEVEL_5: u32 = 5;
 pub(super) const LEVEL_6: u32 = 6;
 /// Feature level that brings awaited replies.
 pub(super) const LEVEL_7: u32 = 7;
+/// Feature level that brings lists by the time of processing or delivery.
+pub(super) const LEVEL_8: u32 = 8;
 
 impl Admin {
     /// Raises the cluster's feature level to the highest that its leader supports. This cannot be undone; repeating it

@@ -2,7 +2,7 @@
 
 use super::Admin;
 use super::call::{Check, Kind, needs_version};
-use super::levels::{LEVEL_5, before_version_0_4, needs_version_0_4};
+use super::levels::{LEVEL_5, LEVEL_8, before_version_0_4, needs_version_0_4};
 use crate::error::CallError;
 use ordo_wire::reason_id;
 use ordo_wire::status::Failure;
@@ -85,6 +85,12 @@ impl Admin {
                 .is_some_and(|filter| filter.in_original)
         {
             self.require_level(LEVEL_5, "searching originals").await?;
+        }
+        // Nodes before version 0.7 would ignore these times.
+        if request.cursor.is_empty() && request.processed_from_ms.max(request.delivered_from_ms) > 0
+        {
+            self.require_level(LEVEL_8, "selecting by the time of processing or delivery")
+                .await?;
         }
         let is_of_reply = matches!(
             request.outcome(),

@@ -415,6 +415,8 @@ impl InterfaceContext<'_> {
         let turn = slot.turn;
         slot.status = Status::Parked;
         slot.turn = turn.next();
+        // It is about to follow another message, which needs it too.
+        slot.set_repeats_for(&[]);
         self.interface.touch_slot(sequence);
         self.end_probe(Assigned {
             sequence,

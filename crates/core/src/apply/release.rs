@@ -95,8 +95,15 @@ impl InterfaceContext<'_> {
                 break;
             }
             let has_key = slot.key().is_some();
-            if self.take_steps(1) == 0 || has_key && !self.release_keyed(next) {
+            if self.take_steps(1) == 0 {
                 break;
+            }
+            let is_needless = has_key && self.unlink_repeat(next);
+            if has_key && !self.release_keyed(next) {
+                break;
+            }
+            if is_needless {
+                self.drop_repeat(next);
             }
             self.count_release(next);
             self.interface.watermark = next;

@@ -4,6 +4,7 @@
 //! stops releases and deliveries until its last one, so that no receiver sees half of it and the plan stays valid. If
 //! anything else has changed the messages, the command is refused as a whole and the leader plans again.
 
+use super::repair_repeats::{Appended, Redrives};
 use super::{CommandContext, InterfaceContext};
 use crate::command::{RepairChange, RepairMessages, RepairPart, RepairRedrive};
 use crate::ids::{
@@ -63,9 +64,13 @@ impl CommandContext<'_> {
         context.as_one_block(|context| {
             let mut counted = Sequence::ZERO;
             let mut runs_stages = false;
+            // A later command does not know what the earlier ones have redriven.
+            let is_first = context.level >= FeatureLevel::V8 && progress.messages == 0;
+            let mut redrives = Redrives::default();
             for ((origin, change), message_id) in changes.into_iter().zip(ids) {
                 progress.through_origin = origin;
                 let selected = context.place_of_selected(&change);
+                let appended = Appended::by(&change);
                 if context
                     .execute_change(command, origin, change, message_id)
                     .is_err()
@@ -73,6 +78,9 @@ impl CommandContext<'_> {
                     // `check_repair` has verified that every change is possible, so an error means a broken invariant.
                     // The earlier changes cannot be rolled back, so the interface is quarantined.
                     return context.broken(COUNTED);
+                }
+                if is_first {
+                    context.link_repeat(appended, &mut redrives);
                 }
                 let Some((sequence, destinations)) = selected else {
                     continue;
@@ -143,7 +151,9 @@ impl InterfaceContext<'_> {
         }
         match change {
             RepairChange::Move(at) => {
-                self.move_to_tail(at, message_id);
+                if self.rules.moves_behind_repair() {
+                    self.move_to_tail(at, message_id);
+                }
                 Ok(())
             }
             RepairChange::Redrive(redrive) => {

@@ -163,7 +163,16 @@ impl InterfaceContext<'_> {
     }
 
     /// Notes that a message is about to be canceled or discarded. If a repair has made it, its preview no longer holds.
+    /// A failure in a stage was checked, though, so that giving it up after the check changes nothing for a destination.
     pub(super) fn note_withdrawal(&mut self, at: DeadLetterKey) {
+        let failed = self.interface.dead_letters.get(at);
+        if self.level >= FeatureLevel::V8
+            && at.destination.is_none()
+            && failed.is_some_and(|dead_letter| !dead_letter.parked)
+            && self.interface.repairs.open.check.is_none()
+        {
+            return;
+        }
         let details = match self.interface.slot(at.sequence) {
             Some(slot) => slot.details.clone(),
             None => self

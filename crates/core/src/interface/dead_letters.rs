@@ -214,6 +214,11 @@ impl DeadLetters {
         self.redriven.get(&at).copied()
     }
 
+    /// Those that are being redriven.
+    pub fn being_redriven(&self) -> impl Iterator<Item = &DeadLetterSummary> {
+        self.redriven.keys().filter_map(|at| self.get(*at))
+    }
+
     /// Number of those that belong to a destination.
     pub(crate) fn of_destination(&self, number: DestinationNumber) -> u64 {
         self.of_destinations[usize::from(number.0)].into()

@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How a repair's hold is displayed. At feature level 6 it is an operator hold with this reason.
 pub const REPAIR_HOLD_REASON: &str = "unfinished repair";
+/// The reason in the history of a repeat that was canceled without an operator.
+pub const NEEDLESS_REPEAT: &str = "the redrive that it was to follow has failed again";
 
 /// The repairs of an interface. Since feature level 6.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -186,6 +186,19 @@ impl Slot {
         WallTime(self.accepted_at.0.saturating_add(after_ms))
     }
 
+    /// If a repair repeats it only to follow redriven messages, their sequences. Since feature level 8.
+    #[must_use]
+    pub fn repeats_for(&self) -> &[Sequence] {
+        self.past.repeats_for()
+    }
+
+    /// Sets what [`Self::repeats_for`] returns.
+    pub fn set_repeats_for(&mut self, redrives: &[Sequence]) {
+        if redrives != self.repeats_for() {
+            self.past.change(|past| past.repeats_for = redrives.into());
+        }
+    }
+
     /// Outages of its stage that were over when it came there.
     #[must_use]
     pub fn outages_before(&self) -> u32 {

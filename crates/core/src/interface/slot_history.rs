@@ -4,7 +4,7 @@
 //! allocate the long form.
 
 use super::Waiter;
-use crate::ids::{ClusterTime, DeadLetterKey, DestinationSet, Turn};
+use crate::ids::{ClusterTime, DeadLetterKey, DestinationSet, Sequence, Turn};
 use smallvec::SmallVec;
 use std::fmt;
 
@@ -38,6 +38,7 @@ pub(crate) struct Long {
     pub(crate) setbacks: Setbacks,
     pub(crate) is_unchained: bool,
     pub(crate) waiter: Option<Box<Waiter>>,
+    pub(crate) repeats_for: Box<[Sequence]>,
 }
 
 /// What went wrong with a message, or delays it. These are read as if they were fields of its [`Slot`](super::Slot).
@@ -83,8 +84,10 @@ impl Long {
             outages_before: self.outages_before.try_into().ok()?,
             times,
         };
-        let is_plain =
-            self.redrive_of.is_none() && self.setbacks == Setbacks::NONE && self.waiter.is_none();
+        let is_plain = self.redrive_of.is_none()
+            && self.setbacks == Setbacks::NONE
+            && self.waiter.is_none()
+            && self.repeats_for.is_empty();
         (is_plain && !self.is_unchained && self.turn_entered == short.turn_entered())
             .then_some(short)
     }
@@ -140,6 +143,14 @@ impl SlotHistory {
         }
     }
 
+    #[inline]
+    pub(crate) fn repeats_for(&self) -> &[Sequence] {
+        match self {
+            Self::Short { .. } => &[],
+            Self::Long(long) => &long.repeats_for,
+        }
+    }
+
     pub(crate) fn to_long(&self) -> Long {
         Long {
             redrive_of: self.redrive_of().copied(),
@@ -149,6 +160,7 @@ impl SlotHistory {
             setbacks: *self.setbacks(),
             is_unchained: self.is_unchained(),
             waiter: self.waiter().map(Box::new),
+            repeats_for: self.repeats_for().into(),
         }
     }
 

@@ -83,8 +83,9 @@ impl From<SlotRow> for Slot {
             },
             // The store has it as the row's version.
             is_unchained: false,
-            // The store has it before the row.
+            // The store has these before the row.
             waiter: None,
+            repeats_for: Box::default(),
         };
         Self {
             message_id: row.message_id,

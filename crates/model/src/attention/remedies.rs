@@ -590,6 +590,11 @@ impl Commands<'_> {
             let purpose = "Count them by exact reason, to act on only one";
             remedies.push(dlq(purpose, "dlq summary", ""));
         }
+        remedies.push(dlq(
+            "If they are invalid and will never be sent, discard them",
+            "dlq discard",
+            &instance,
+        ));
         remedies
     }
 }

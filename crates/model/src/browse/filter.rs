@@ -29,6 +29,10 @@ pub struct Filter {
     pub accepted_from_ms: u64,
     /// Accepted before this time; 0: no bound.
     pub accepted_before_ms: u64,
+    /// Accepted, or completed or failed in a stage, at or after this time; 0: no bound.
+    pub processed_from_ms: u64,
+    /// Not delivered before this time, to `destination` or else to all destinations; 0: no bound.
+    pub delivered_from_ms: u64,
     /// The outcome for `destination`, or else for any destination.
     pub outcome: OutcomeFilter,
     /// Only messages that are meant for this destination.
@@ -54,6 +58,8 @@ impl Filter {
             interface: filter.interface,
             accepted_from_ms: filter.accepted_from_ms,
             accepted_before_ms: filter.accepted_before_ms,
+            processed_from_ms: filter.processed_from_ms,
+            delivered_from_ms: filter.delivered_from_ms,
             outcome: filter.outcome.into(),
             destination: filter.destination,
             key: filter.key,

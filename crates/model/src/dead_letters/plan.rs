@@ -127,17 +127,46 @@ impl DeadLetterPlan {
         })
     }
 
-    /// Identifies the action, the instances, and the dead letters by their counts and bounds.
+    /// The same, but with the id of a dry run it takes only what that has counted, and fails unless all of it is left.
+    pub async fn confirmed(
+        admin: &Admin,
+        action: Action,
+        selection: Selection,
+        plan_id: Option<&str>,
+    ) -> Result<Self, CallError> {
+        let mut plan = Self::new(admin, action, selection.until_preview(plan_id)).await?;
+        if let Some((_, before)) = plan_id.and_then(instance::time_range_of) {
+            // A node gives only a bound for each interface, which may be that of a later failure.
+            for target in &mut plan.summary.interfaces {
+                target.last_failed_at_ms = target.last_failed_at_ms.min(before.saturating_sub(1));
+            }
+            instance::check_plan(plan_id, &plan.id_before(before))?;
+        } else {
+            instance::check_plan(plan_id, &plan.id())?;
+        }
+        Ok(plan)
+    }
+
+    /// Identifies the action, the instances, and the dead letters by their counts and the time before which they failed.
     pub fn id(&self) -> String {
+        let times = self
+            .summary
+            .interfaces
+            .iter()
+            .map(|target| target.last_failed_at_ms);
+        self.id_before(times.max().unwrap_or(0) + 1)
+    }
+
+    fn id_before(&self, before_ms: u64) -> String {
         let action = self.action;
         let group = &self.selection.filter.group;
-        instance::plan_id(self.summary.interfaces.iter().map(|target| {
-            let bounds = (target.dead_letters, target.last_failed_at_ms);
+        let id = instance::plan_id(self.summary.interfaces.iter().map(|target| {
             (
                 target.instance.as_str(),
-                instance::step((action, group, bounds)),
+                instance::step((action, group, target.dead_letters)),
             )
-        }))
+        }));
+        instance::with_time_range(&id, (0, before_ms))
     }
 
     /// Counts the exact reasons within the groups, for a preview.

@@ -178,6 +178,17 @@ impl HoldSelection {
     }
 }
 
+impl Holds {
+    /// Leaves out the holds that have begun since the dry run that printed a plan's id.
+    #[must_use]
+    pub fn until_preview(mut self, plan_id: Option<&str>) -> Self {
+        if let Some((_, before)) = plan_id.and_then(instance::time_range_of) {
+            self.held.retain(|held| held.since_ms < before);
+        }
+        self
+    }
+}
+
 impl HoldPlan {
     /// What the elements of `holds` are called. A bypass covers all that waits in one place of an interface.
     pub const fn noun(&self) -> &'static str {

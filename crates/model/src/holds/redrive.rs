@@ -22,11 +22,18 @@ impl HoldPlan {
         holds: Holds,
         decision: HoldAction,
     ) -> Result<Self, CallError> {
+        let last_ms = holds.held.iter().map(|held| held.since_ms).max();
         let mut plan = Self::new(holds, decision);
+        plan.add_redrive(admin).await?;
+        plan.plan_id = instance::with_time_range(&plan.plan_id, (0, last_ms.unwrap_or(0) + 1));
+        Ok(plan)
+    }
+
+    async fn add_redrive(&mut self, admin: &Admin) -> Result<(), CallError> {
         let mut selected = Vec::new();
         // The repair takes an interface's other failures too. If dead letter 5 and the held message 8 have the same key,
         // a retry of 8 in place would overtake 5.
-        let by_interface = plan.holds.chunk_by_mut(|a, b| a.interface == b.interface);
+        let by_interface = self.holds.chunk_by_mut(|a, b| a.interface == b.interface);
         for hold in by_interface
             .filter(|holds| holds.iter().any(|hold| hold.redriven))
             .flatten()
@@ -44,18 +51,18 @@ impl HoldPlan {
             }
         }
         if selected.is_empty() {
-            return Ok(plan);
+            return Ok(());
         }
         let repair = Repair {
             repeat_later: true,
             ..RepairKind::Redrive.into()
         };
         let redrive = RepairPlan::of(admin, selected, RepairSelection::Unspecified, repair).await?;
-        let both = instance::step((&plan.plan_id, &redrive.id));
-        plan.plan_id = instance::plan_id([(plan.holds[0].instance.as_str(), both)]);
-        plan.effects.extend(redrive.effects());
-        plan.redrive = Some(redrive);
-        Ok(plan)
+        let both = instance::step((&self.plan_id, &redrive.id));
+        self.plan_id = instance::plan_id([(self.holds[0].instance.as_str(), both)]);
+        self.effects.extend(redrive.effects());
+        self.redrive = Some(redrive);
+        Ok(())
     }
 
     /// The risks of its redrive that someone has to accept, by answering a question or by naming the plan's id.

@@ -2,15 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use ordo_client::proto::{OutcomeFilter, RepairKind};
 use ordo_client::{Admin, CallError};
 use ordo_wire::status::Failure;
 
+use super::sentences::{NAMED_MAX, named};
 use super::{MESSAGES_MAX, Selected};
 use crate::browse::{Filter, Listing, Paging};
 use crate::{dead_letters, instance, refused};
 
 /// Dead letters in one call of their list.
 const LISTED_AT_ONCE: u32 = 1_000;
+/// Calls that look for messages which a time range misses.
+const MISSED_CALLS_MAX: usize = 10;
 
 /// What a filter has matched.
 #[derive(Default)]
@@ -26,12 +30,7 @@ impl Matches {
         filter: &Filter,
         calls_max: usize,
     ) -> Result<Self, CallError> {
-        // Each list of keys would leave an audit row.
-        let reader = if filter.has_contents() {
-            admin.clone()
-        } else {
-            admin.clone().without_contents()
-        };
+        let reader = reader_for(admin, filter);
         let mut listing = Listing::new(
             filter,
             &Paging {
@@ -145,41 +144,110 @@ impl Selected {
         admin: &Admin,
         selection: &dead_letters::Selection,
     ) -> Result<Vec<Self>, CallError> {
-        let reader = if selection.filter.key.is_empty() {
-            admin.clone().without_contents()
-        } else {
-            admin.clone()
-        };
-        let mut selected = Vec::new();
-        let mut cursor = String::new();
-        let mut count = 0;
-        while count <= MESSAGES_MAX {
-            let page = selection.page(&reader, &cursor, LISTED_AT_ONCE, 1).await?;
-            for row in page
-                .dead_letters
-                .iter()
-                .filter(|row| row.redriven_as == 0 && !row.parked)
-            {
-                Self::dead_letter(
-                    &row.interface,
-                    &row.instance,
-                    row.sequence,
-                    &row.destination,
-                )
-                .add_to(&mut selected);
-                count += 1;
-            }
-            cursor = page.next_cursor;
-            if cursor.is_empty() && count <= MESSAGES_MAX {
-                if count == 0 {
-                    crate::query::require_interfaces(admin, &selection.prefix).await?;
-                }
-                return Ok(selected);
-            }
+        Ok(dead_letters(admin, selection).await?.0)
+    }
+}
+
+/// Like [`Selected::dead_letters`], and also returns when the last of them failed.
+pub(super) async fn dead_letters(
+    admin: &Admin,
+    selection: &dead_letters::Selection,
+) -> Result<(Vec<Selected>, Option<u64>), CallError> {
+    let reader = if selection.filter.key.is_empty() {
+        admin.clone().without_contents()
+    } else {
+        admin.clone()
+    };
+    let mut selected = Vec::new();
+    let mut cursor = String::new();
+    let mut count = 0;
+    let mut last_ms = None;
+    while count <= MESSAGES_MAX {
+        let page = selection.page(&reader, &cursor, LISTED_AT_ONCE, 1).await?;
+        for row in page
+            .dead_letters
+            .iter()
+            .filter(|row| row.redriven_as == 0 && !row.parked)
+        {
+            Selected::dead_letter(
+                &row.interface,
+                &row.instance,
+                row.sequence,
+                &row.destination,
+            )
+            .add_to(&mut selected);
+            count += 1;
+            last_ms = last_ms.max(Some(row.failed_at_ms));
         }
-        let text = format!(
-            "more than {MESSAGES_MAX} dead letters match, which is the limit of one repair; select fewer"
-        );
-        Err(refused(Failure::field("filter", text)))
+        cursor = page.next_cursor;
+        if cursor.is_empty() && count <= MESSAGES_MAX {
+            if count == 0 {
+                crate::query::require_interfaces(admin, &selection.prefix).await?;
+            }
+            return Ok((selected, last_ms));
+        }
+    }
+    let text = format!(
+        "more than {MESSAGES_MAX} dead letters match, which is the limit of one repair; select fewer"
+    );
+    Err(refused(Failure::field("filter", text)))
+}
+
+/// Warns if a range by acceptance leaves out earlier messages that were processed or delivered in it.
+pub(super) async fn missed(
+    admin: &Admin,
+    filter: &Filter,
+    kind: RepairKind,
+) -> Result<Option<String>, CallError> {
+    let from_ms = filter.accepted_from_ms;
+    if from_ms == 0 || !super::has_level_8(admin).await? {
+        return Ok(None);
+    }
+    let mut earlier = Filter {
+        accepted_from_ms: 0,
+        accepted_before_ms: from_ms,
+        ..filter.clone()
+    };
+    let (verb, bound) = if kind == RepairKind::Reprocess {
+        ("processed", &mut earlier.processed_from_ms)
+    } else {
+        if earlier.outcome == OutcomeFilter::Unspecified {
+            earlier.outcome = OutcomeFilter::Delivered;
+        }
+        ("delivered", &mut earlier.delivered_from_ms)
+    };
+    *bound = from_ms.max(*bound);
+    let paging = Paging {
+        limit: NAMED_MAX as u32 + 1,
+        ..Paging::default()
+    };
+    let mut listing = Listing::new(&earlier, &paging)?;
+    let reader = reader_for(admin, filter);
+    for _ in 0..MISSED_CALLS_MAX {
+        if !listing.advance(&reader).await? {
+            break;
+        }
+    }
+    let page = listing.into_page();
+    let found = page
+        .messages
+        .iter()
+        .map(|row| (row.interface.as_str(), row.sequence));
+    let count = page.messages.len() as u64;
+    Ok((count > 0).then(|| {
+        format!(
+            "The time range selects by acceptance, and so misses earlier messages that were {verb} since it began{}. \
+             To include them, begin it with --{verb}-from.",
+            named(found, count)
+        )
+    }))
+}
+
+/// Each list of keys would leave an audit row.
+fn reader_for(admin: &Admin, filter: &Filter) -> Admin {
+    if filter.has_contents() {
+        admin.clone()
+    } else {
+        admin.clone().without_contents()
     }
 }

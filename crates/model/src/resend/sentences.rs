@@ -10,7 +10,26 @@ use super::{RepairPlan, before_level_6};
 use crate::ORDER_UNKNOWN;
 
 /// Messages that one sentence names.
-const NAMED_MAX: usize = 5;
+pub(super) const NAMED_MAX: usize = 5;
+
+/// Formats the first of so many messages as ` (LAB #2, LAB #5 and others)`; empty if none is known.
+pub(super) fn named<'a>(messages: impl Iterator<Item = (&'a str, u64)>, count: u64) -> String {
+    let first = messages
+        .take(NAMED_MAX)
+        .map(|(interface, sequence)| format!("{interface} #{sequence}"));
+    let first: Vec<_> = first.collect();
+    match first.len() as u64 {
+        0 => String::new(),
+        all if all == count => format!(" ({})", first.join(", ")),
+        _ => format!(" ({} and others)", first.join(", ")),
+    }
+}
+
+/// A count of later messages at a destination, and their sequences.
+type Later = fn(&DestinationRepair) -> (u64, &[u64]);
+
+const OUT_OF_ORDER: Later = |counts| (counts.out_of_order, &counts.out_of_order_sequences);
+const MOVED: Later = |counts| (counts.moved, &counts.moved_sequences);
 
 impl RepairPlan {
     /// Says what is left out or outdated, and what the search could not examine.
@@ -46,28 +65,22 @@ impl RepairPlan {
         list: Findings,
         is_meant: impl Fn(RepairReason) -> bool,
     ) -> Vec<String> {
-        let mut by_reason = BTreeMap::<_, (u64, Vec<String>)>::new();
+        let mut by_reason = BTreeMap::<_, (u64, Vec<(&str, u64)>)>::new();
         for part in &self.parts {
             for finding in list(&part.response)
                 .iter()
                 .filter(|finding| is_meant(finding.reason()))
             {
-                let (count, named) = by_reason.entry(finding.reason()).or_default();
+                let (count, first) = by_reason.entry(finding.reason()).or_default();
                 *count += finding.messages;
-                let sequences = finding.sequences.iter().take(NAMED_MAX - named.len());
-                named.extend(
-                    sequences.map(|sequence| format!("{} #{sequence}", part.request.interface)),
-                );
+                let sequences = finding.sequences.iter().take(NAMED_MAX - first.len());
+                first.extend(sequences.map(|sequence| (&*part.request.interface, *sequence)));
             }
         }
         by_reason
             .into_iter()
-            .map(|(reason, (count, named))| {
-                let which = match named.len() as u64 {
-                    0 => String::new(),
-                    all if all == count => format!(" ({})", named.join(", ")),
-                    _ => format!(" ({} and others)", named.join(", ")),
-                };
+            .map(|(reason, (count, first))| {
+                let which = named(first.into_iter(), count);
                 let cause = if reason == RepairReason::Replaced && self.repair.contents().is_some()
                 {
                     "The edit overwrites a newer version than the one that was named".to_owned()
@@ -79,25 +92,48 @@ impl RepairPlan {
             .collect()
     }
 
+    /// Each destination's part of each interface that has no error.
+    fn destinations(&self) -> impl Iterator<Item = (&str, &DestinationRepair)> {
+        let parts = self.parts.iter().filter(|part| part.error.is_empty());
+        parts.flat_map(|part| {
+            let all = part.response.destinations.iter();
+            all.map(|counts| (&*part.request.interface, counts))
+        })
+    }
+
     /// A sentence for each destination's name that has a count.
     fn by_destination(
         &self,
-        count: fn(&DestinationRepair) -> u64,
-        sentence: fn(&str, u64) -> String,
+        count: impl Fn(&DestinationRepair) -> u64,
+        sentence: impl Fn(&str, u64) -> String,
     ) -> Vec<String> {
         let mut sums = BTreeMap::<&str, u64>::new();
-        for destination in self
-            .parts
-            .iter()
-            .filter(|part| part.error.is_empty())
-            .flat_map(|part| &part.response.destinations)
-        {
+        for (_, destination) in self.destinations() {
             *sums.entry(&destination.name).or_default() += count(destination);
         }
         sums.into_iter()
             .filter(|(_, sum)| *sum > 0)
             .map(|(name, sum)| sentence(name, sum))
             .collect()
+    }
+
+    /// The same for a warning about order, whose sentence also gets the names of the first later messages.
+    fn about_later(&self, later: Later, sentence: fn(&str, u64, &str) -> String) -> Vec<String> {
+        self.by_destination(
+            |counts| later(counts).0,
+            |name, count| {
+                let own = self
+                    .destinations()
+                    .filter(|(_, counts)| counts.name == name);
+                let messages = own.flat_map(|(interface, counts)| {
+                    later(counts)
+                        .1
+                        .iter()
+                        .map(move |sequence| (interface, *sequence))
+                });
+                sentence(name, count, &named(messages, count))
+            },
+        )
     }
 
     /// The sum of a count over all interfaces and destinations.
@@ -221,13 +257,46 @@ impl RepairPlan {
     }
 
     fn disorder(&self) -> Vec<String> {
-        let mut sentences = self.by_destination(|counts| counts.out_of_order, |name, count| {
-            format!("Out of order: {name} has {} of the same keys that it does not get again. A canceled order can come back that way.", counted(count, "later message"))
+        let mut sentences = self.about_later(OUT_OF_ORDER, |name, count, which| {
+            format!("Out of order: {name} has {} of the same keys that it does not get again{which}. A canceled order can come back that way.", counted(count, "later message"))
         });
+        let discarded: Later = |counts| (counts.later_discarded, &counts.later_discarded_sequences);
+        sentences.extend(self.about_later(discarded, |name, count, which| {
+            format!("{name} will never get {} of the same keys that an operator has discarded{which}. A canceled order can come back that way.", counted(count, "later message"))
+        }));
         if self.total(|counts| counts.unknown_order) > 0 {
             sentences.push(ORDER_UNKNOWN.to_owned());
         }
         sentences
+    }
+
+    /// Says, of a plain redrive's dead letters, what a sender's correction would pass if they were discarded instead.
+    pub fn risks_of_corrections(&self) -> Vec<String> {
+        let sentence = |name: &str, count, which: &str| {
+            format!(
+                "If the sender sends a corrected message, {name} gets that after {} of the same key{which}. A canceled \
+                 order can come back that way. To restore the order, resend the later messages after the correction.",
+                counted(count, "later message")
+            )
+        };
+        [OUT_OF_ORDER, MOVED]
+            .into_iter()
+            .flat_map(|later| self.about_later(later, sentence))
+            .collect()
+    }
+
+    /// Warns that messages without a key make it repeat what may be about other patients.
+    fn keyless_repeats(&self) -> Vec<String> {
+        if self.without_key() == 0 || self.repair.kind == RepairKind::Redrive {
+            return Vec::new();
+        }
+        self.by_destination(|counts| counts.repeated, |name, count| {
+            format!(
+                "A selected message has no key, so --repeat-later repeats all later ones of its interface, whatever \
+                 they are about: {name} gets {} a second time.",
+                counted(count, "other message")
+            )
+        })
     }
 
     /// The warnings that it passes a later message, undoes a decision or sends a replaced version. Someone has to agree.
@@ -241,15 +310,12 @@ impl RepairPlan {
 
     /// The same for a call that sends these messages without moving the later ones that still wait.
     pub fn risks_without_moves(&self) -> Vec<String> {
-        let mut passed = self.by_destination(
-            |counts| counts.moved,
-            |name, count| {
-                format!(
-                    "Out of order: {name} first gets {} that may have the same keys.",
-                    counted(count, "later undelivered message")
-                )
-            },
-        );
+        let mut passed = self.about_later(MOVED, |name, count, which| {
+            format!(
+                "Out of order: {name} first gets {} that may have the same keys{which}.",
+                counted(count, "later undelivered message")
+            )
+        });
         if self
             .parts
             .iter()
@@ -277,15 +343,21 @@ impl RepairPlan {
                 },
             ),
             self.disorder(),
-            self.by_destination(
-                |counts| counts.later_dead_letters,
-                |name, count| {
+            self.about_later(
+                |counts| {
+                    (
+                        counts.later_dead_letters,
+                        &counts.later_dead_letter_sequences,
+                    )
+                },
+                |name, count, which| {
                     format!(
-                        "{name} still lacks {} of the same keys; redrive those afterward.",
+                        "{name} still lacks {} of the same keys{which}; redrive those afterward.",
                         counted(count, "later dead letter")
                     )
                 },
             ),
+            self.keyless_repeats(),
         ]
         .concat();
         warnings.extend(self.keyless_redrives());

@@ -15,16 +15,39 @@ pub(super) const HOLDS_EXAMINED_MAX: usize = 100_000;
 
 impl Examination<'_> {
     /// Adds held keys and the groups of dead letters. Parked messages count as waiting for their keys, and the
-    /// dead letters that hold them are in no group, because only a decision about the key resolves them.
+    /// dead letters that hold them are in no group, because only a decision about the key resolves them. Nor are those
+    /// that are being redriven. A group thus counts what its commands act on.
     pub(super) fn add_dead_letters(&self, found: &mut Vec<Finding>) {
         let interface = self.interface;
         let mut holding = BTreeMap::new();
         for scope in interface.hold_scopes() {
             found.extend(self.held_keys(scope, &mut holding));
         }
+        let parked = interface.hold_scopes().flat_map(|destination| {
+            let keys = interface.holds(destination).keys();
+            let sequences = keys.flat_map(move |key| interface.parked(destination, key));
+            sequences.filter_map(move |sequence| {
+                interface.dead_letters.get(DeadLetterKey {
+                    sequence,
+                    destination,
+                })
+            })
+        });
+        let redriven = interface.dead_letters.being_redriven();
+        for dead_letter in parked
+            .take(HOLDS_EXAMINED_MAX)
+            .chain(redriven.take(HOLDS_EXAMINED_MAX))
+        {
+            *holding
+                .entry(dead_letter.group().id(&interface.config))
+                .or_default() += 1;
+        }
         let mut others = interface.dead_letters.len() as u64;
         for group in interface.dead_letter_groups().take(self.groups_max) {
             others = others.saturating_sub(group.count);
+            let count = group
+                .count
+                .saturating_sub(holding.remove(&group.id).unwrap_or(0));
             let scope = match group.place {
                 DeadLetterPlace::Stage(_) => None,
                 DeadLetterPlace::Destination(number) => Some(number),
@@ -32,9 +55,6 @@ impl Examination<'_> {
             if group.cause == FailCause::HeldKey && !interface.holds(scope).is_empty() {
                 continue;
             }
-            let count = group
-                .count
-                .saturating_sub(holding.get(&group.id).copied().unwrap_or(0));
             if count == 0 {
                 continue;
             }
@@ -47,6 +67,7 @@ impl Examination<'_> {
                 ..finding.counting(count)
             });
         }
+        others = others.saturating_sub(holding.values().sum());
         if others > 0 {
             found.push(Finding::new(ProblemKind::DeadLetters, 0, 0).counting(others));
         }

@@ -124,6 +124,7 @@ impl ListMessages {
                 .header
                 .map(|HeaderMatch { name, value }| Header { name, value }),
             payload,
+            ..Filter::default()
         };
         let paging = Paging {
             cursor: self.cursor,

@@ -3,10 +3,10 @@
 use axum::http::StatusCode;
 use futures_util::FutureExt;
 use ordo_client::proto;
+use ordo_model::DeadLetter;
 use ordo_model::dead_letters::{
     Action, DeadLetterPlan, InterfaceOutcome, Outcome, Page, Selection, Summary,
 };
-use ordo_model::{DeadLetter, instance};
 use ordo_wire::units::counted;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -216,8 +216,8 @@ async fn change(caller: Caller, action: Action, body: ChangeDeadLetters) -> Bulk
     let admin = caller.admin();
     let selection = body.filter.select(prefix, interface)?;
     bulk::require_operator(&admin).await?;
-    let plan = DeadLetterPlan::new(&admin, action, selection).await?;
-    instance::check_plan(body.plan_id.as_deref(), &plan.id())?;
+    let plan =
+        DeadLetterPlan::confirmed(&admin, action, selection, body.plan_id.as_deref()).await?;
     let outcome = if body.dry_run {
         plan.preview(&admin, usize::MAX).await
     } else {

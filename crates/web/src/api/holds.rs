@@ -170,7 +170,12 @@ async fn resolve_all(caller: Caller, body: ResolveHolds) -> BulkAnswer<HoldsReso
     let admin = caller.admin();
     bulk::require_operator(&admin).await?;
     let holds = selection.decidable(&admin, body.decision).await?;
-    let mut plan = HoldPlan::prepare(&admin, holds, body.decision).await?;
+    let mut plan = HoldPlan::prepare(
+        &admin,
+        holds.until_preview(body.plan_id.as_deref()),
+        body.decision,
+    )
+    .await?;
     instance::check_plan(body.plan_id.as_deref(), &plan.plan_id)?;
     let risks = plan.risks_to_accept();
     if !risks.is_empty() && !body.dry_run && body.plan_id.is_none() {

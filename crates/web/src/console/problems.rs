@@ -15,8 +15,6 @@ pub(super) struct ProblemView<'a> {
     tone: &'static str,
     headline: String,
     buttons: Vec<Button>,
-    /// Index of the command that is shown without unfolding the others.
-    fix: usize,
 }
 
 #[derive(Serialize)]
@@ -34,15 +32,11 @@ impl<'a> ProblemView<'a> {
             let may_change = examples.any(|example| may_operate(&example.interface));
             let mut buttons = buttons(problem);
             buttons.retain(|button| may_change || !button.changes);
-            let mut commands = problem.commands.iter();
-            let redrive =
-                commands.position(|remedy| remedy.command.starts_with("ordo dlq redrive"));
             Self {
                 problem,
                 tone: tone(problem.severity),
                 headline: headline(problem),
                 buttons,
-                fix: redrive.unwrap_or(0),
             }
         };
         problems.iter().map(view).collect()
@@ -87,6 +81,7 @@ fn headline(problem: &Problem) -> String {
     let statement = sentence
         .split_once(": ")
         .map_or(sentence, |(statement, _)| statement);
+    let statement = statement.trim_end_matches(", with reasons such as");
     let waiting = ordo_wire::units::counted(problem.waiting, "message");
     let short = statement.strip_suffix(&format!(" ({waiting} waiting)"));
     short.unwrap_or(statement).to_owned()
@@ -284,6 +279,11 @@ mod tests {
         assert!(!headline.contains("waiting)"), "{headline}");
         assert!(!headline.contains(": "), "{headline}");
         assert_eq!(label(&problem), "Unavailable");
+        let similar = Problem {
+            sentence: "lab has 2 dead letters, with reasons such as: code 7".to_owned(),
+            ..problem
+        };
+        assert_eq!(super::headline(&similar), "lab has 2 dead letters");
     }
 
     #[test]

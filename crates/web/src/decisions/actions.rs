@@ -242,8 +242,12 @@ async fn ticked(
     let action = match uri.path().trim_start_matches("/actions/") {
         "resend-selected" => resend::ticked(&visitor, &uri, &form, Resend).await,
         "reprocess-selected" => resend::ticked(&visitor, &uri, &form, Reprocess).await,
-        "resend-matching" => resend::matching(&visitor, &uri, &form, Resend).await,
-        "reprocess-matching" => resend::matching(&visitor, &uri, &form, Reprocess).await,
+        "resend-matching" => {
+            resend::matching(&visitor, &uri, &form, Resend, resend::Start::Acceptance).await
+        }
+        "reprocess-matching" => {
+            resend::matching(&visitor, &uri, &form, Reprocess, resend::Start::Acceptance).await
+        }
         _ => dead_letters::ticked(&visitor, &uri, &form).await,
     };
     let address = action.map(|action| action.keep(&visitor));

@@ -54,7 +54,8 @@ async fn shown(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     let scope: Scope = parse_query(uri)?;
     let admin = visitor.admin();
     let _place = places::take()?;
-    let open = OpenRepairs::read(&admin, &scope.filter()).await?;
+    let mut open = OpenRepairs::read(&admin, &scope.filter()).await?;
+    open.add_last(&admin, &scope.filter()).await?;
     let interfaces = if scope.is_empty() {
         Vec::new()
     } else if scope.interface.is_empty() {
@@ -103,6 +104,7 @@ fn page(scope: &Scope, interfaces: &[Interface], open: &OpenRepairs, may_operate
         "unchecked": open.unchecked(),
         "differences": differences.collect::<Vec<_>>(),
         "difference_count": open.difference_count(),
+        "last": open.last,
         "may_operate": may_operate,
     });
     Page::new("decisions/repairs.html", values).section("repairs")
@@ -110,7 +112,7 @@ fn page(scope: &Scope, interfaces: &[Interface], open: &OpenRepairs, may_operate
 
 #[cfg(test)]
 mod tests {
-    use ordo_model::repairs::{Difference, OpenRepair};
+    use ordo_model::repairs::{Difference, LastRepair, OpenRepair};
 
     use super::*;
     use crate::console::testing::{MARKUP, render};
@@ -119,6 +121,13 @@ mod tests {
     fn the_page_offers_the_decisions_that_are_open() {
         let mut open = OpenRepairs::default();
         assert!(render(page(&Scope::default(), &[], &open, true)).contains("No repair is open"));
+        open.last = Some(LastRepair {
+            id: MARKUP.to_owned(),
+            sentence: format!("queued {MARKUP}"),
+            warning: format!("identical {MARKUP}"),
+        });
+        let html = render(page(&Scope::default(), &[], &open, true));
+        assert!(html.contains("queued") && html.contains("identical"));
         open.interfaces.push(OpenRepair {
             interface: MARKUP.to_owned(),
             id: MARKUP.to_owned(),

@@ -1,5 +1,6 @@
 //! Repairs, as their receivers see them.
 
+mod advice;
 mod ledger;
 mod procedure;
 mod property;

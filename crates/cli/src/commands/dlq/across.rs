@@ -142,8 +142,9 @@ pub async fn change(
     selection: &super::filter::Selection,
     dry_run: bool,
 ) -> Result<()> {
-    let mut plan = DeadLetterPlan::new(admin, action, selection.across()).await?;
-    selection.plan.check(&plan.id())?;
+    let plan_id = selection.plan.id();
+    let mut plan =
+        DeadLetterPlan::confirmed(admin, action, selection.across(), plan_id.as_deref()).await?;
     let outcome = if dry_run {
         plan.count_reasons(admin).await?;
         plan.preview(admin, usize::MAX).await

@@ -3,14 +3,13 @@
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use ordo_client::Admin;
-use ordo_client::proto::{MessageEdit, RepairKind, RepairSelection};
-use ordo_model::browse::Filter;
+use ordo_client::proto::{MessageEdit, RepairKind};
 use ordo_model::dead_letters::from_original;
 use ordo_model::instance;
 use ordo_model::resend::{Repair, RepairPlan, Selected, has_checked_repairs};
 
 use super::Redrive;
-use super::filter::Name;
+use super::filter::{Name, Selection};
 use crate::commands::expected::ExpectedPlan;
 use crate::commands::planned;
 use crate::exit::UsageError;
@@ -83,29 +82,26 @@ impl Redrive {
         planned::run(admin, output, self.plan(admin).await?, self.dry_run).await
     }
 
-    /// Warns before a plain redrive, and asks on a terminal.
-    pub(super) async fn confirm(&self, admin: &Admin) -> Result<()> {
+    /// Warns before a plain redrive.
+    pub(super) async fn warn(&self, admin: &Admin) -> Result<()> {
         let is_single = self.selection.interface.is_some();
-        let asks = planned::is_interactive()
+        let is_watched = planned::is_interactive()
             && !self.dry_run
             && !self.yes
             && !self.selection.plan.is_given();
         // The result of a plain redrive reports its effect on order by itself.
         if self.in_place_only
-            || !(is_single || asks || self.from_original)
+            || !(is_single || is_watched || self.from_original)
             || !has_checked_repairs(admin).await?
         {
             return Ok(());
         }
-        let risks = match self.selected(admin).await {
+        let risks = match selected(admin, &self.selection).await {
             Ok(selected) => RepairPlan::of_plain_redrive(admin, selected, self.from_original)
                 .await?
                 .risks_without_moves(),
             Err(error) => vec![format!("The effect on order was not checked: {error}")],
         };
-        if asks {
-            return planned::confirm(&risks).await;
-        }
         planned::warn(&risks);
         if self.dry_run
             && is_single
@@ -122,45 +118,42 @@ impl Redrive {
     }
 
     async fn plan(&self, admin: &Admin) -> Result<RepairPlan> {
-        let selected = self.selected(admin).await?;
         let repair = Repair {
             repeat_later: self.repeat_later,
             edit: self.from_original.then(from_original),
             plan_id: self.selection.plan.id(),
             ..RepairKind::Redrive.into()
         };
-        if self.selection.sequence.is_some() {
-            return Ok(RepairPlan::named(admin, selected, repair).await?);
-        }
-        let across = self.selection.across();
-        let scope = Filter {
-            interface: across.interface,
-            prefix: across.prefix,
-            ..Filter::default()
-        };
-        Ok(RepairPlan::of_listed(
-            admin,
-            &scope,
-            selected,
-            RepairSelection::Unspecified,
-            repair,
-        )
-        .await?)
+        Ok(match self.selection.sequence {
+            Some(_) => {
+                RepairPlan::named(admin, selected(admin, &self.selection).await?, repair).await?
+            }
+            None => RepairPlan::of_dead_letters(admin, self.selection.across(), repair).await?,
+        })
     }
+}
 
-    async fn selected(&self, admin: &Admin) -> Result<Vec<Selected>> {
-        let across = self.selection.across();
-        let Some(sequence) = self.selection.sequence else {
-            return Ok(Selected::dead_letters(admin, &across).await?);
-        };
-        let name = Name {
-            interface: across.interface,
-            sequence,
-            destination: self.selection.filter.destination.clone(),
-        };
-        let destination = name.destination(&admin.clone().without_contents()).await?;
-        Ok(vec![
-            one(admin, &name.interface, sequence, &destination).await?,
-        ])
+/// Warns of the later messages that a sender's correction would pass after a discard. The discard itself reports any error.
+pub async fn warn_of_corrections(admin: &Admin, selection: &Selection) {
+    if let Ok(selected) = selected(admin, selection).await
+        && let Ok(plan) = RepairPlan::of_plain_redrive(admin, selected, false).await
+    {
+        planned::warn(&plan.risks_of_corrections());
     }
+}
+
+async fn selected(admin: &Admin, selection: &Selection) -> Result<Vec<Selected>> {
+    let across = selection.across();
+    let Some(sequence) = selection.sequence else {
+        return Ok(Selected::dead_letters(admin, &across).await?);
+    };
+    let name = Name {
+        interface: across.interface,
+        sequence,
+        destination: selection.filter.destination.clone(),
+    };
+    let destination = name.destination(&admin.clone().without_contents()).await?;
+    Ok(vec![
+        one(admin, &name.interface, sequence, &destination).await?,
+    ])
 }

@@ -18,8 +18,13 @@ const DEAD_LETTERS_MAX: u64 = 10_000;
 pub async fn redrive(admin: &Admin, output: Output, selection: &Selection) -> Result<()> {
     let matching = selection.across();
     let filter = matching.filter.clone();
-    let plan = DeadLetterPlan::new(admin, Action::Redrive, matching).await?;
-    selection.plan.check(&plan.id())?;
+    let plan = DeadLetterPlan::confirmed(
+        admin,
+        Action::Redrive,
+        matching,
+        selection.plan.id().as_deref(),
+    )
+    .await?;
     if plan.summary.dead_letters > DEAD_LETTERS_MAX {
         bail!(UsageError(format!(
             "{} dead letters match; --from-original allows at most {DEAD_LETTERS_MAX}, so narrow the filter",

@@ -22,6 +22,13 @@ pub struct Filters {
     /// Match messages accepted before this time.
     #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp, conflicts_with = "older_than")]
     before: Option<u64>,
+    /// Match messages that were accepted, or completed or failed in a stage, at or after this time. Needs feature level 8.
+    #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp)]
+    processed_from: Option<u64>,
+    /// Match messages that had not been delivered before this time: to --destination, or else to all destinations. Needs
+    /// feature level 8.
+    #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp)]
+    delivered_from: Option<u64>,
     /// Match messages accepted less than this long ago, such as 2h.
     #[arg(long, value_name = "TIME", value_parser = values::span)]
     newer_than: Option<Duration>,
@@ -85,6 +92,8 @@ impl Filters {
         Ok(Filter {
             accepted_from_ms: from,
             accepted_before_ms: before,
+            processed_from_ms: self.processed_from.unwrap_or(0),
+            delivered_from_ms: self.delivered_from.unwrap_or(0),
             outcome: self.outcome.unwrap_or_default(),
             key: self.key.clone().unwrap_or_default(),
             header: self.header.clone(),

@@ -57,14 +57,15 @@ pub async fn run(admin: &Admin, output: Output, args: super::Args) -> Result<()>
         .decidable(admin, action)
         .await
         .map_err(plan_error)?;
+    let holds = holds.until_preview(expected.id().as_deref());
     let mut plan = HoldPlan::prepare(admin, holds, action).await?;
     expected.check(&plan.plan_id)?;
     let risks = plan.risks(admin).await?;
-    if dry_run || expected.is_given() {
+    if dry_run || expected.is_given() || plan.risks_to_accept().is_empty() {
         planned::warn(&risks);
     } else {
         planned::confirm(&risks).await?;
-        if !planned::is_interactive() && !plan.risks_to_accept().is_empty() {
+        if !planned::is_interactive() {
             bail!(Conflict(format!(
                 "nothing was sent; to accept this, repeat the command with --plan-id {}",
                 plan.plan_id

@@ -127,7 +127,7 @@ classify! {
         preview is_finished was_known messages appended destinations left_out partly_left_out outdated stages_set_keys
         without_key
     }
-    ListRepairsResponse { interfaces next_after }
+    ListRepairsResponse { interfaces next_after last }
     EndRepairResponse { changed }
     DismissRejectionsResponse { dismissed left }
     SkipDeliveryResponse { turn }

@@ -76,10 +76,18 @@ pub(super) fn browse_parameters(request: &v1::BrowseMessagesRequest) -> String {
         cursor: _,
         count: _,
         is_export: _,
+        processed_from_ms,
+        delivered_from_ms,
     } = request;
+    let times = [
+        accepted_from_ms,
+        accepted_before_ms,
+        processed_from_ms,
+        delivered_from_ms,
+    ];
     let by_field = payload.as_ref().map(|filter| !filter.field.is_empty());
     let kinds = [
-        ("time", *accepted_from_ms != 0 || *accepted_before_ms != 0),
+        ("time", times != [&0; 4]),
         ("outcome", *outcome != 0),
         ("destination", !destination.is_empty()),
         ("key", !key.is_empty()),

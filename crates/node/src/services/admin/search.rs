@@ -249,6 +249,7 @@ impl Searches {
         let what = match asked.part() {
             v1::MessagePart::Unspecified => "payload, key and headers of",
             v1::MessagePart::Original => "original payload, key and headers of",
+            v1::MessagePart::BeforeStages => "payload before its stages, key and headers of",
             v1::MessagePart::Reply => "reply to",
         };
         let mut detail = format!("{what} sequence {}", asked.sequence);

@@ -1,7 +1,7 @@
 //! The fields that stand before a row of version [`WITH_LEVEL_8`].
 
 use super::{WITH_LEVEL_8, decode_below_level_8, prepend_fields};
-use ordo_core::{AwaitedExtension, DependencyId, Destination, Key, Row, Standing};
+use ordo_core::{AwaitedExtension, DependencyId, Destination, Key, Row, Sequence, Standing};
 
 /// Puts them before an encoded row, if it has any.
 pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
@@ -10,7 +10,9 @@ pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
     }
     match row {
         Row::Stage(stage) => prepend_fields(WITH_LEVEL_8, &stage.standing, out),
-        Row::Slot(slot) => prepend_fields(WITH_LEVEL_8, &slot.last_waiter(), out),
+        Row::Slot(slot) => {
+            prepend_fields(WITH_LEVEL_8, &(slot.last_waiter(), slot.repeats_for()), out);
+        }
         Row::Destination(destination) => {
             let fields = (
                 destination.dependency,
@@ -32,7 +34,7 @@ fn awaited_extension(destination: &Destination) -> Option<&AwaitedExtension> {
 fn has_any(row: &Row) -> bool {
     match row {
         Row::Stage(stage) => stage.standing != Standing::default(),
-        Row::Slot(slot) => slot.last_waiter().is_some(),
+        Row::Slot(slot) => slot.last_waiter().is_some() || !slot.repeats_for().is_empty(),
         Row::Destination(destination) => {
             destination.dependency != DependencyId::default()
                 || destination.stores_positions
@@ -51,10 +53,13 @@ pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
     let mut stores_positions = false;
     let mut is_before_restore = false;
     let mut awaited: Option<AwaitedExtension> = None;
+    let mut repeats_for: Vec<Sequence> = Vec::new();
     let rest;
     match key {
         Key::Stage(..) => (standing, rest) = postcard::take_from_bytes(bytes).ok()?,
-        Key::Slot(..) => (standing.waiter, rest) = postcard::take_from_bytes(bytes).ok()?,
+        Key::Slot(..) => {
+            ((standing.waiter, repeats_for), rest) = postcard::take_from_bytes(bytes).ok()?
+        }
         _ => {
             (
                 (
@@ -71,7 +76,12 @@ pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
     let mut row = decode_below_level_8(key, rest).ok()?;
     match &mut row {
         Row::Stage(stage) => stage.standing = standing,
-        Row::Slot(slot) => slot.set_waiter(standing.waiter?),
+        Row::Slot(slot) => {
+            slot.set_repeats_for(&repeats_for);
+            if let Some(waiter) = standing.waiter {
+                slot.set_waiter(waiter);
+            }
+        }
         Row::Destination(destination) => {
             let mut details = destination.details.take().unwrap_or_default();
             details.extension.standing = standing;

@@ -65,7 +65,14 @@ pub(super) async fn prepare(visitor: &Visitor, name: &str, uri: &Uri) -> Result<
         }
         "reprocess-for-repair" => {
             let form: Vec<(String, String)> = parse_query(uri)?;
-            resend::matching(visitor, uri, &form, RepairKind::Reprocess).await?
+            resend::matching(
+                visitor,
+                uri,
+                &form,
+                RepairKind::Reprocess,
+                resend::Start::Processing,
+            )
+            .await?
         }
         "finish-repair" => {
             let _place = places::take()?;

@@ -97,6 +97,7 @@ pub(super) async fn matching(
     uri: &Uri,
     form: &Form,
     kind: RepairKind,
+    start: Start,
 ) -> Result<Action, Failure> {
     if !visitor.may_somewhere(Role::Operator) {
         return Err(Failure::new(
@@ -105,7 +106,10 @@ pub(super) async fn matching(
         ));
     }
     let query: Query = parse_query(uri)?;
-    let filter = filter_of(visitor, &query)?;
+    let mut filter = filter_of(visitor, &query)?;
+    if start == Start::Processing && ordo_model::resend::has_level_8(&visitor.admin()).await? {
+        filter.processed_from_ms = std::mem::take(&mut filter.accepted_from_ms);
+    }
     let repair = repair_of(visitor, &query, form, kind).await?;
     let _place = places::take()?;
     let plan = RepairPlan::matching(&visitor.admin(), filter, repair, CALLS_MAX).await?;
@@ -113,6 +117,14 @@ pub(super) async fn matching(
         require(visitor, Role::Operator, &part.request.interface)?;
     }
     action_of_form(visitor, plan, &query, form).await
+}
+
+/// What the start of a time range refers to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Start {
+    Acceptance,
+    /// Below feature level 8, it is the acceptance after all.
+    Processing,
 }
 
 /// A resend goes to the destination of the query, and reprocessing to those that are ticked in the form.

@@ -118,7 +118,7 @@ async fn a_wrong_mapping_is_repaired_under_traffic_although_command_and_leader_a
     };
 
     let operate = async {
-        let [hold, preview, confirm, resume, result] = commands("A wrong mapping")[..] else {
+        let [hold, preview, confirm, result, resume] = commands("A wrong mapping")[..] else {
             panic!("the page has changed")
         };
         send(&["1"]).await;
@@ -156,8 +156,12 @@ async fn a_wrong_mapping_is_repaired_under_traffic_although_command_and_leader_a
         shell
             .says("sh confirm", 0, "already sent by an earlier run")
             .await;
+        let shown = shell.ok(result).await;
+        assert!(
+            shown.contains("The last repair") && !shown.contains("warning"),
+            "{shown}"
+        );
         shell.ok(resume).await;
-        shell.says(result, 0, "no repair is open").await;
         until_all(&admin, |it| is_delivered(it) && it.dead_letters == 0).await;
     };
     let consumer = cluster.consumer().start().unwrap();

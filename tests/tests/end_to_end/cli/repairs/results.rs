@@ -252,10 +252,6 @@ async fn a_redrive_is_followed_by_the_later_messages_of_its_key() {
     ] {
         let incident = Incident::new("LAB", options, REJECTS_ORDER).await;
         incident.deploy(RIGHT).await;
-        if options.is_empty() {
-            let on_terminal = "echo n | script -qec 'ordo dlq redrive LAB 1' /dev/null";
-            incident.shell.says(on_terminal, 1, "Send anyway?").await;
-        }
         incident
             .shell
             .ok("echo next | ordo produce LAB --key P1")
@@ -263,6 +259,107 @@ async fn a_redrive_is_followed_by_the_later_messages_of_its_key() {
         incident.confirm(preview, confirm).await;
         assert_eq!(incident.received().await, "order! cancel! next!");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redrive_that_fails_again_is_only_a_dead_letter_and_a_plan_outlasts_other_failures() {
+    let incident = Incident::new("LAB", "", REJECTS_ORDER).await;
+    let shell = &incident.shell;
+    shell
+        .ok("ordo dlq redrive LAB 1 --repeat-later && ordo repair show --wait 10m")
+        .await;
+    assert_eq!(incident.received().await, "");
+
+    let redrive = commands("Dead letters");
+    let plan = shell.json(redrive[0]).await;
+    let discard = shell.json("ordo dlq discard --prefix L --dry-run").await;
+    shell
+        .ok("printf 'order\\ncancel\\n' | ordo produce LAB --key P2")
+        .await;
+    assert_eq!(incident.received().await, "cancel!");
+    incident.deploy(RIGHT).await;
+    shell
+        .ok(&format!("PLAN={}; {}", plan["plan_id"], redrive[1]))
+        .await;
+    shell
+        .until("ordo status | grep 'LAB has 1 dead letter'")
+        .await;
+    assert_eq!(incident.received().await, "order! cancel!");
+    let stale = format!(
+        "ordo dlq discard --prefix L --plan-id {}",
+        discard["plan_id"]
+    );
+    shell.says(&stale, 4, "repeat the dry run").await;
+
+    shell
+        .says(
+            "ordo dlq discard LAB 6 --dry-run",
+            0,
+            "corrected message, lis gets that after 1 later message of the same key (LAB #7)",
+        )
+        .await;
+    // A script of version 0.5.0 may have a terminal, and nobody to answer.
+    shell
+        .says(
+            "echo n | script -qec 'ordo dlq redrive LAB 6' /dev/null",
+            0,
+            "(LAB #7)",
+        )
+        .await;
+    assert_eq!(incident.received().await, "order!");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_says_what_it_misses_and_that_it_has_changed_nothing() {
+    let incident = Incident::new("lab/a", "", WRONG).await;
+    let shell = &incident.shell;
+    let unchanged = "identical to the version that it replaces (2 compared)";
+    shell
+        .says(
+            &format!("{REPROCESS} && ordo repair show --prefix lab/ --wait 10m"),
+            0,
+            unchanged,
+        )
+        .await;
+
+    shell.ok("ordo interface create b --stage late --keep-payload 1d --keep-original && echo x | ordo produce b").await;
+    let began = shell.ok("date -u +%FT%T.%3NZ").await;
+    let began = began.trim();
+    let worker = shell.nodes.cluster().unwrap().worker();
+    let _worker = worker
+        .stage_sync("late", |_| Outcome::complete())
+        .start()
+        .unwrap();
+    shell.ok("ordo consume b --count 1").await;
+    for (options, verb) in [("--reprocess", "processed"), ("", "delivered")] {
+        let resend = format!("ordo resend b --destination default --dry-run {options}");
+        let warning = format!("were {verb} since it began (b #1)");
+        shell
+            .says(&format!("{resend} --from {began}"), 3, &warning)
+            .await;
+        shell
+            .says(
+                &format!("{resend} --{verb}-from {began}"),
+                0,
+                "1 message of b",
+            )
+            .await;
+        let later = format!("{resend} --{verb}-from $(date -u +%FT%T.%3NZ)");
+        shell.says(&later, 3, "no message matches").await;
+    }
+
+    shell
+        .ok("echo y | ordo produce b && ordo consume b --count 1")
+        .await;
+    let keyless = "ordo resend b 1 --repeat-later --dry-run";
+    shell
+        .says(keyless, 0, "default gets 1 other message a second time")
+        .await;
+    let read = "ordo message read b 1 --original --newest";
+    for letter in ["A", "B"] {
+        shell.ok(&format!("printf %s{letter} $({read}) | ordo resend b 1 --destination default --payload - --reprocess && ordo consume b --count 1")).await;
+    }
+    assert_eq!(shell.ok(read).await.trim(), "xAB");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -284,6 +381,16 @@ async fn an_edit_that_was_mapped_wrongly_is_reprocessed_from_its_stage() {
             .await;
         assert!(incident.received().await.ends_with("new!"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redrive_asks_before_it_passes_a_discarded_message() {
+    let incident = Incident::new("lab/a", "", |_| Outcome::reject("no")).await;
+    let redrive = "ordo dlq discard lab/a 2 && ordo dlq redrive lab/a 1 --repeat-later";
+    incident
+        .shell
+        .says(redrive, 4, "has discarded (lab/a #2)")
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -406,16 +513,17 @@ async fn each_destination_goes_on_from_its_own_newest_processed_version() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_message_that_gets_another_key_frees_the_old_one() {
-    let incident = Incident::new("lab/a", "--hold-key", REJECTS_ORDER).await;
-    incident
-        .shell
-        .ok("printf edit | ordo dlq edit lab/a 1 --payload - --set-key P2")
-        .await;
-    assert_eq!(incident.received().await, "edit! cancel!");
-    incident
-        .shell
-        .says("ordo held", 0, "nothing is waiting")
-        .await;
+    for edit in ["dlq edit lab/a 1", "resolve lab/a --key P1 edit"] {
+        let incident = Incident::new("lab/a", "--hold-key", REJECTS_ORDER).await;
+        let shell = &incident.shell;
+        shell
+            .ok(&format!(
+                "printf edit | ordo {edit} --payload - --set-key P2"
+            ))
+            .await;
+        assert_eq!(incident.received().await, "edit! cancel!");
+        shell.says("ordo held", 0, "nothing is waiting").await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,8 @@ use super::Reader;
 use crate::leader::LeaderView;
 use crate::services::admin::arguments::sequence_of;
 use ordo_core::{
-    BodyId, DeadLetterKey, DestinationNumber, Interface, InterfaceId, MessageKey, Refusal, Sequence,
+    BodyId, DeadLetterKey, DestinationNumber, Details, EditStart, Interface, InterfaceId,
+    MessageKey, Refusal, Sequence,
 };
 use ordo_storage::{Body, StateStore, StoreError};
 use ordo_wire::convert::{headers_to_proto, key_to_proto};
@@ -17,6 +18,13 @@ struct Location {
     body: BodyId,
     header_rows: u64,
     key: Option<MessageKey>,
+    /// The number of the operator's edit with which it entered its first stage.
+    first_edit: Option<u16>,
+}
+
+fn first_edit(details: Option<&Details>) -> Option<u16> {
+    let edit = details?.edit()?;
+    (edit.start == EditStart::FirstStage).then_some(edit.number)
 }
 
 /// What the state knows of a message; the rest is in its dead letter or its record.
@@ -73,7 +81,12 @@ impl Reader {
         Failure::new(Reason::Trimmed, text)
     })?;
         let mut edits = location.body.edits().into();
-        if part == MessagePart::Original {
+        if let (MessagePart::BeforeStages, Some(number)) = (part, location.first_edit) {
+            let edited = location.body.edited(number);
+            let read = self.read_store(move |store| store.body_before_stages(id, edited));
+            body = read.await?.ok_or_else(|| no_original(name, sequence))?;
+            edits = number.into();
+        } else if part != MessagePart::Unspecified {
             (body, edits) = (self.original(name, id, sequence, location.body).await?, 0);
         }
         let payload_bytes = body.payload.len() as u64;
@@ -179,6 +192,7 @@ impl Known {
                 body: contents.body,
                 header_rows: contents.header_rows,
                 key: slot.key().cloned(),
+                first_edit: first_edit(slot.details.as_deref()),
             }
         });
         Ok(Self {
@@ -202,6 +216,7 @@ impl Known {
                 body: dead_letter.body,
                 header_rows: dead_letter.header_rows,
                 key: dead_letter.key().cloned(),
+                first_edit: first_edit(dead_letter.details.as_deref()),
             }));
         }
         if self.unfinished.is_some() {
@@ -210,6 +225,7 @@ impl Known {
         Ok(store.record(id, sequence)?.map(|record| Location {
             body: record.body_of(sequence),
             header_rows: record.header_rows,
+            first_edit: first_edit(record.details.as_deref()),
             key: record.details.and_then(|details| details.key),
         }))
     }

@@ -1,5 +1,7 @@
 //! `ListRepairs`.
 
+mod last;
+
 use super::Reader;
 use crate::services::admin::scope::Scope;
 use crate::services::leadership::stopped;
@@ -24,6 +26,12 @@ impl Reader {
         check_bytes("prefix", &request.prefix, NAME_BYTES_MAX)?;
         check_bytes("after", &request.after, NAME_BYTES_MAX)?;
         self.confirm().await?;
+        let last = if request.with_last {
+            let only = request.is_last_of_one.then_some(request.prefix);
+            self.last_repair(scope.clone(), only).await?
+        } else {
+            None
+        };
         let mut after = request.after;
         let found = self
             .context
@@ -50,6 +58,7 @@ impl Reader {
         Ok(v1::ListRepairsResponse {
             interfaces,
             next_after,
+            last,
         })
     }
 }

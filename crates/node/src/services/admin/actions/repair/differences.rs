@@ -4,11 +4,12 @@
 //! started with, and before everything that the repair has put behind it. All of that follows from the copy's lineage
 //! and from the earlier versions, so no preview is stored.
 
-use super::families::{Families, Family, Snapshot};
+use super::families::{Families, Family, Snapshot, Target};
 use super::plan::LISTED_MAX;
 use super::standing::{Standing, State, Version};
 use ordo_core::{
-    DestinationNumber, MessageKey, RepairCheck, RepairVerdict, Sequence, Status, WaitingPlace,
+    DestinationNumber, EventKind, MessageKey, NEEDLESS_REPEAT, RepairCheck, RepairVerdict,
+    Sequence, Status, WaitingPlace,
 };
 use ordo_wire::v1::{self, DifferenceKind, RepairDifference};
 use prost::Message;
@@ -73,11 +74,7 @@ impl<'a> Differences<'a> {
                 rerouted.extend(lost.map(|copy| copy.member.details.planned_as()));
             }
             let found = [
-                of_contents(
-                    before,
-                    checked,
-                    target.state.extension.repair_hold.is_some(),
-                ),
+                of_contents(before, checked, target),
                 of_repeat(checked),
                 self.of_order(family, target.number, checked),
             ];
@@ -224,12 +221,36 @@ fn was_passed(before: &[Version<'_>]) -> bool {
         .is_some_and(|earlier| earlier.state == Some(State::Passed))
 }
 
+/// True if the version before the repair was a dead letter or parked. A copy that fails like it is an ordinary dead letter.
+fn had_failed(before: &[Version<'_>], target: &Target) -> bool {
+    before.last().is_some_and(|earlier| {
+        let member = earlier.member;
+        let number = target
+            .state
+            .number_at(member.message.sequence, target.number);
+        let was_parked = member.events.iter().any(|event| {
+            event.kind == EventKind::Parked
+                && (event.place.is_empty() || event.place == target.name)
+        });
+        // A failed message that held its interface has lost that status by its withdrawal.
+        let was_rejected = member.status != Status::Ready
+            && member
+                .events
+                .iter()
+                .any(|event| event.kind == EventKind::Rejected);
+        matches!(member.status, Status::Failed(_))
+            || was_rejected
+            || was_parked
+            || number.is_some_and(|number| member.rejected.contains(number))
+    })
+}
+
 /// Compares the outcome, route and key of the newest version with those before the repair. Resends of contents that the
 /// destination has already received are ignored, so they cannot hide a difference.
 fn of_contents<'a>(
     before: &[Version<'a>],
     checked: &[Version<'a>],
-    is_held: bool,
+    target: &Target,
 ) -> Option<(DifferenceKind, Version<'a>)> {
     let copy = *checked.iter().rfind(|copy| !copy.is_resend)?;
     let member = copy.member;
@@ -239,7 +260,7 @@ fn of_contents<'a>(
     let is_replacement = member.details.resend_of.is_some();
     // A redriven message may be getting its route and key for the first time. Those count as differences only if the
     // destination is held for this check, which shows that an operator wants to review the result.
-    let is_strict = is_replacement || is_held;
+    let is_strict = is_replacement || target.state.extension.repair_hold.is_some();
     let has_new_key = || {
         let key = member.message.key.as_ref();
         let replaced = before.iter().rfind(|earlier| {
@@ -255,6 +276,11 @@ fn of_contents<'a>(
             && (has_left_start || earlier.any(|other| other.member.message.key.as_ref() != key))
     };
     let kind = match copy.state? {
+        State::Waiting(WaitingPlace::Failed | WaitingPlace::Parked) | State::Discarded
+            if had_failed(before, target) =>
+        {
+            return None;
+        }
         State::Waiting(WaitingPlace::Failed | WaitingPlace::Parked) => DifferenceKind::Failed,
         State::Cancelled | State::Discarded if is_replacement => DifferenceKind::Withdrawn,
         State::Passed if was_passed && !checked.iter().any(arrives) => return None,
@@ -277,8 +303,12 @@ fn of_repeat<'a>(checked: &[Version<'a>]) -> Option<(DifferenceKind, Version<'a>
     let copy = *checked
         .iter()
         .rfind(|copy| copy.member.details.planned_as().is_some() || arrives(copy))?;
-    let is_withdrawn =
-        copy.is_resend && matches!(copy.state, Some(State::Cancelled | State::Discarded));
+    let mut events = copy.member.events.iter();
+    let is_needless =
+        events.any(|event| event.kind == EventKind::Cancelled && event.reason == NEEDLESS_REPEAT);
+    let is_withdrawn = copy.is_resend
+        && !is_needless
+        && matches!(copy.state, Some(State::Cancelled | State::Discarded));
     let is_dismissed =
         copy.state == Some(State::Dismissed) && copy.member.details.resend_of.is_some();
     (is_withdrawn || is_dismissed).then_some((DifferenceKind::Withdrawn, copy))

@@ -44,6 +44,24 @@ pub(super) struct OriginPlan {
     pub(super) original_bytes: usize,
 }
 
+/// An origin while it is being planned.
+struct Draft {
+    plan: OriginPlan,
+    /// The destinations that get it at the tail, and those that get it under its own sequence.
+    to_tail: DestinationSet,
+    in_place: DestinationSet,
+    /// Its waiting copies that are redriven or replaced, and those that move.
+    replaced: BTreeSet<DeadLetterKey>,
+    moved: BTreeSet<DeadLetterKey>,
+}
+
+impl Draft {
+    fn is_sent(&self, standing: &Standing<'_>) -> bool {
+        let sent = self.to_tail.union(self.in_place);
+        sent.contains(standing.target.number)
+    }
+}
+
 /// The keys of the selected messages that the plan has so far appended for one destination. They determine which later
 /// messages must be moved or repeated there.
 #[derive(Clone, Default)]
@@ -274,167 +292,213 @@ impl Planner<'_> {
             .iter()
             .map(|target| Standing::of(snapshot, family, target))
             .collect();
-        let kind = self.request.kind();
-        let mut changes = Vec::new();
-        let mut taken = BTreeSet::new();
-        let mut to_tail = DestinationSet::NONE;
-        let mut in_place = DestinationSet::NONE;
-        if kind == RepairKind::Redrive {
-            for (redrive, awaiting) in self.redrives_of(family, &standings) {
-                let set = if redrive.in_place {
-                    &mut in_place
-                } else {
-                    &mut to_tail
-                };
-                *set = set.union(awaiting);
-                // A message that is redriven in place and fails again keeps its sequence and body. The digest includes
-                // its number of events, so that the old preview cannot confirm a second redrive.
-                let events: usize = family.selected().map(|member| member.events.len()).sum();
-                let what = format!("redrive {} after {events}", redrive.at.sequence.0);
-                announce(
-                    &mut self.digest,
-                    &what,
-                    BodyId::of(origin).edited(redrive.edits),
-                    awaiting,
-                );
-                taken.insert(redrive.at);
-                changes.push(RepairChange::Redrive(redrive));
-            }
+        let mut draft = Draft {
+            plan: OriginPlan {
+                origin,
+                changes: Vec::new(),
+                possibly_sent: Vec::new(),
+                original_bytes: family.original_bytes.values().copied().max().unwrap_or(0),
+            },
+            to_tail: DestinationSet::NONE,
+            in_place: DestinationSet::NONE,
+            replaced: BTreeSet::new(),
+            moved: BTreeSet::new(),
+        };
+        if self.request.kind() == RepairKind::Redrive {
+            self.add_redrives(&mut draft, family, &standings);
         } else {
-            for copy in self.copies_of(family, &standings) {
-                let last = family
-                    .members
-                    .last()
-                    .map_or(0, |member| member.message.sequence.0);
-                announce(
-                    &mut self.digest,
-                    &format!("copy after {last}"),
-                    copy.source.body,
-                    copy.destinations,
-                );
-                to_tail = to_tail.union(copy.destinations);
-                taken.extend(copy.replaces.iter().map(|(at, _)| *at));
-                changes.push(RepairChange::Append(copy));
-            }
+            self.add_copies(&mut draft, family, &standings);
         }
-        if !changes.is_empty() {
+        if !draft.plan.changes.is_empty() {
             self.plan.response.messages += 1;
             if family.keys_under(self.request).is_empty() {
                 self.plan.response.without_key += 1;
             }
         }
-        let own = taken.clone();
-        let mut possibly_sent = Vec::new();
-        // A receiver that is behind has lost the selected messages and has accepted nothing since. So no message counts
-        // as delivered or possibly delivered to it.
-        let is_behind = self.request.selection() == RepairSelection::Missing;
-        for (index, standing) in standings.iter().enumerate() {
-            let number = standing.target.number;
-            let only = DestinationSet::of(number);
-            let is_sent = to_tail.union(in_place).contains(number);
-            let has_key = self.shares_key(standing);
-            let is_later =
-                has_key || self.affected[usize::from(standing.target.number.0)].has_keyless;
-            let replaces = is_sent && !matches!(kind, RepairKind::Resend | RepairKind::Redrive);
-            let leaving: Vec<_> = standing
-                .waiting
-                .iter()
-                .filter(|(copy, _)| {
-                    replaces || !own.contains(&copy.at) && self.must_follow(standing, copy)
-                })
-                .collect();
-            let counts = &mut self.plan.response.destinations[index];
-            if family.selected().next().is_some() {
-                counts.newest_sequence = standing.processed().message.sequence.0;
-            }
-            let has_message = standing.was_delivered() && !is_behind;
-            if is_sent {
-                count(&mut counts.messages, &mut counts.origins, origin);
-                if has_message {
-                    counts.already_delivered += 1;
-                }
-                if replaces && !standing.waiting.is_empty() {
-                    counts.withdrawn += 1;
-                }
-                if kind == RepairKind::Reprocess
-                    && standing.was_passed()
-                    && !has_message
-                    && family.has_origin()
-                {
-                    counts.passed_before += 1;
-                }
-            }
-
-            let mut follows = is_sent;
-            for (copy, _) in leaving {
-                if copy.place == WaitingPlace::Released {
-                    self.plan.withdraws_from.insert(number);
-                    if !is_behind && standing.may_have_been_sent(copy) {
-                        counts.possibly_delivered += 1;
-                        possibly_sent.push(copy.at);
-                    }
-                }
-                if replaces || is_behind && copy.place == WaitingPlace::Failed {
-                    continue;
-                }
-                if copy.place == WaitingPlace::Failed {
-                    counts.later_dead_letters += 1;
-                } else {
-                    follows = true;
-                    counts.moved += 1;
-                    changes.extend(taken.insert(copy.at).then_some(RepairChange::Move(copy.at)));
-                }
-            }
-
-            // Here "passed" means that the copy of an earlier origin will arrive after this message. If the receiver
-            // already has this message, the order is restored only if another copy of it follows, or a repeat.
-            let is_passed = has_key || is_later && self.request.repeat_later;
-            if has_message && (is_sent || is_passed) {
-                announce(
-                    &mut self.digest,
-                    if follows { "follows" } else { "passed" },
-                    BodyId::of(origin),
-                    only,
-                );
-                if has_key {
-                    counts.overtaken_by_key += 1;
-                }
-                match standing.repeatable() {
-                    _ if follows => {}
-                    Ok(source) if self.request.repeat_later => {
-                        announce(&mut self.digest, "repeat", source.message.body, only);
-                        count(&mut counts.repeated, &mut counts.repeated_origins, origin);
-                        changes.push(RepairChange::Append(RepairCopy {
-                            is_repeat: true,
-                            ..copy_for(standing, source)
-                        }));
-                    }
-                    _ => counts.out_of_order += 1,
-                }
-            }
+        for standing in &standings {
+            self.count_selected(&draft, family, standing);
+            let has_moved = self.move_waiting(&mut draft, standing);
+            let follows = has_moved || draft.is_sent(standing);
+            self.repeat_delivered(&mut draft, standing, follows);
         }
         // The records of some later messages have expired, so the planner cannot tell whether they had the same key.
-        if self.affect(family, to_tail) && origin < snapshot.forgotten_through && !is_behind {
+        let to_tail = draft.to_tail;
+        if self.affect(family, to_tail) && origin < snapshot.forgotten_through && !self.is_behind()
+        {
             announce(&mut self.digest, "unknown", BodyId::of(origin), to_tail);
-            for (counts, target) in self
-                .plan
-                .response
-                .destinations
-                .iter_mut()
-                .zip(&snapshot.targets)
+            for standing in &standings {
+                self.counts(standing).unknown_order +=
+                    u64::from(to_tail.contains(standing.target.number));
+            }
+        }
+        if !draft.plan.changes.is_empty() {
+            self.plan.origins.push(draft.plan);
+        }
+    }
+
+    fn add_redrives(&mut self, draft: &mut Draft, family: &Family, standings: &[Standing<'_>]) {
+        for (redrive, awaiting) in self.redrives_of(family, standings) {
+            let set = if redrive.in_place {
+                &mut draft.in_place
+            } else {
+                &mut draft.to_tail
+            };
+            *set = set.union(awaiting);
+            // A message that is redriven in place and fails again keeps its sequence and body. The digest includes
+            // its number of events, so that the old preview cannot confirm a second redrive.
+            let events: usize = family.selected().map(|member| member.events.len()).sum();
+            let what = format!("redrive {} after {events}", redrive.at.sequence.0);
+            let body = BodyId::of(draft.plan.origin).edited(redrive.edits);
+            announce(&mut self.digest, &what, body, awaiting);
+            draft.replaced.insert(redrive.at);
+            draft.plan.changes.push(RepairChange::Redrive(redrive));
+        }
+    }
+
+    fn add_copies(&mut self, draft: &mut Draft, family: &Family, standings: &[Standing<'_>]) {
+        let last = family.members.last();
+        let what = format!(
+            "copy after {}",
+            last.map_or(0, |member| member.message.sequence.0)
+        );
+        for copy in self.copies_of(family, standings) {
+            announce(&mut self.digest, &what, copy.source.body, copy.destinations);
+            draft.to_tail = draft.to_tail.union(copy.destinations);
+            draft
+                .replaced
+                .extend(copy.replaces.iter().map(|(at, _)| *at));
+            draft.plan.changes.push(RepairChange::Append(copy));
+        }
+    }
+
+    /// True if the receiver has lost the selected messages and has accepted nothing since. No message then counts as
+    /// delivered or possibly delivered to it.
+    fn is_behind(&self) -> bool {
+        self.request.selection() == RepairSelection::Missing
+    }
+
+    /// True if a new copy takes the place of all that the destination awaits of the origin.
+    fn replaces(&self, draft: &Draft, standing: &Standing<'_>) -> bool {
+        let kind = self.request.kind();
+        draft.is_sent(standing) && !matches!(kind, RepairKind::Resend | RepairKind::Redrive)
+    }
+
+    fn counts(&mut self, standing: &Standing<'_>) -> &mut v1::DestinationRepair {
+        let mut targets = self.snapshot.targets.iter();
+        let index = targets.position(|target| target.number == standing.target.number);
+        &mut self.plan.response.destinations[index.expect("each standing is of a target")]
+    }
+
+    fn count_selected(&mut self, draft: &Draft, family: &Family, standing: &Standing<'_>) {
+        let has_message = standing.was_delivered() && !self.is_behind();
+        let withdraws = self.replaces(draft, standing) && !standing.waiting.is_empty();
+        let was_passed = self.request.kind() == RepairKind::Reprocess
+            && standing.was_passed()
+            && !has_message
+            && family.has_origin();
+        let counts = self.counts(standing);
+        if family.selected().next().is_some() {
+            counts.newest_sequence = standing.processed().message.sequence.0;
+        }
+        if draft.is_sent(standing) {
+            count(&mut counts.messages, &mut counts.origins, draft.plan.origin);
+            if has_message {
+                counts.already_delivered += 1;
+            }
+            counts.withdrawn += u64::from(withdraws);
+            counts.passed_before += u64::from(was_passed);
+        }
+    }
+
+    /// Moves the waiting copies that belong behind earlier origins, and notes what a destination loses by that or by a
+    /// replacement. Returns true if it moves any.
+    fn move_waiting(&mut self, draft: &mut Draft, standing: &Standing<'_>) -> bool {
+        let replaces = self.replaces(draft, standing);
+        let is_behind = self.is_behind();
+        let mut has_moved = false;
+        for (copy, _) in &standing.waiting {
+            if !replaces && (draft.replaced.contains(&copy.at) || !self.must_follow(standing, copy))
             {
-                if to_tail.contains(target.number) {
-                    counts.unknown_order += 1;
+                continue;
+            }
+            if copy.place == WaitingPlace::Released {
+                self.plan.withdraws_from.insert(standing.target.number);
+                if !is_behind && standing.may_have_been_sent(copy) {
+                    self.counts(standing).possibly_delivered += 1;
+                    draft.plan.possibly_sent.push(copy.at);
+                }
+            }
+            let counts = self.counts(standing);
+            let sequence = copy.at.sequence;
+            match copy.place {
+                _ if replaces => {}
+                WaitingPlace::Failed if is_behind => {}
+                WaitingPlace::Failed => count(
+                    &mut counts.later_dead_letters,
+                    &mut counts.later_dead_letter_sequences,
+                    sequence,
+                ),
+                _ => {
+                    has_moved = true;
+                    count(&mut counts.moved, &mut counts.moved_sequences, sequence);
+                    if draft.moved.insert(copy.at) {
+                        draft.plan.changes.push(RepairChange::Move(copy.at));
+                    }
                 }
             }
         }
-        if !changes.is_empty() {
-            self.plan.origins.push(OriginPlan {
-                origin,
-                changes,
-                possibly_sent,
-                original_bytes: family.original_bytes.values().copied().max().unwrap_or(0),
-            });
+        has_moved
+    }
+
+    /// Deals with a message that the copy of an earlier origin passes, by arriving after it. If the receiver has it
+    /// already, the order is restored only if another copy of it `follows`, or a repeat.
+    fn repeat_delivered(&mut self, draft: &mut Draft, standing: &Standing<'_>, follows: bool) {
+        let origin = draft.plan.origin;
+        let number = standing.target.number;
+        let only = DestinationSet::of(number);
+        let sequence = standing.newest.message.sequence;
+        let has_key = self.shares_key(standing);
+        if !standing.was_delivered() || self.is_behind() {
+            // The receiver may have refused a cancellation only because it lacked the order that is redriven now.
+            if has_key && self.request.kind() == RepairKind::Redrive && standing.is_discarded() {
+                let counts = self.counts(standing);
+                count(
+                    &mut counts.later_discarded,
+                    &mut counts.later_discarded_sequences,
+                    sequence,
+                );
+            }
+            return;
+        }
+        let has_keyless = self.affected[usize::from(number.0)].has_keyless;
+        let is_passed = has_key || has_keyless && self.request.repeat_later;
+        if !is_passed && !draft.is_sent(standing) {
+            return;
+        }
+        let what = if follows { "follows" } else { "passed" };
+        announce(&mut self.digest, what, BodyId::of(origin), only);
+        if has_key {
+            self.counts(standing).overtaken_by_key += 1;
+        }
+        match standing.repeatable() {
+            _ if follows => {}
+            Ok(source) if self.request.repeat_later => {
+                announce(&mut self.digest, "repeat", source.message.body, only);
+                let counts = self.counts(standing);
+                count(&mut counts.repeated, &mut counts.repeated_origins, origin);
+                draft.plan.changes.push(RepairChange::Append(RepairCopy {
+                    is_repeat: true,
+                    ..copy_for(standing, source)
+                }));
+            }
+            _ => {
+                let counts = self.counts(standing);
+                count(
+                    &mut counts.out_of_order,
+                    &mut counts.out_of_order_sequences,
+                    sequence,
+                );
+            }
         }
     }
 }

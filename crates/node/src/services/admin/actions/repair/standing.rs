@@ -283,6 +283,11 @@ impl<'a> Standing<'a> {
         self.state == State::Passed
     }
 
+    /// True if an operator has discarded it, and its sender has not corrected it since.
+    pub(super) fn is_discarded(&self) -> bool {
+        self.withdrawal() == Some(RepairReason::Discarded)
+    }
+
     /// Returns why the message must not be sent unless an operator names it: it was corrected, canceled or discarded,
     /// its late rejection was dismissed, or the history that would show such a decision has expired.
     fn withdrawal(&self) -> Option<RepairReason> {
@@ -398,7 +403,15 @@ impl<'a> Standing<'a> {
                 {
                     return Err(reason);
                 }
-                Some(RepairReason::Edited) if request.has_contents => (self.newest, replaced),
+                // New contents cannot have been made from an edit that came after the first stage.
+                None | Some(RepairReason::Edited) if request.has_contents => {
+                    let start = self.reprocessable_edit.map(|edit| &edit.start);
+                    let is_undone = self.is_edited && start != Some(&EditStart::FirstStage);
+                    (
+                        self.newest,
+                        replaced.or(is_undone.then_some(RepairReason::Edited)),
+                    )
+                }
                 Some(reason @ RepairReason::Edited) if !self.waiting.is_empty() => {
                     return Err(reason);
                 }

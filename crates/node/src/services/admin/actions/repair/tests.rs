@@ -1,5 +1,7 @@
 //! The planner on histories of which a part has expired. All messages have one key and one destination.
 
+mod differences;
+
 use super::families::{Families, Member, Snapshot, Target};
 use super::plan::InterfaceRepairPlan;
 use ordo_core::{
@@ -32,9 +34,8 @@ fn delivered(sequence: u64) -> Member {
     }
 }
 
-/// Plans the resend of message 1, with the later ones.
-async fn resend(members: Vec<Member>, forgotten_through: u64) -> RepairMessagesResponse {
-    let snapshot = Snapshot {
+fn snapshot(forgotten_through: u64) -> Snapshot {
+    Snapshot {
         name: "lab".into(),
         id: InterfaceId(Uuid::nil()),
         config: Default::default(),
@@ -54,7 +55,10 @@ async fn resend(members: Vec<Member>, forgotten_through: u64) -> RepairMessagesR
             has_deliveries_in_flight: false,
             all_dismissed_at: None,
         }],
-    };
+    }
+}
+
+fn families(members: Vec<Member>) -> Families {
     let mut families = Families::default();
     for member in members {
         let family = families
@@ -64,12 +68,17 @@ async fn resend(members: Vec<Member>, forgotten_through: u64) -> RepairMessagesR
         family.has_bodies = true;
         family.members.push(member);
     }
+    families
+}
+
+/// Plans the resend of message 1, with the later ones.
+async fn resend(members: Vec<Member>, forgotten_through: u64) -> RepairMessagesResponse {
     let request = RepairMessagesRequest {
         kind: RepairKind::Resend.into(),
         repeat_later: true,
         ..Default::default()
     };
-    InterfaceRepairPlan::new(&snapshot, &request, &families)
+    InterfaceRepairPlan::new(&snapshot(forgotten_through), &request, &families(members))
         .await
         .response
 }

@@ -7,7 +7,7 @@ use crate::services::admin::convert::results::Note;
 use ordo_core::limits::NAME_BYTES_MAX;
 use ordo_core::{
     Attempts, Destination, DestinationNumber, EventRow, Header, IndexKey, InterfaceConfig,
-    MessageKey, Record, Sequence, Slot, Undelivered,
+    MessageKey, Record, Sequence, Slot, Status, Undelivered, WallTime,
 };
 use ordo_wire::request::{check_bytes, message_key_of};
 use ordo_wire::status::Failure;
@@ -26,6 +26,8 @@ pub(super) enum Outcome {
 /// A checked request.
 pub(super) struct Criteria {
     pub(super) accepted: Range<u64>,
+    processed_from_ms: u64,
+    delivered_from_ms: u64,
     pub(super) outcome: Option<Outcome>,
     destination: Option<String>,
     key: Option<MessageKey>,
@@ -69,6 +71,8 @@ impl Criteria {
             .map(|header| IndexKey::header(&header.name, &header.value));
         Ok(Self {
             accepted: range_of(request.accepted_from_ms, request.accepted_before_ms),
+            processed_from_ms: request.processed_from_ms,
+            delivered_from_ms: request.delivered_from_ms,
             outcome,
             destination: Some(request.destination.clone()).filter(|name| !name.is_empty()),
             contents_term: header_term.or(key.as_ref().map(IndexKey::key)),
@@ -78,9 +82,15 @@ impl Criteria {
         })
     }
 
-    /// The number of filters besides the time range.
+    /// No message matches that was finished before this time.
+    pub(super) fn unfinished_at_ms(&self) -> u64 {
+        self.processed_from_ms.max(self.delivered_from_ms)
+    }
+
+    /// The number of filters besides the range of acceptance.
     pub(super) fn count(&self) -> usize {
         let given = [
+            self.unfinished_at_ms() > 0,
             self.outcome.is_some(),
             self.destination.is_some(),
             self.key.is_some(),
@@ -203,7 +213,15 @@ impl Criteria {
             };
             slot.destinations.contains(number) && self.outcome.is_none_or(is_wanted)
         };
+        let progress = slot
+            .last_progress()
+            .max(slot.listed_at(sequence).unwrap_or_default());
+        let settled_at = || {
+            let (number, ..) = self.destinations(config, destinations, sequence).next()?;
+            Some(slot.details.as_deref()?.settlement(number)?.at)
+        };
         self.admits_key(slot.key(), true)
+            && self.admits_times(slot.status, progress, settled_at)
             && (self.outcome.is_none() && self.destination.is_none()
                 || self.destinations(config, destinations, sequence).any(fits))
     }
@@ -238,7 +256,34 @@ impl Criteria {
             .details
             .as_deref()
             .and_then(|details| details.key.as_ref());
-        is_outcome && self.admits_key(key, has_term)
+        let after_ms = record.stage_times.last().copied().map_or(0, u64::from);
+        let progress =
+            WallTime(record.accepted_at.0 + after_ms).max(record.listed_at().unwrap_or_default());
+        let settled_at = || {
+            let (number, ..) = self.destinations(config, destinations, sequence).next()?;
+            Some(record.settlement(number)?.at)
+        };
+        is_outcome
+            && self.admits_key(key, has_term)
+            && self.admits_times(record.status, progress, settled_at)
+    }
+
+    /// Checks a message that was not finished before [`Self::unfinished_at_ms`]. `progress` is when it was made or last
+    /// completed a stage. When a stage failed or filtered it is not kept, so that counts as late enough.
+    fn admits_times(
+        &self,
+        status: Status,
+        progress: WallTime,
+        settled_at: impl FnOnce() -> Option<WallTime>,
+    ) -> bool {
+        let has_ended_in_stage = matches!(
+            status,
+            Status::Failed(_) | Status::Filtered | Status::Parked
+        );
+        let is_delivered = self.delivered_from_ms == 0
+            || self.destination.is_none()
+            || settled_at().is_none_or(|at| at.0 >= self.delivered_from_ms);
+        is_delivered && (has_ended_in_stage || progress.0 >= self.processed_from_ms)
     }
 
     fn admits_key(&self, key: Option<&MessageKey>, has_term: bool) -> bool {

@@ -218,7 +218,8 @@ impl Merge {
         let asked = &query.criteria.accepted;
         let accepted = asked.start.saturating_sub(source.disorder_ms)
             ..asked.end.saturating_add(source.disorder_ms);
-        let start = source.first_at(store, accepted.start)?;
+        let unfinished = source.first_unfinished_at(store, query.criteria.unfinished_at_ms())?;
+        let start = source.first_at(store, accepted.start)?.max(unfinished);
         stream.range = start..source.first_at(store, accepted.end)?.max(start);
         if let Some(expired) = &source.expired
             && !expired.reaches_range(store)?

@@ -136,7 +136,7 @@ impl Source {
             slots: Default::default(),
             originals: BTreeMap::new(),
             outcomes_from: None,
-            expired: Expired::of(interface, from_ms),
+            expired: Expired::of(interface, from_ms.max(criteria.unfinished_at_ms())),
         };
         visit.spend(INTERFACE_WORK + COPY_WORK * source.destinations.len());
         let unfinished = source.unfinished_from..source.end;
@@ -298,6 +298,29 @@ impl Source {
         Ok(self
             .border(store, |_, time_ms| time_ms >= from_ms)?
             .copies_end)
+    }
+
+    /// The first sequence that was not finished before a time. Messages finish in the order of their sequences.
+    pub(super) fn first_unfinished_at(
+        &self,
+        store: &StateStore,
+        at_ms: u64,
+    ) -> Result<u64, StoreError> {
+        if at_ms == 0 {
+            return Ok(0);
+        }
+        let mut low = self.recorded_from;
+        let mut high = self.unfinished_from.min(self.end);
+        // On a quiet interface, even the last one is earlier.
+        let mut at = high.saturating_sub(1);
+        while low < high {
+            match store.record(self.id, Sequence(at))? {
+                Some(record) if record.finished_at.0 >= at_ms => high = at,
+                _ => low = at + 1,
+            }
+            at = low.midpoint(high);
+        }
+        Ok(low)
     }
 
     /// The first sequence that is not before a border.

@@ -1,0 +1,121 @@
+//! The new contents of a message, for every command that edits one.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, bail};
+use bytes::Bytes;
+use ordo_client::Admin;
+use ordo_client::proto::{Header, MessageEdit};
+use ordo_model::dead_letters::from_original;
+
+use super::needs_reader;
+use super::produce::hl7_file;
+use crate::exit::UsageError;
+use crate::{args, input, output, values};
+
+/// New contents. What is not given stays as it is in the version that failed.
+#[derive(Debug, clap::Args)]
+#[group(required = true, multiple = true)]
+pub struct Edit {
+    /// File that contains the new payload, or - for standard input. Default: the payload is unchanged. An HL7 message's
+    /// line ends and byte order mark are treated as by `ordo produce --hl7-dir`.
+    #[arg(long, value_name = "FILE")]
+    payload: Option<PathBuf>,
+    /// Set this header; an empty value removes it. Other headers are kept.
+    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = args::header)]
+    pub headers: Vec<Header>,
+    /// Give the message this key, as when the patient was wrong. Not for a message that is blocking a destination. Needs
+    /// feature level 7.
+    #[arg(long, value_name = "KEY", value_parser = values::key)]
+    pub set_key: Option<Bytes>,
+    /// Use the payload and headers as they were ingested, and begin again at the first stage. Not for a message that is
+    /// blocking a destination. Needs feature level 5, but not the role reader.
+    #[arg(long, conflicts_with_all = ["payload", "headers", "set_key"])]
+    pub from_original: bool,
+}
+
+impl Edit {
+    /// The contents of a dead letter after the edit.
+    pub async fn of_dead_letter(
+        self,
+        admin: &Admin,
+        interface: &str,
+        sequence: u64,
+        destination: &str,
+    ) -> Result<MessageEdit> {
+        if self.from_original {
+            return Ok(from_original());
+        }
+        let found = admin
+            .get_dead_letter(interface, sequence, destination)
+            .await?;
+        if found.withheld {
+            return Err(needs_reader("editing a message"));
+        }
+        self.applied_to(found.payload, found.headers)
+    }
+
+    /// These contents after the edit.
+    pub fn applied_to(self, payload: Bytes, headers: Vec<Header>) -> Result<MessageEdit> {
+        Ok(MessageEdit {
+            payload: self.payload.as_deref().map_or(Ok(payload), read)?,
+            headers: merged(headers, self.headers),
+            from_original: false,
+        })
+    }
+}
+
+/// Reads a new payload. An empty one usually means that the command before it in a pipeline failed.
+pub fn read(path: &Path) -> Result<Bytes> {
+    let payload = input::payload(path)?;
+    if payload.is_empty() && path != Path::new("/dev/null") {
+        bail!(UsageError(format!(
+            "--payload {} is empty; to set an empty payload, use --payload /dev/null",
+            path.display()
+        )));
+    }
+    match hl7_file::split(&payload).as_deref() {
+        Ok([message]) if *message != payload => {
+            output::note(
+                "the file's line ends or byte order mark were converted, so that each HL7 segment ends with CR",
+            );
+            Ok(message.clone().into())
+        }
+        _ => Ok(payload),
+    }
+}
+
+/// Sets headers by their names; an empty value removes one.
+pub fn merged(mut headers: Vec<Header>, changes: Vec<Header>) -> Vec<Header> {
+    for change in changes {
+        headers.retain(|header| header.name != change.name);
+        if !change.value.is_empty() {
+            headers.push(change);
+        }
+    }
+    headers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_hl7_message_loses_an_editors_line_ends() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let order = "MSH|^~\\&|A|B|C|D|2026||ORM^O01|1|P|2.3\rPID|1\r";
+        let saved = format!("\u{feff}{}", order.replace('\r', "\r\n"));
+        for (text, expected) in [(&*saved, order), (order, order), ("{}\n", "{}\n")] {
+            std::fs::write(file.path(), text).unwrap();
+            assert_eq!(read(file.path()).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn headers_that_an_edit_does_not_name_stay() {
+        let header = |text: &str| args::header(text).unwrap();
+        let old = vec![header("lab=a"), header("ward=3"), header("old=1")];
+        let new = merged(old, vec![header("lab=b"), header("old=")]);
+        assert_eq!(new, [header("ward=3"), header("lab=b")]);
+    }
+}

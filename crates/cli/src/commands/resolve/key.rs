@@ -1,0 +1,177 @@
+//! `ordo resolve` for one held key.
+
+use anyhow::{Result, bail};
+use bytes::Bytes;
+use ordo_client::proto::{Held, ResolveKeyRequest, ResolveKeyResponse};
+use ordo_client::{Admin, proto};
+use ordo_model::dead_letters::PARKED_KEEP_RESULTS;
+use ordo_model::resend::RepairPlan;
+use serde_json::json;
+
+use super::{Decision, for_destination, word};
+use crate::commands::dlq::in_order::{self, InOrder};
+use crate::commands::{needs_reader, planned};
+use crate::exit::{Conflict, NotFound, UsageError};
+use crate::output::Output;
+use crate::values::key_text;
+use crate::views::{is_key_withheld, is_of_key};
+
+pub async fn resolve_key(
+    admin: &Admin,
+    output: Output,
+    held: Held,
+    generation: Option<u64>,
+    decision: Decision,
+    in_order: InOrder<'_>,
+) -> Result<()> {
+    let Held {
+        interface,
+        key,
+        destination,
+        ..
+    } = &held;
+    let kind = decision.kind();
+    let edit = match decision {
+        Decision::Edit(edit) => Some(
+            edit.of_dead_letter(admin, interface, held.sequence, destination)
+                .await?,
+        ),
+        Decision::Retry | Decision::Skip | Decision::Bypass => None,
+    };
+    let is_from_original = edit.as_ref().is_some_and(|edit| edit.from_original);
+    if held.behind > 0 && is_from_original {
+        planned::warn(&[PARKED_KEEP_RESULTS.to_owned()]);
+    }
+    if held.sequence == 0 && in_order.is_wanted() {
+        bail!(Conflict(
+            "this hold has only parked messages left; retry it without \
+             --repeat-later, --dry-run and --plan-id"
+                .to_owned()
+        ));
+    }
+    if kind != proto::Decision::Skip && held.sequence > 0 {
+        let selected = in_order::one(admin, interface, held.sequence, destination).await?;
+        if in_order.is_wanted() {
+            if generation.is_some_and(|given| given != held.generation) {
+                bail!(Conflict(format!(
+                    "the hold is now at generation {}; see `ordo held`",
+                    held.generation
+                )));
+            }
+            return in_order.run(admin, output, selected, edit).await;
+        }
+        let forecast = RepairPlan::of_plain_redrive(admin, vec![selected], is_from_original);
+        planned::warn(&forecast.await?.risks());
+    }
+    let request = ResolveKeyRequest {
+        interface: interface.to_owned(),
+        key: key.clone(),
+        generation: generation.unwrap_or(held.generation),
+        decision: kind.into(),
+        edit,
+        destination: destination.clone(),
+    };
+    let answer = admin.resolve_key(request).await?;
+    let object = json!({
+        "interface": interface,
+        "key": key_text(key),
+        "withheld": is_key_withheld(&held),
+        "destination": destination,
+        "decision": word(kind),
+        "first_sequence": answer.first_sequence,
+        "messages": answer.messages,
+    });
+    output.done(&key_sentence(interface, &held, kind, &answer), &object)
+}
+
+/// Finds the present hold of a key. Without a destination that is the hold of a stage failure or, unless a generation
+/// identifies a particular hold, the key's only one.
+pub async fn held_key(
+    admin: &Admin,
+    interface: &str,
+    key: &Bytes,
+    destination: Option<&str>,
+    has_generation: bool,
+) -> Result<Held> {
+    let mut holds = admin.all_held(interface).await?;
+    holds.retain(|held| held.interface == interface);
+    if holds.iter().any(is_key_withheld) {
+        return Err(needs_reader("resolving by --key instead of --generation"));
+    }
+    holds.retain(|held| held.key == *key);
+    let named = holds
+        .iter()
+        .find(|held| held.destination == destination.unwrap_or_default());
+    let key = key_text(key);
+    match (named, &holds[..]) {
+        (Some(held), _) => Ok(held.clone()),
+        (None, [only]) if destination.is_none() && !has_generation => Ok(only.clone()),
+        (None, [_, ..]) if destination.is_none() => {
+            let names: Vec<_> = holds.iter().map(|held| held.destination.as_str()).collect();
+            bail!(UsageError(format!(
+                "key {key} is held for one or more destinations; choose one of {} with --destination",
+                names.join(", ")
+            )))
+        }
+        (None, _) => bail!(NotFound(format!(
+            "{interface}: key {key} is not held{}",
+            for_destination(destination.unwrap_or_default())
+        ))),
+    }
+}
+
+/// Finds the hold of a key by its generation, which is unique within the interface.
+pub async fn held_generation(
+    admin: &Admin,
+    interface: &str,
+    generation: Option<u64>,
+    destination: Option<String>,
+) -> Result<Held> {
+    let is_meant = |held: &Held| {
+        let is_at_destination = destination
+            .as_ref()
+            .is_none_or(|name| *name == held.destination);
+        held.interface == interface
+            && is_of_key(held)
+            && Some(held.generation) == generation
+            && is_at_destination
+    };
+    let found = admin.all_held(interface).await?.into_iter().find(is_meant);
+    let missing = || {
+        NotFound(format!(
+            "{interface}: no key is held at this generation; see `ordo held`"
+        ))
+    };
+    Ok(found.ok_or_else(missing)?)
+}
+
+/// Says exactly what a decision about a key did.
+pub fn key_sentence(
+    interface: &str,
+    held: &Held,
+    decision: proto::Decision,
+    answer: &ResolveKeyResponse,
+) -> String {
+    let first = answer.first_sequence;
+    let failed = held.sequence;
+    let about = match decision {
+        proto::Decision::Skip => format!("#{failed} was skipped"),
+        proto::Decision::Edit => format!("#{failed} is being retried with the new contents"),
+        _ => format!("#{failed} is being retried"),
+    };
+    let entered = match answer.messages {
+        0 => "no other messages were waiting".to_owned(),
+        1 => format!("1 message was requeued at the tail as #{first}"),
+        count => format!(
+            "{count} messages were requeued at the tail in order, as #{first} to #{}",
+            first + count - 1
+        ),
+    };
+    let key = if is_key_withheld(held) {
+        format!("of #{failed}")
+    } else {
+        key_text(&held.key)
+    };
+    let destination = for_destination(&held.destination);
+    format!("{interface}: key {key} is no longer held{destination}: {about}; {entered}")
+}

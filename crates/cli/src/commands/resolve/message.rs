@@ -1,0 +1,167 @@
+//! `ordo resolve` for one message that blocks its interface or a destination.
+
+use anyhow::{Result, bail};
+use ordo_client::proto::{
+    Message, MessageEdit, ReadMessageRequest, ResolveMessageRequest, ResolveMessageResponse,
+};
+use ordo_client::{Admin, MessageSelector, proto};
+use ordo_model::dead_letters::from_original;
+use ordo_model::resend::RepairPlan;
+use serde_json::json;
+
+use super::{Decision, for_destination, word};
+use crate::commands::dlq::in_order::{self, InOrder};
+use crate::commands::edit::Edit;
+use crate::commands::{needs_reader, planned};
+use crate::exit::{Conflict, UsageError};
+use crate::output::Output;
+
+/// A message that failed, or that the receiver of a destination refused.
+pub struct Failed {
+    /// The interface's name.
+    pub interface: String,
+    /// Its sequence.
+    pub sequence: u64,
+    /// Empty for one that failed in a stage.
+    pub destination: String,
+    /// Its turn, or the destination's, if it is known.
+    pub turn: Option<u32>,
+}
+
+impl Failed {
+    /// Carries out a decision and says what it did.
+    pub async fn resolve(
+        mut self,
+        admin: &Admin,
+        output: Output,
+        decision: Decision,
+        in_order: InOrder<'_>,
+    ) -> Result<()> {
+        if in_order.is_wanted() && !self.destination.is_empty() {
+            let text = "--set-key cannot change a message while it blocks a destination; skip it, and use \
+                        `ordo dlq edit` with --set-key and --repeat-later";
+            bail!(UsageError(text.to_owned()));
+        }
+        let kind = decision.kind();
+        let edit = match decision {
+            Decision::Edit(edit) => Some(self.edited(admin, edit).await?),
+            Decision::Retry | Decision::Skip | Decision::Bypass => None,
+        };
+        if in_order.is_wanted() {
+            let selected = in_order::one(admin, &self.interface, self.sequence, "").await?;
+            return in_order.run(admin, output, selected, edit).await;
+        }
+        let request = ResolveMessageRequest {
+            interface: self.interface.clone(),
+            sequence: self.sequence,
+            destination: self.destination.clone(),
+            turn: self.turn.unwrap_or(0),
+            decision: kind.into(),
+            edit,
+        };
+        let answer = admin.resolve_message(request).await?;
+        let object = json!({
+            "interface": self.interface,
+            "sequence": self.sequence,
+            "destination": self.destination,
+            "decision": word(kind),
+            "turn": answer.turn,
+            "released": answer.released,
+        });
+        output.done(&self.sentence(kind, &answer), &object)
+    }
+
+    /// The contents after an edit. Also notes the turn, so that no concurrent change by another operator is lost.
+    async fn edited(&mut self, admin: &Admin, edit: Edit) -> Result<MessageEdit> {
+        if edit.from_original {
+            let selected =
+                in_order::one(admin, &self.interface, self.sequence, &self.destination).await?;
+            planned::warn(
+                &RepairPlan::of_plain_redrive(admin, vec![selected], true)
+                    .await?
+                    .risks(),
+            );
+            return Ok(from_original());
+        }
+        let selector = MessageSelector::Sequence(self.sequence);
+        let answer = admin
+            .get_message_response(&self.interface, selector)
+            .await?;
+        if answer.withheld {
+            return Err(needs_reader("editing a message"));
+        }
+        let turn = self.turn_in(&answer.message.unwrap_or_default());
+        if edit.set_key.is_some() && self.turn.is_some() && self.turn != turn {
+            bail!(Conflict(
+                "the message is no longer at that turn; see `ordo held`".to_owned()
+            ));
+        }
+        self.turn = self.turn.or(turn);
+        if self.destination.is_empty() {
+            return edit
+                .of_dead_letter(admin, &self.interface, self.sequence, "")
+                .await;
+        }
+        let request = ReadMessageRequest {
+            interface: self.interface.clone(),
+            sequence: self.sequence,
+            destination: self.destination.clone(),
+            ..ReadMessageRequest::default()
+        };
+        let current = admin.read_message(request).await?;
+        edit.applied_to(current.payload, current.headers)
+    }
+
+    fn turn_in(&self, message: &Message) -> Option<u32> {
+        let at = message
+            .waiting
+            .iter()
+            .find(|at| at.name == self.destination);
+        match self.destination.as_str() {
+            "" => Some(message.turn),
+            _ => at.map(|at| at.turn),
+        }
+    }
+
+    /// Says exactly what a decision did.
+    pub fn sentence(&self, decision: proto::Decision, answer: &ResolveMessageResponse) -> String {
+        let Self {
+            interface,
+            sequence,
+            destination,
+            ..
+        } = self;
+        let contents = match decision {
+            proto::Decision::Edit => " with the new contents",
+            _ => "",
+        };
+        match (decision, destination.as_str(), answer.released) {
+            (proto::Decision::BypassBreaker, destination, _) => format!(
+                "{interface} #{sequence} and the other waiting messages are being tried{} without the circuit breaker",
+                for_destination(destination)
+            ),
+            (proto::Decision::Skip, "", 0) => format!(
+                "{interface} #{sequence} was skipped: a skip marker takes its place once everything before it is released"
+            ),
+            (proto::Decision::Skip, "", 1) => {
+                format!(
+                    "{interface} #{sequence} was skipped: a skip marker is released in its place"
+                )
+            }
+            (proto::Decision::Skip, "", released) => format!(
+                "{interface} #{sequence} was skipped: a skip marker is released in its place, followed by the \
+                 messages through #{}",
+                sequence + released - 1
+            ),
+            (proto::Decision::Skip, destination, _) => format!(
+                "{interface} #{sequence} is a dead letter for {destination}; delivery continues unless something else holds it"
+            ),
+            (_, "", _) => {
+                format!("{interface} #{sequence} is being retried in place{contents}")
+            }
+            (_, destination, _) => {
+                format!("{interface} #{sequence} is being resent to {destination}{contents}")
+            }
+        }
+    }
+}
