@@ -80,13 +80,14 @@ impl Succession {
     /// A false alarm does not depose a live leader: the election begins with a Pre-Vote, which each node refuses while
     /// it still receives the leader's messages.
     fn stand_after(&self, leader: u64, wait: Duration, outranked: Option<u64>) {
-        let planned = self.planned.fetch_add(1, Ordering::AcqRel) + 1;
         // While the node shuts down, a stream may be dropped outside the Tokio runtime.
         let (Some(place), Ok(runtime)) =
             (self.place_behind(leader, outranked), Handle::try_current())
         else {
             return;
         };
+        // Not earlier: the late end of a former leader's stream must not cancel the candidacy after the current one.
+        let planned = self.planned.fetch_add(1, Ordering::AcqRel) + 1;
         let apart = APART_MIN.max(Duration::from_millis(
             self.raft.config().election_timeout_min / 4,
         ));
@@ -139,5 +140,26 @@ impl Drop for AppendsFrom {
             let wait = self.succession.lease() + MARGIN;
             self.succession.stand_after(self.node_id, wait, None);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::services::tests::cluster::Cluster;
+    use ordo_test_support::waiting::eventually;
+
+    #[tokio::test]
+    async fn the_end_of_a_former_leaders_stream_cancels_no_candidacy() {
+        let cluster = Cluster::start(1).await;
+        let context = cluster.context(1);
+        context.cluster.init().await.unwrap();
+        let succession = Succession::new(context.raft.clone(), Arc::clone(&context.peers.liveness));
+        eventually("a leader", async || succession.place_behind(1, None)).await;
+        for leader in [1, 2] {
+            succession.stand_after(leader, Duration::from_secs(3_600), None);
+            assert_eq!(succession.planned.load(Ordering::Acquire), 1);
+        }
+        cluster.shutdown().await;
     }
 }
