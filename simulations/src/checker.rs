@@ -434,11 +434,12 @@ impl Watch {
                 0
             };
             let finished = interface.last_known_messages();
+            let finished_max = u64::from(config.dedup_messages).max(interface.known_at_restore());
             let held = [
                 ("unreleased", interface.window(), window + redriven),
                 // While the backlog is full nothing is accepted; earlier messages are still released.
                 ("released", interface.backlog(), backlog + window + redriven),
-                ("finished", finished, u64::from(config.dedup_messages)),
+                ("finished", finished, finished_max),
             ];
             for (what, count, max) in held {
                 if count > max {

@@ -242,8 +242,8 @@ impl Interface {
         Sequence((self.finished_through().0 + 1).saturating_sub(self.remembered.len() as u64))
     }
 
-    /// Number of the last finished messages that are remembered, at most `dedup_messages`. Those that the system made
-    /// itself do not count.
+    /// Number of the last finished messages that are remembered: at most `dedup_messages`, or
+    /// [`Self::known_at_restore`]. Those that the system made itself do not count.
     #[must_use]
     pub fn last_known_messages(&self) -> u64 {
         self.remembered.counted() as u64

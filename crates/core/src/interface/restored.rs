@@ -271,6 +271,13 @@ impl Interface {
             .filter(|restored| now < restored.resends_until)
     }
 
+    /// Number of messages that were known at the last restore. So many may be remembered beyond `dedup_messages`, since
+    /// senders resend them all.
+    #[must_use]
+    pub fn known_at_restore(&self) -> u64 {
+        self.restored.as_ref().map_or(0, |it| it.known_messages)
+    }
+
     /// The time by which deduplication measures ages. While senders may resend, nothing is old.
     pub(crate) fn dedup_time(&self, now: ClusterTime) -> ClusterTime {
         self.awaits_resends(now).map_or(now, |_| ClusterTime(0))
