@@ -3,6 +3,7 @@
 mod ahead;
 mod dismiss;
 mod hold;
+mod passed_over;
 mod received;
 mod resume;
 

@@ -61,6 +61,17 @@ async fn an_mllp_receiver_gets_nothing_twice_once_its_last_control_id_is_given()
     shell.says(received, 3, "release ingest").await;
     shell.ok("ordo interface release lab --ingest").await;
     send_orders(address, 3..=6).await;
+    let manual = include_str!("../../../../docs/operating/restore.md");
+    let preview = manual
+        .lines()
+        .find(|line| line.contains("--control-id 4711 --dry-run"));
+    let preview = preview
+        .unwrap()
+        .replace("RAD", "lab")
+        .replace("4711", "C-6");
+    shell
+        .says(&preview, 0, r#"the restore: #4 ("C-4"), #5 ("C-5")."#)
+        .await;
     for _ in 0..2 {
         shell
             .says(received, 0, "the next message it gets is #6")

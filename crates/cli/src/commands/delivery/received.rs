@@ -8,15 +8,16 @@ use ordo_model::behind::Behind;
 use serde_json::json;
 
 use super::ahead;
+use super::passed_over::PassedOver;
 use crate::args;
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::commands::message::found;
 use crate::exit::{Conflict, NotFound, UsageError};
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::views::Selection;
 
 /// The header in which a gateway stores the control id.
-const CONTROL_ID: &str = "MSH-10";
+pub(super) const CONTROL_ID: &str = "MSH-10";
 /// Most sequences that the error about an ambiguous control id lists.
 const LISTED_MAX: u32 = 10;
 
@@ -51,8 +52,9 @@ pub struct Args {
     /// the exit status is then 4.
     #[arg(long, conflicts_with = "destination")]
     ahead: bool,
-    /// With --ahead: count the receivers, without changing anything.
-    #[arg(long, conflicts_with_all = ["through", "control_id"])]
+    /// Change nothing. Name the messages from after the restore that would not be sent, or with --ahead count the
+    /// receivers.
+    #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     expected: ExpectedInstance,
@@ -75,19 +77,42 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
     args.plan.forbid()?;
     let admin = &args.expected.pin(admin, interface, false).await?;
     let destination = &args.destination;
+    let is_named = args.control_id.is_some();
     let through = match args.through {
         Some(through) => through,
         None => sequence_of(admin, interface, args.control_id.unwrap_or_default()).await?,
     };
-    let state = admin.mark_received(interface, destination, through).await?;
+    let before = admin.get_interface(interface).await?;
+    let mut destinations = before.destinations.iter();
+    let Some(state) = destinations.find(|it| it.name == *destination) else {
+        bail!(NotFound(format!(
+            "{interface:?} has no destination {destination:?}"
+        )));
+    };
+    let passed = PassedOver::find(admin, &before, state.checkpoint, through, is_named).await?;
+    if let Some(warning) = passed.warning(destination) {
+        note(&warning);
+    }
+    let (text, state) = if args.dry_run {
+        let text = format!(
+            "{interface}: {destination} would count as having everything through #{through}; nothing was changed"
+        );
+        (text, state.clone())
+    } else {
+        let state = admin.mark_received(interface, destination, through).await?;
+        (sentence(interface, &state), state)
+    };
     let object = json!({
         "interface": interface,
         "destination": destination,
         "through": through,
         "checkpoint": state.checkpoint,
         "received_through": state.received_through,
+        "dry_run": args.dry_run,
+        "passed_over": passed.count,
+        "passed_over_sequences": passed.sequences,
     });
-    output.done(&sentence(interface, &state), &object)
+    output.done(&text, &object)
 }
 
 fn sentence(interface: &str, state: &DestinationState) -> String {
@@ -170,7 +195,7 @@ mod tests {
     use crate::exit::Exit;
 
     #[test]
-    fn several_interfaces_and_a_dry_run_need_ahead() {
+    fn several_interfaces_need_ahead() {
         for (words, is_valid) in [
             ("rad --through 1 --destination pacs", true),
             ("rad --ahead", true),
@@ -182,7 +207,7 @@ mod tests {
             ("rad --all --ahead", false),
             ("--all --through 1", false),
             ("--prefix lab/ --control-id 1", false),
-            ("rad --through 1 --dry-run", false),
+            ("rad --through 1 --dry-run", true),
             ("rad --through 1 --ahead", false),
             ("rad --ahead --destination pacs", false),
         ] {

@@ -1,0 +1,79 @@
+//! The messages from after a restore that `ordo delivery received` keeps from a receiver.
+//!
+//! Ordo cannot tell a lost message that was resent from a new one. With several senders, one's new messages may come
+//! before the other's resent ones, so an operator has to look at them.
+
+use anyhow::Result;
+use ordo_client::Admin;
+use ordo_client::proto::{FindMessagesRequest, Interface, Message};
+
+use super::received::CONTROL_ID;
+
+/// Most messages that are named.
+const NAMED_MAX: u32 = 100;
+
+#[derive(Default)]
+pub struct PassedOver {
+    pub count: u64,
+    /// Those of the first messages.
+    pub sequences: Vec<u64>,
+    names: Vec<String>,
+}
+
+impl PassedOver {
+    /// Finds those up to `through`, and that one too unless the receiver's staff have named it.
+    pub async fn find(
+        admin: &Admin,
+        interface: &Interface,
+        checkpoint: u64,
+        through: u64,
+        is_named: bool,
+    ) -> Result<Self> {
+        let Some(branch) = interface.branches.last() else {
+            return Ok(Self::default());
+        };
+        let after_sequence = branch.last_sequence.max(checkpoint);
+        let last = through
+            .saturating_sub(is_named.into())
+            .min(interface.last_sequence);
+        if last <= after_sequence {
+            return Ok(Self::default());
+        }
+        let request = FindMessagesRequest {
+            interface: interface.name.clone(),
+            after_sequence,
+            limit: NAMED_MAX,
+            ..FindMessagesRequest::default()
+        };
+        let mut messages = admin.find_messages(request).await?.messages;
+        messages.retain(|message| message.sequence <= last);
+        Ok(Self {
+            count: last - after_sequence,
+            sequences: messages.iter().map(|message| message.sequence).collect(),
+            names: messages.iter().map(name_of).collect(),
+        })
+    }
+
+    pub fn warning(&self, destination: &str) -> Option<String> {
+        let more = match self.count.saturating_sub(self.names.len() as u64) {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        (self.count > 0).then(|| {
+            format!(
+                "warning: {destination} does not get these messages, which were accepted after the restore: {}{more}. \
+                 If one of them is new instead of resent, give the sequence before it as --through. If that no longer \
+                 lowers the checkpoint, use `ordo resend`",
+                self.names.join(", ")
+            )
+        })
+    }
+}
+
+/// A caller without the role `reader` gets no headers.
+fn name_of(message: &Message) -> String {
+    match message.headers.iter().find(|it| it.name == CONTROL_ID) {
+        Some(header) => format!("#{} ({:?})", message.sequence, header.value),
+        None => format!("#{}", message.sequence),
+    }
+}
