@@ -191,3 +191,14 @@ async def test_a_delivery_shows_that_a_position_is_missing(client):
         await checkpoint_reaches(client, "a", 1)
         await send(client, "a", "2")
         assert (await answers.get())._wire.hold
+
+
+async def test_a_position_outlasts_a_restore_under_which_nothing_was_handled():
+    leader = Leader()
+    number = (await leader.offer()).subscribe[0].subscription
+    interface_id = leader.interface_id.bytes
+    leader.tell(number, granted={"epoch": 1, "interface_id": interface_id, "incarnation": 1, "checkpoint": 7})
+    leader.tell(number, granted={"epoch": 2, "interface_id": interface_id, "incarnation": 5, "checkpoint": 4})
+    leader.tell(number, ended={})
+    [again] = (await leader.offer()).subscribe
+    assert again.position == pb.Position(interface_id=interface_id, incarnation=1, sequence=7)

@@ -98,6 +98,7 @@ impl PositionStore {
             sleep(pause).await;
             pause = RETRY_PAUSE_MAX.min(2 * pause);
         };
+        subscription.state().earlier = None;
         subscription.state().handled = positions.get(&to.interface).copied();
         shared.wanted().subscribe.push(subscription);
         shared.arrived.notify_one();

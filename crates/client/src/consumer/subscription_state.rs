@@ -66,6 +66,9 @@ pub(super) struct SubscriptionInner {
     queue: VecDeque<Received>,
     /// The last delivery that the receiver has handled, in this process or (as given on subscribe) before.
     pub(super) handled: Option<Position>,
+    /// The position from before a restore, until a delivery is handled after it. The restore may be repeated, and only
+    /// this says what the receiver has then.
+    pub(super) earlier: Option<Position>,
     /// Under this grant: the last sequence received, and the last one acknowledged. Both begin at the checkpoint.
     received: u64,
     acked: u64,
@@ -124,6 +127,7 @@ impl SubscriptionState {
             void: false,
             queue: VecDeque::new(),
             handled: to.position,
+            earlier: None,
             received: 0,
             acked: 0,
             replies: VecDeque::new(),
@@ -213,6 +217,10 @@ impl SubscriptionState {
         if same.is_none() && state.epoch < grant.epoch {
             self.revoke(&mut state);
         }
+        if same.is_none() {
+            let position = state.position();
+            state.earlier = position.filter(|it| it.interface_id == grant.interface_id);
+        }
         self.drop_grant(&mut state);
         state.grant = Some(grant);
         state.epoch = grant.epoch;
@@ -290,6 +298,7 @@ impl SubscriptionState {
             .filter(|handled| grant.covers(handled) && handled.sequence < through);
         if handled.is_some() {
             state.handled = Some(grant.position(through));
+            state.earlier = None;
             // A position would not count a relay's copy.
             if note.is_some() || reply.is_some() || self.to.is_relay {
                 state
@@ -525,6 +534,7 @@ impl SubscriptionState {
             && self.to.store.is_none()
             && state.handled.take().is_some()
         {
+            state.earlier = None;
             return Ended::AskAgain;
         }
         // This consumer fell silent, as on a suspended machine; or a stream that it had given up was received late and
@@ -554,10 +564,10 @@ impl SubscriptionInner {
     /// again, and is acknowledged without being handled.
     pub(super) fn position(&self) -> Option<Position> {
         let before_reply = self.replies.front().map_or(u64::MAX, |reply| reply.0 - 1);
-        self.handled.map(|handled| Position {
+        self.earlier.or(self.handled.map(|handled| Position {
             sequence: handled.sequence.min(before_reply),
             ..handled
-        })
+        }))
     }
 
     fn owns_prefix(&self) -> bool {

@@ -137,9 +137,8 @@ class Offers:
     def released(self, subscription: Subscription) -> None:
         """Called when a subscription has ended and its handler has finished, so that its position is final."""
         is_remembered = isinstance(subscription, OfferedSubscription) and subscription._store is None
-        if is_remembered and subscription._history and subscription._handled:
-            interface_id, incarnation = subscription._history
-            self._idle[interface_id, subscription.destination] = incarnation, subscription._handled
+        if is_remembered and (position := subscription._position()) is not None and position.sequence:
+            self._idle[position.interface_id, subscription.destination] = position.incarnation, position.sequence
         self._start(subscription._key)
 
     def _start(self, key: Key) -> None:

@@ -87,6 +87,8 @@ class Subscription:
         # The last delivery that was handled, in this process or before.
         self._history: tuple[bytes, int] | None = None
         self._handled = 0
+        # The position from before a restore, until a delivery is handled after it: the restore may be repeated.
+        self._earlier: pb.Position | None = None
         if position is not None:
             self._start_after(position_to_wire(position))
 
@@ -114,11 +116,13 @@ class Subscription:
         self._needs_position = False
         if position is not None:
             self._history = position.interface_id, position.incarnation
-            self._handled = position.sequence
+            self._handled, self._earlier = position.sequence, None
 
     def _position(self) -> pb.Position | None:
         if self._history is None:
             return None
+        if self._earlier is not None and self._earlier.interface_id == self._history[0]:
+            return self._earlier
         return pb.Position(interface_id=self._history[0], incarnation=self._history[1], sequence=self._handled)
 
     def _request(self, consumer_id: bytes, name: str) -> pb.Subscribe:
@@ -142,6 +146,7 @@ class Subscription:
         if history != self._history:
             # After a restore, the same sequence may be another message.
             self._revoke()
+            self._earlier = self._position()
             self._history, self._handled = history, 0
         self._drop_grant()
         self._grant = Grant(
@@ -310,7 +315,7 @@ class Subscription:
                 self._consumer._pauses.passed(self._dependency, self._number)
             # This counts after the grant has ended, too: the receiver has the message.
             if delivery._grant.history == self._history and sequence > self._handled:
-                self._handled = sequence
+                self._handled, self._earlier = sequence, None
                 while self._queue and self._queue[0].sequence <= sequence:
                     self._queue.popleft()
                 self._consumer._list_answers(self)

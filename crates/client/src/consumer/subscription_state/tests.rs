@@ -165,11 +165,14 @@ fn nothing_from_before_a_restore_counts_for_the_same_sequence_after_it() {
     assert_eq!(subscription.stands(FIRST, 7), Stands::Gone);
     subscription.ack(FIRST, 7, Some(reply(7)), None);
     assert!(subscription.state().replies.is_empty());
-    assert_eq!((presented().incarnation, presented().sequence), (77, 4));
+    // A second restore must still learn what the receiver has.
+    assert_eq!((presented().incarnation, presented().sequence), (1, 5));
     let new = v1::Delivery {
         sequence: 5,
         ..v1::Delivery::default()
     };
     subscription.received(epoch, vec![new]);
-    assert!(subscription.state().has_next());
+    let next = SubscriptionState::take_next(&mut subscription.state()).unwrap();
+    subscription.ack(next.grant, 5, None, None);
+    assert_eq!((presented().incarnation, presented().sequence), (77, 5));
 }

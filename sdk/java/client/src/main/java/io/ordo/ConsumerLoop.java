@@ -346,7 +346,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     if (slot.stuckAt == null) {
       return;
     }
-    Position handled = slot.subscription.position(null);
+    Position handled = slot.subscription.handled();
     boolean isPast =
         handled != null && (!handled.sameHistory(slot.stuckAt) || handled.includes(slot.stuckAt));
     if (isPast || slot.subscription.isClosed()) {
@@ -606,7 +606,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     }
     slot.phase = Phase.CONFIRMED;
     if (state.hasGranted()) {
-      slot.subscription.granted(state.getGranted());
+      slot.subscription.granted(state.getGranted(), positionOf(slot.subscription));
       checkLease(slot.subscription);
     } else if (state.hasOwned()) {
       slot.subscription.owned();

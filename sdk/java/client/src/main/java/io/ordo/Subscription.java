@@ -258,7 +258,7 @@ public final class Subscription implements AutoCloseable {
    */
   Position position(Position known) {
     synchronized (lock) {
-      Position handled = deliveries.handled();
+      Position handled = deliveries.position();
       if (known == null || handled == null) {
         return known == null ? handled : known;
       }
@@ -267,6 +267,13 @@ public final class Subscription implements AutoCloseable {
               || (handled.interfaceId().equals(known.interfaceId())
                   && handled.incarnation() > known.incarnation());
       return later ? handled : known;
+    }
+  }
+
+  /** Returns the last delivery handled in the cluster's current incarnation, or null. */
+  Position handled() {
+    synchronized (lock) {
+      return deliveries.handled();
     }
   }
 
@@ -279,7 +286,7 @@ public final class Subscription implements AutoCloseable {
     }
   }
 
-  void granted(SubscriptionGranted granted) {
+  void granted(SubscriptionGranted granted, Position presented) {
     synchronized (lock) {
       if (deliveries.epoch() != null && deliveries.epoch().number() >= granted.getEpoch()) {
         return;
@@ -291,8 +298,8 @@ public final class Subscription implements AutoCloseable {
               granted.getCheckpoint());
       // After a restore, what is in flight comes again under another position, or is lost.
       if (!deliveries.granted(
-          new SubscriptionState.Epoch(
-              granted.getEpoch(), checkpoint, granted.getExpectsPosition()))) {
+          new SubscriptionState.Epoch(granted.getEpoch(), checkpoint, granted.getExpectsPosition()),
+          presented)) {
         abort();
       }
       state = State.GRANTED;

@@ -27,6 +27,12 @@ final class SubscriptionState {
   /** The last sequence that the receiver has. It outlives streams and epochs. */
   private long handled;
 
+  /**
+   * The position from before a restore, until a delivery is handled after it. The restore may be
+   * repeated, and only this says what the receiver has then.
+   */
+  private Position earlier;
+
   private long received;
   private long acked;
 
@@ -56,16 +62,29 @@ final class SubscriptionState {
     return history == null ? null : history.at(handled);
   }
 
+  /** Returns the position to present, or null. */
+  Position position() {
+    return earlier != null ? earlier : handled();
+  }
+
   void forgetHandled() {
     history = null;
+    earlier = null;
   }
 
   /**
    * Starts an epoch, and returns true if it continues the interface and incarnation of the previous
    * one.
    */
-  boolean granted(Epoch next) {
+  boolean granted(Epoch next, Position presented) {
     boolean continues = history != null && history.sameHistory(next.checkpoint);
+    if (!continues) {
+      boolean isRestored =
+          presented != null
+              && presented.interfaceId().equals(next.checkpoint.interfaceId())
+              && !presented.sameHistory(next.checkpoint);
+      earlier = isRestored ? presented : null;
+    }
     dropEpoch();
     epoch = next;
     history = next.checkpoint;
@@ -102,6 +121,7 @@ final class SubscriptionState {
     // What follows a failed message comes again, and acknowledging it would pass over that message.
     if (history != null && history.sameHistory(of.checkpoint) && !of.equals(voided)) {
       handled = Math.max(handled, sequence);
+      earlier = null;
       dropHandled();
     }
   }

@@ -148,6 +148,10 @@ class ConsumerStreamTest {
 
     assertThat(take(events)).isEqualTo("interrupted");
     assertThat(take(events)).isEqualTo("2/1");
+
+    // Nothing was handled since the restore, which may be repeated.
+    call.end(Status.UNAVAILABLE);
+    assertThat(accept().getSubscribe(0).getPosition().getIncarnation()).isEqualTo(1);
   }
 
   @Test
