@@ -45,7 +45,8 @@ const PAUSE: Duration = Duration::from_secs(1);
                           137 and 143 while this command is stopping. If the program has used up a message's \
                           attempts and accepted no message, this command ends with exit status 1.\n\n\
                           The program's environment contains ORDO_INTERFACE, ORDO_INTERFACE_ID, ORDO_INCARNATION, \
-                          ORDO_SEQUENCE, ORDO_ORIGIN, ORDO_EPOCH, ORDO_MESSAGE_ID and ORDO_KEY.\n\n\
+                          ORDO_SEQUENCE, ORDO_ORIGIN, ORDO_EPOCH, ORDO_MESSAGE_ID and ORDO_KEY. ORDO_REPEATS is above 0 \
+                          if the message may have reached the receiver before.\n\n\
                           {}", exec::HELP)
 )]
 pub struct Args {
@@ -206,6 +207,7 @@ struct Received<'a> {
     message_id: String,
     epoch: u64,
     attempts: u32,
+    repeats: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     skipped: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -256,6 +258,7 @@ impl<'a> Received<'a> {
             message_id: delivery.message_id().to_string(),
             epoch: delivery.epoch(),
             attempts: delivery.attempts(),
+            repeats: delivery.repeats(),
             skipped: skip.map(|skip| views::word(skip.reason().as_str_name(), "SKIP_REASON_")),
             dead_letter: skip.map(|skip| skip.dead_letter),
             descent: delivery.message().map(Descent::of),
@@ -366,6 +369,7 @@ async fn run_program(exec: &Exec, delivery: &Delivery) -> Answer {
         ("ORDO_SEQUENCE", position.sequence.to_string()),
         ("ORDO_ORIGIN", message.origin.to_string()),
         ("ORDO_EPOCH", delivery.epoch().to_string()),
+        ("ORDO_REPEATS", delivery.repeats().to_string()),
         ("ORDO_MESSAGE_ID", delivery.message_id().to_string()),
         ("ORDO_KEY", values::key_text(&message.key)),
     ];
