@@ -2,6 +2,7 @@
 # The sections that take too long for a default run.
 
 section_upgrade() {
+    ignored_tests end_to_end manual::
     earlier_releases
     ignored_tests end_to_end operations::upgrade::
 }

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+const QUICK_START: &str = "docs/quickstart.md";
+const RECIPES: &str = "docs/guides/recipes.md";
 const JAVA_EXAMPLES: &str = "sdk/java/examples/src/main/java/io/ordo/examples";
 const JAVA_SNIPPETS: &str = "sdk/java/spring-boot-starter/src/test/java/io/ordo/guide";
 
@@ -28,11 +30,14 @@ impl Page {
 }
 
 fn read(path: &Path) -> Page {
-    let text = fs::read_to_string(path).unwrap();
+    parse(&fs::read_to_string(path).unwrap())
+}
+
+fn parse(text: &str) -> Page {
     let mut page = Page::default();
     let mut heading = None::<String>;
     let mut in_block = false;
-    for event in Parser::new_ext(&text, Options::ENABLE_TABLES) {
+    for event in Parser::new_ext(text, Options::ENABLE_TABLES) {
         match event {
             Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
                 page.links.push(dest_url.into_string());
@@ -160,9 +165,9 @@ fn every_java_block_is_an_excerpt_of_compiled_code() {
 }
 
 /// Runs a page's `sh` blocks as one script, in an empty directory and on a new cluster.
-async fn run_examples(page: &str) {
-    let script = read(&Path::new(ROOT).join(page)).code("sh").concat();
-    assert!(script.contains("ordo "), "{page} has no examples");
+async fn run_examples(page: Page) {
+    let script = page.code("sh").concat();
+    assert!(script.contains("ordo "), "the page has no examples");
     let nodes = Nodes::three().await.unwrap();
     let directory = tempfile::tempdir().unwrap();
     let log = nodes.directory().join("log");
@@ -185,12 +190,28 @@ async fn run_examples(page: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_of_the_quick_start_run() {
-    run_examples("docs/quickstart.md").await;
+    run_examples(read(&Path::new(ROOT).join(QUICK_START))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_of_the_recipes_run() {
-    run_examples("docs/guides/recipes.md").await;
+    run_examples(read(&Path::new(ROOT).join(RECIPES))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the git history"]
+async fn the_examples_in_the_manuals_of_the_last_two_releases_still_run() {
+    for release in ["b641b4f3", "29ef98bf"] {
+        for page in [QUICK_START, RECIPES] {
+            let file = format!("{release}:{page}");
+            let shown = Command::new("git")
+                .args(["-C", ROOT, "show", &file])
+                .output();
+            let shown = shown.await.unwrap();
+            assert!(shown.status.success(), "{shown:?}");
+            run_examples(parse(&String::from_utf8(shown.stdout).unwrap())).await;
+        }
+    }
 }
 
 #[tokio::test]
