@@ -8,8 +8,11 @@ use serde::{Deserialize, Serialize};
 use crate::directory::ClusterDirectory;
 use crate::document;
 use crate::error::{Error, Result};
+use crate::manifest::time_text;
 
 const FORKS: &str = "forks";
+/// Histories that a description has.
+const DESCRIBED_MAX: u64 = 20;
 
 /// The record of a history's beginning. The first history has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +60,27 @@ impl ClusterDirectory {
                 self.with_history(1)
             ))),
         }
+    }
+
+    /// Says when the archive of each history up to this one ends, in a line each. Only that tells them apart: the
+    /// original nodes begin another history too, if they find that a clone has written before them.
+    pub async fn describe_histories(&self) -> Result<Vec<String>> {
+        let mut lines = Vec::new();
+        for history in self.history().saturating_sub(DESCRIBED_MAX) + 1..=self.history() {
+            let end = match self.with_history(history).last_segment(0).await? {
+                Some(end) if end.latest_ms > 0 => {
+                    format!(
+                        "ends at log entry {}, at {}",
+                        end.last,
+                        time_text(end.latest_ms)
+                    )
+                }
+                Some(end) => format!("ends at log entry {}", end.last),
+                None => "is empty".to_owned(),
+            };
+            lines.push(format!("  --history {history}  its archive {end}"));
+        }
+        Ok(lines)
     }
 
     /// Begins the history after this one, unless another node has just done so.

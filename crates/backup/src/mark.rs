@@ -68,12 +68,31 @@ impl ClusterDirectory {
         }
     }
 
-    /// Lets the cluster serve again. Returns false if it had no mark here. The removal is recorded then too, since
-    /// nodes may remember a mark that the repository has lost.
-    pub async fn remove_mark(&self, now_ms: u64) -> Result<bool> {
+    /// Says that the cluster is superseded, for whoever is about to rely on its backups.
+    pub async fn superseded_warning(&self) -> Result<Option<String>> {
+        let mark = self.mark().await?.filter(|mark| !mark.is_removed);
+        Ok(mark.map(|mark| {
+            format!(
+                "cluster {} was superseded {}, and its backups lack what its successor has accepted since; to use \
+                 the successor's, pass its id as --cluster-id",
+                self.id(),
+                mark.describe()
+            )
+        }))
+    }
+
+    /// Lets the cluster serve again, and marks the clusters that had superseded it, which are abandoned. Returns the
+    /// mark that it had here. The removal is recorded even without one, since nodes may remember a mark that the
+    /// repository has lost.
+    pub async fn remove_mark(&self, now_ms: u64) -> Result<Option<Mark>> {
         let before = self.mark().await?;
+        // First, so that a second run after a failure still finds them.
+        if let Some(abandoned) = before.and_then(|mark| mark.successor_id) {
+            let repository = Repository::of(self.store.clone());
+            repository.mark_chain(abandoned, self.id(), now_ms).await?;
+        }
         self.write_mark(None, before, now_ms).await?;
-        Ok(before.is_some_and(|mark| !mark.is_removed))
+        Ok(before.filter(|mark| !mark.is_removed))
     }
 
     async fn write_mark(
@@ -129,6 +148,10 @@ impl Repository {
                 mark.describe()
             )));
         }
+        self.mark_chain(old, new, now_ms).await
+    }
+
+    async fn mark_chain(&self, old: Uuid, new: Uuid, now_ms: u64) -> Result<Vec<Uuid>> {
         let mut chain: Vec<(Uuid, Option<Mark>)> = Vec::new();
         let mut next = Some(old);
         while let Some(id) = next
@@ -146,9 +169,11 @@ impl Repository {
         }
         // From the end, so that a second run after a failure still finds the rest.
         for (id, before) in chain.iter().rev() {
-            self.cluster(*id)
-                .write_mark(Some(new), *before, now_ms)
-                .await?;
+            // These credentials may not be allowed to write what others have written already.
+            if before.and_then(|mark| mark.successor_id) != Some(new) {
+                let cluster = self.cluster(*id);
+                cluster.write_mark(Some(new), *before, now_ms).await?;
+            }
         }
         Ok(chain.into_iter().map(|(id, _)| id).collect())
     }

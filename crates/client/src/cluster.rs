@@ -194,6 +194,7 @@ impl Cluster {
             let status = request.send(channel, Operator::default());
             if let Ok(Ok(status)) = tokio::time::timeout(LEARN_MAX, status).await
                 && let Ok(status) = GetClusterStatusResponse::from_frame(status)
+                && !status.is_at_new_address
             {
                 let mut known = cluster.known();
                 for node in status.nodes {

@@ -208,7 +208,9 @@ impl Status {
         let answers = reported::typed(&answers);
         // Nodes from before a restore may still have a quorum. Those of version 0.1 report no incarnation.
         let all = || answers.values().flatten();
-        let incarnation = all().map(|answer| answer.incarnation).fold(1, u32::max);
+        let members = all().filter(|answer| !answer.nodes.is_empty());
+        let foremost = members.max_by_key(|answer| precedence(answer));
+        let incarnation = foremost.map_or(1, |answer| answer.incarnation.max(1));
         let newest = || all().filter(|answer| answer.incarnation.max(1) == incarnation);
         let confirmed = newest().filter(|answer| answer.leader_confirmed);
         let confirmed = confirmed.max_by_key(|answer| answer.term).cloned();
@@ -336,7 +338,17 @@ impl Status {
     }
 }
 
-/// A problem for each node that belongs to the cluster from before a restore.
+fn is_superseded(answer: &proto::GetClusterStatusResponse) -> bool {
+    let mut kinds = answer.typed_problems.iter().map(|problem| problem.kind());
+    kinds.any(|kind| kind == ClusterProblemKind::Superseded)
+}
+
+/// Orders the nodes of several clusters. After a recovery is undone, the higher incarnation is the superseded one.
+fn precedence(answer: &proto::GetClusterStatusResponse) -> (bool, u32) {
+    (!is_superseded(answer), answer.incarnation.max(1))
+}
+
+/// A problem for each node that belongs to the cluster from before a restore, or to one that was abandoned.
 fn old_nodes<'a>(
     answers: &'a Answers,
     newest: &'a proto::GetClusterStatusResponse,
@@ -345,11 +357,11 @@ fn old_nodes<'a>(
         let answer = answer.as_ref().ok()?;
         let incarnation = answer.incarnation.max(1);
         let is_other = !answer.cluster_id.is_empty() && answer.cluster_id != newest.cluster_id;
-        (is_other && incarnation < newest.incarnation).then(|| {
-            let is_superseded = answer.typed_problems.iter().any(|problem| problem.kind() == ClusterProblemKind::Superseded);
-            let why = if is_superseded { "which is superseded and refuses clients" } else { "since clients that have not seen the restored cluster would use it" };
+        (is_other && precedence(answer) < precedence(newest)).then(|| {
+            let age = if incarnation < newest.incarnation { "older" } else { "abandoned" };
+            let why = if is_superseded(answer) { "which is superseded and refuses clients" } else { "since clients that have not seen the restored cluster would use it" };
             format!(
-                "{address} belongs to cluster {}, with the older incarnation {incarnation}; stop that node, {why}",
+                "{address} belongs to cluster {}, with the {age} incarnation {incarnation}; stop that node, {why}",
                 uuid(&answer.cluster_id)
             )
         })
@@ -386,9 +398,14 @@ impl Member {
             }
             // A version that does not report its storage id is taken at its word.
             Ok(own) if !own.storage_id.is_empty() && own.storage_id != node.storage_id => {
+                let first = if own.nodes.is_empty() {
+                    "Run"
+                } else {
+                    "Restart it with an empty data directory, and run"
+                };
                 problems.push(ClusterProblemKind::NodeReplaced.problem(format!(
                     "node {id} is not participating: its data directory is not the one registered in the cluster. \
-                     Run `ordo cluster add {id} --peer {peer} --public {public} --replace` to add it again, then \
+                     {first} `ordo cluster add {id} --peer {peer} --public {public} --replace` to add it again, then \
                      `ordo cluster promote {id}` to make it a voter"
                 )));
                 role = "replaced, not taking part".to_owned();

@@ -12,6 +12,8 @@ mod show;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use mark::{mark_from_proto, mark_to_proto};
+
 use crate::checks::settings;
 use crate::config::BackupConfig;
 use crate::limits::RESOURCES_OLD;

@@ -7,6 +7,7 @@ mod public_address;
 mod quorum_check;
 mod raise;
 mod rebuild;
+mod redirects;
 mod transfer;
 
 use crate::config::{Config, PeerConfig};
@@ -67,6 +68,8 @@ pub struct Membership {
     pub(crate) rng: Arc<std::sync::Mutex<StdRng>>,
     /// Held during a change, so that two changes by one node can't interfere.
     pub(crate) changing: Mutex<()>,
+    /// The peer address in the membership at which this node has found itself.
+    pub(crate) found_at: std::sync::Mutex<Option<String>>,
 }
 
 impl Membership {
@@ -242,7 +245,7 @@ impl Membership {
                 .await?;
             drop(alone);
             let leader = self.transfer(None).await?;
-            return Err(not_leader(&self.metrics(), Some(leader)));
+            return Err(self.redirect_to(Some(leader)));
         }
         self.take_out(&metrics, node_id).await
     }
@@ -374,7 +377,7 @@ impl Membership {
             Some(leader) if leader == self.own_id() && metrics.state == ServerState::Leader => {
                 Ok(metrics)
             }
-            leader => Err(not_leader(&metrics, leader)),
+            leader => Err(self.redirect_to(leader)),
         }
     }
 
@@ -440,7 +443,7 @@ impl Membership {
     fn change_failed(&self, error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Failure {
         match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
-                Failure::not_leader(forward.leader_node.map(|member| member.public))
+                self.redirect(forward.leader_node.map(|member| member.public))
             }
             RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
                 refused(error.to_string())
@@ -562,11 +565,6 @@ fn unreachable(node_id: u64, address: &str, status: &Status) -> Failure {
         Code::InvalidArgument => refused(text(status.message())),
         _ => refused(text(status.message())).retry_after(REACH_AGAIN),
     }
-}
-
-fn not_leader(metrics: &RaftMetrics<TypeConfig>, leader: Option<u64>) -> Failure {
-    let member = leader.and_then(|leader| metrics.membership_config.get_node(&leader));
-    Failure::not_leader(member.map(|member| member.public.clone()))
 }
 
 fn slow() -> Failure {

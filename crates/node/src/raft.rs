@@ -15,6 +15,7 @@ mod handshake;
 mod histories;
 mod levels;
 mod liveness;
+mod marks;
 mod network;
 mod peer_service;
 mod probe;
@@ -39,6 +40,7 @@ pub(crate) use levels::{Unsupported, check_level};
 pub(crate) use liveness::{
     LARGE_PROBE_EVERY, Observation, SMALL_PROBE_EVERY, is_flawless, is_storing,
 };
+pub(crate) use marks::Predecessors;
 pub(crate) use network::PeerNetwork;
 pub(crate) use peer_service::{HandOver, PeerService};
 pub(crate) use probe::probe;

@@ -29,10 +29,14 @@ pub use watch::{Phase, Watch};
 
 use crate::config::Config;
 use crate::identity::RESTORING;
+use crate::identity::markers::Marker;
+use crate::raft::Predecessors;
 use crate::serve::Seams;
 use directory::Directory;
 use new_cluster::{NewCluster, Origin};
-use ordo_backup::{Reader, Repository, Until};
+use ordo_backup::{Mark, Reader, Repository, Until};
+use std::path::Path;
+use uuid::Uuid;
 
 /// What to restore.
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +79,8 @@ pub async fn restore(
     cluster.warn(archive::warnings(&inventory, &plan));
     cluster.warn(archive::absent(&inventory, &plan, config.backup.is_some()));
     cluster.warn(clock_warning);
+    let superseded = watch.until_stopped(reader.directory().superseded_warning());
+    cluster.warn(superseded.await??);
     cluster.reached_ms = plan.manifest.reached_ms(&plan.segments, now_ms);
     let fork = watch.until_stopped(reader.directory().last_fork());
     let origin = Origin {
@@ -95,4 +101,23 @@ pub async fn restore(
     let branched = branched.await;
     let branched = replica.close(branched).await?;
     cluster.finish(directory, &building, branched).await
+}
+
+/// Has the new cluster of `report`, in `data_dir`, tell the nodes of these clusters that they are superseded.
+///
+/// # Errors
+/// If the file cannot be written.
+pub fn note_superseded(
+    data_dir: &Path,
+    report: &LossReport,
+    clusters: impl IntoIterator<Item = Uuid>,
+) -> Result<(), RestoreError> {
+    let mark = |cluster_id| Mark {
+        cluster_id,
+        successor_id: Some(report.cluster_id),
+        is_removed: false,
+        written_ms: report.created_at_ms,
+    };
+    let marks = clusters.into_iter().map(mark).collect();
+    Ok(Predecessors { marks }.write(data_dir)?)
 }

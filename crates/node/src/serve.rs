@@ -238,6 +238,7 @@ impl Basis {
         let peers = Peers::new(dialer, Arc::clone(&identity), &config.peers, batching);
         peers.divergence.load()?;
         peers.rebuilding.load()?;
+        peers.marks.load(&identity)?;
         Ok(Self {
             peers,
             security: Arc::new(security),
@@ -265,6 +266,7 @@ impl Basis {
             wall: Arc::clone(&self.wall),
             rng: Arc::clone(&self.rng),
             changing: AsyncMutex::new(()),
+            found_at: Mutex::default(),
         };
         let backups = self.config.backup.clone().map(|backup| {
             BackupStatus::new(self.config.node_id, backup, Arc::clone(&self.metrics))

@@ -1,6 +1,7 @@
 //! Backups, restores and the recovery from a lost quorum. This file has the steps that the tests share.
 
 mod bad_input;
+mod clones;
 mod commands;
 mod drills;
 mod earlier_clients;

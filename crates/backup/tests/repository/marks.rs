@@ -15,17 +15,24 @@ async fn a_repeated_restore_supersedes_the_earlier_successors_whatever_the_clock
     assert_eq!(repository.supersede(a, b, 50).await.unwrap(), [a]);
     assert_eq!(repository.supersede(b, c, 40).await.unwrap(), [b]);
     assert_eq!(repository.supersede(a, d, 30).await.unwrap(), [a, b, c]);
+    let set = repository.cluster(a).mark().await.unwrap();
     assert_eq!(repository.supersede(a, d, 20).await.unwrap(), [a]);
+    assert_eq!(repository.cluster(a).mark().await.unwrap(), set);
     // An outdated command must not stop the cluster that serves.
     repository.supersede(a, b, 60).await.unwrap_err();
     repository.supersede(d, d, 60).await.unwrap_err();
     assert_eq!(repository.cluster(d).mark().await.unwrap(), None);
 
-    let set = repository.cluster(a).mark().await.unwrap().unwrap();
-    assert!(repository.cluster(a).remove_mark(10).await.unwrap());
+    let set = repository
+        .cluster(a)
+        .remove_mark(10)
+        .await
+        .unwrap()
+        .unwrap();
     let removed = repository.cluster(a).mark().await.unwrap().unwrap();
     assert!(removed.is_removed && removed.written_ms > set.written_ms);
-    assert_eq!(repository.supersede(d, a, 70).await.unwrap(), [d]);
+    let abandoned = repository.cluster(d).mark().await.unwrap().unwrap();
+    assert_eq!(abandoned.successor_id, Some(a));
     assert!(repository.clusters().await.unwrap().is_empty());
 }
 
@@ -51,6 +58,13 @@ async fn a_mark_belongs_to_the_nodes_user_and_outlasts_damage_and_the_clusters_d
     fs::remove_dir(backups).unwrap();
     fs::write(file, "{").unwrap();
     assert!(repository.knows(old).await.unwrap());
-    assert!(repository.cluster(old).remove_mark(2).await.unwrap());
-    assert!(!repository.cluster(old).remove_mark(3).await.unwrap());
+    assert!(
+        repository
+            .cluster(old)
+            .remove_mark(2)
+            .await
+            .unwrap()
+            .is_some()
+    );
+    assert_eq!(repository.cluster(old).remove_mark(3).await.unwrap(), None);
 }

@@ -1,5 +1,6 @@
 //! `ordo restore`, and what it shares with `ordo cluster recover` and `ordo backup verify`.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressFinish};
 use ordo_backup::{Repository, Until};
 use ordo_node::Seams;
-use ordo_node::config::{BackupConfig, Config, Overrides};
+use ordo_node::config::{Config, Overrides};
 use ordo_node::identity::IdentityError;
 use ordo_node::restore::{self, LossReport, Options, Phase, REPORT_FILE, RestoreError, Watch};
 
@@ -102,37 +103,41 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     });
     let report = report.await?;
     // --from may name a copy, which the old nodes do not read.
-    let configured = if args.source.is_configured() {
-        None
-    } else {
-        config.backup.as_ref()
+    let configured = match &config.backup {
+        Some(backup) if !args.source.is_configured() => {
+            Some(Repository::open_for_command(&backup.to, &backup.s3).map_err(Into::into))
+        }
+        _ => None,
     };
     let marked = args
         .target
-        .mark_old_cluster(&report, Some(&repository), configured)
+        .mark_old_cluster(&config, &report, Some(&repository), configured)
         .await;
     let published = publisher.publish(&report);
     marked.and(published)
 }
 
 impl Target {
-    /// With --supersede, marks the old cluster in the repository that it was restored from and in the configured one.
-    /// Both are tried, and a failure of either is an error.
+    /// With --supersede, marks the old cluster in the repository that it was restored from, in the configured one, and
+    /// in the new data directory. All are tried, and a failure of any is an error.
     pub async fn mark_old_cluster(
         &self,
+        config: &Config,
         report: &LossReport,
         source: Option<&Repository>,
-        configured: Option<&BackupConfig>,
+        configured: Option<Result<Repository>>,
     ) -> Result<()> {
         if !self.supersede {
             return Ok(());
         }
         let old = report.old_cluster_id;
         let new = report.cluster_id;
-        let mark = async |repository: &Repository| -> Result<()> {
+        let mut superseded = BTreeSet::from([old]);
+        let mut mark = async |repository: &Repository| -> Result<()> {
             // A restore has found the old cluster in its source, and the configured repository may be a new one.
             let marked = supersede::mark(repository, old, new, source.is_some()).await?;
             note(&supersede::describe(repository, &marked));
+            superseded.extend(marked);
             Ok(())
         };
         let unmarked = |option: &str, value: String| {
@@ -143,25 +148,31 @@ impl Target {
                 shell_word(&value)
             )
         };
-        let mut in_source = Ok(());
+        let mut results = Vec::new();
         if let Some(repository) = source {
-            in_source = mark(repository)
-                .await
-                .with_context(|| unmarked("--from", repository.to_string()));
+            let marked = mark(repository).await;
+            results.push(marked.with_context(|| unmarked("--from", repository.to_string())));
         }
-        if let Some(backup) = configured {
-            let marking =
-                async { mark(&Repository::open_for_command(&backup.to, &backup.s3)?).await };
-            let in_configured = marking.await.with_context(|| match &self.config {
+        if let Some((repository, backup)) = configured.zip(config.backup.as_ref()) {
+            let marked = match repository {
+                Ok(repository) => mark(&repository).await,
+                Err(error) => Err(error),
+            };
+            results.push(marked.with_context(|| match &self.config {
                 Some(file) => unmarked("--config", file.display().to_string()),
                 None => unmarked("--from", backup.to.to_string()),
-            });
-            if let (Err(error), Err(_)) = (&in_source, &in_configured) {
-                note(&format!("{error:#}"));
-            }
-            in_configured?;
+            }));
         }
-        in_source
+        let noted = restore::note_superseded(&config.data_dir, report, superseded).map_err(failed);
+        results.push(noted.context(
+            "the new cluster was created, but cannot tell old nodes that they are superseded",
+        ));
+        let mut errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+        let last = errors.pop();
+        for error in errors {
+            note(&format!("{error:#}"));
+        }
+        last.map_or(Ok(()), Err)
     }
 
     /// Loads the node's configuration as `ordo serve` does.

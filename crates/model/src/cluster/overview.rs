@@ -92,7 +92,7 @@ fn leader(answers: &Answers) -> Option<(&str, &GetClusterStatusResponse)> {
         .filter_map(|(address, answer)| Some((address.as_str(), answer.as_ref().ok()?)));
     answered
         .filter(|(_, answer)| answer.leader_confirmed)
-        .max_by_key(|(_, answer)| (answer.incarnation, answer.term))
+        .max_by_key(|(_, answer)| (super::precedence(answer), answer.term))
 }
 
 /// Returns true if a confirmed leader has no recent report from any of these addresses.

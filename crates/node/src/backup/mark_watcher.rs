@@ -1,9 +1,10 @@
 //! Finds out whether a restore or recovery has superseded this cluster, and has clients refused if so.
 //!
 //! The mark is not replicated by the log, since it must work without a quorum. Each node reads it from the repository
-//! or hears it from another node, and keeps it in its data directory. Only a later record replaces it, so a repository
-//! that is unreachable or empty changes nothing. Consensus and the archive go on: the cluster can then serve as soon
-//! as the mark is removed, and what it acknowledged before it read the mark reaches the repository.
+//! or hears it from another member or from the successor, and keeps it in its data directory. Only a later record
+//! replaces it, so a repository that is unreachable or empty changes nothing. Consensus and the archive go on: the
+//! cluster can then serve as soon as the mark is removed,
+//! and what it acknowledged before it read the mark reaches the repository.
 
 use super::uploader::Uploader;
 use super::{ARCHIVE_NICENESS, BackupError, TICK};
@@ -161,6 +162,9 @@ async fn obey(
     saved: &mut Option<Mark>,
     throttle: &mut LogThrottle,
 ) {
+    if let Some(mark) = context.peers.marks.heard() {
+        status.learn_mark(mark);
+    }
     let Some(mark) = context
         .identity
         .cluster_id()

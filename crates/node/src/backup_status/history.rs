@@ -75,27 +75,10 @@ impl State {
 
 fn sentence(fork: &Fork) -> String {
     format!(
-        "at {}, {}; history 1 of the repository is from before any revert or clone, and the nodes that found this go on as \
-         history {}",
+        "at {}, {}; the nodes that found this go on as history {}, and `ordo backup list` shows when each history was \
+         written",
         time_text(fork.found_ms),
         printable(&fork.reason),
         fork.history
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_second_revert_still_names_the_first_history() {
-        let text = sentence(&Fork {
-            history: 3,
-            ..Fork::default()
-        });
-        assert!(
-            text.contains("history 1") && !text.contains("history 2"),
-            "{text}"
-        );
-    }
 }

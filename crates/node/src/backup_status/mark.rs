@@ -5,6 +5,25 @@ use ordo_backup::Mark;
 use ordo_wire::internal::v1::ClusterMark;
 use uuid::Uuid;
 
+pub(crate) fn mark_to_proto(mark: &Mark) -> ClusterMark {
+    let bytes = |id: Uuid| id.as_bytes().to_vec().into();
+    ClusterMark {
+        cluster_id: bytes(mark.cluster_id),
+        successor_id: mark.successor_id.map(bytes).unwrap_or_default(),
+        is_removed: mark.is_removed,
+        written_ms: mark.written_ms,
+    }
+}
+
+pub(crate) fn mark_from_proto(wire: &ClusterMark) -> Option<Mark> {
+    Some(Mark {
+        cluster_id: Uuid::from_slice(&wire.cluster_id).ok()?,
+        successor_id: Uuid::from_slice(&wire.successor_id).ok(),
+        is_removed: wire.is_removed,
+        written_ms: wire.written_ms,
+    })
+}
+
 impl BackupStatus {
     /// Takes a mark of this node's cluster, unless a later one is known, and passes it on to the other nodes.
     pub(crate) fn learn_mark(&self, mark: Mark) {
@@ -13,13 +32,7 @@ impl BackupStatus {
             .as_ref()
             .is_none_or(|known| known.written_ms < mark.written_ms)
         {
-            let bytes = |id: Uuid| id.as_bytes().to_vec().into();
-            *known = Some(ClusterMark {
-                cluster_id: bytes(mark.cluster_id),
-                successor_id: mark.successor_id.map(bytes).unwrap_or_default(),
-                is_removed: mark.is_removed,
-                written_ms: mark.written_ms,
-            });
+            *known = Some(mark_to_proto(&mark));
         }
     }
 
@@ -35,12 +48,7 @@ impl BackupStatus {
             .filter_map(|report| report.mark.as_ref())
             .filter(|mark| mark.cluster_id[..] == cluster_id.as_bytes()[..])
             .max_by_key(|mark| mark.written_ms)?;
-        Some(Mark {
-            cluster_id,
-            successor_id: Uuid::from_slice(&newest.successor_id).ok(),
-            is_removed: newest.is_removed,
-            written_ms: newest.written_ms,
-        })
+        mark_from_proto(newest)
     }
 
     /// Notes why this node keeps failing to read the mark, or that it no longer does.

@@ -166,6 +166,7 @@ impl Membership {
             due_index: if leads { liveness.due_index() } else { 0 },
             log_sync_age_ms: Some(sync_age.map_or(u64::MAX, |age| age.as_millis() as u64)),
             configured_voters: configured.len() as u32,
+            is_at_new_address: self.is_at_new_address(),
         }
     }
 

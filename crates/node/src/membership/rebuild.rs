@@ -8,8 +8,8 @@
 //! 5. It removes the record when it has applied that.
 
 use super::{
-    CAUGHT_UP_ENTRIES, CHANGE_WITHIN, Membership, matched, not_leader, refused, replaced, slow,
-    unknown, unreachable, votes,
+    CAUGHT_UP_ENTRIES, CHANGE_WITHIN, Membership, matched, refused, replaced, slow, unknown,
+    unreachable, votes,
 };
 use crate::config::PeerConfig;
 use crate::identity::markers::RebuildRecord;
@@ -91,7 +91,7 @@ impl Membership {
                 .await?;
             drop(alone);
             let leader = self.transfer(None).await?;
-            return Err(not_leader(&self.metrics(), Some(leader)));
+            return Err(self.redirect_to(Some(leader)));
         }
         if !record.may_drop {
             self.drop_data(&metrics, &node, record).await?;

@@ -61,7 +61,8 @@ pub(super) async fn exchange(
         }
     };
     if let Some(history) = &answer.history {
-        peers.histories.learn(to, history);
+        peers.histories.learn_answer(to, history);
     }
+    peers.marks.adopt(&peers.identity, &answer.predecessors);
     Ok(answer)
 }

@@ -10,6 +10,7 @@ use super::handshake::NodeName;
 use super::histories::Histories;
 use super::levels::Levels;
 use super::liveness::Liveness;
+use super::marks::Marks;
 use crate::checks::Checks;
 use crate::config::PeerConfig;
 use crate::divergence::{Divergence, Rebuilding};
@@ -74,6 +75,7 @@ pub(crate) struct Peers {
     pub(crate) rebuilding: Arc<Rebuilding>,
     pub(crate) checks: Arc<Checks>,
     pub(crate) liveness: Arc<Liveness>,
+    pub(crate) marks: Arc<Marks>,
     pub(crate) cut: LogCut,
     /// The connections that this node's port for clients has accepted: see `membership/public_address.rs`.
     pub(crate) public_connections: Arc<AtomicU64>,
@@ -110,6 +112,7 @@ impl Peers {
             fences,
             confirmations: Confirmations::default(),
             batching,
+            marks: Arc::default(),
             cut: LogCut::default(),
             public_connections: Arc::default(),
             deadlines: Arc::default(),
@@ -331,6 +334,8 @@ pub(crate) async fn identify(
         public: response.public_address,
         public_connections: response.public_connections,
         level_max: response.feature_level_max.max(BASE),
+        process_id: response.process_id,
+        predecessors: response.predecessors,
     })
 }
 
@@ -364,6 +369,9 @@ pub(crate) struct Identified {
     /// The highest feature level that it supports. The first release is taken for level 2: it can't be distinguished
     /// here.
     pub(crate) level_max: u32,
+    pub(crate) process_id: u64,
+    /// The marks of the clusters that its own has superseded.
+    pub(crate) predecessors: Vec<proto::ClusterMark>,
 }
 
 #[cfg(test)]

@@ -44,6 +44,8 @@ struct State {
     /// The highest position of each of the peer's processes, by process id, in the order of their first contact. When
     /// the list is full, the two oldest elements are merged, so the first also covers all earlier processes.
     shown: Vec<(u64, LogPosition)>,
+    /// The process that last answered at the peer's address.
+    answering: Option<u64>,
     closed: Option<Lost>,
 }
 
@@ -182,6 +184,20 @@ impl Fence {
         *shown = LogPosition { vote, index }.max(*shown);
     }
 
+    /// Notes that a process has answered at the peer's address. One that made contact after it runs on a copy of the
+    /// peer's disk, and what it has shown is not held against the peer.
+    pub(crate) fn answered_by(&self, process_id: u64) {
+        let mut state = self.state();
+        let place = state.place_of(process_id);
+        state.shown.truncate(place + 1);
+        state.answering = Some(process_id);
+    }
+
+    /// Returns true if a caller is the process at the peer's address. Versions before 0.6 name no process.
+    pub(crate) fn is_at_its_address(&self, process_id: u64) -> bool {
+        process_id == 0 || self.state().answering == Some(process_id)
+    }
+
     /// The highest position that the peer ever showed.
     pub(crate) fn shown(&self) -> LogPosition {
         highest(&self.state().shown)
@@ -302,6 +318,16 @@ mod tests {
         for process_id in 3..20 {
             assert_eq!(fence.shown_before(process_id), [4, 1, 50].into());
         }
+    }
+
+    #[test]
+    fn what_a_clone_has_shown_is_not_held_against_the_node() {
+        let fence = Fences::default().of(2, Uuid::from_u128(1));
+        fence.has(1, leader(3), 10);
+        fence.has(2, leader(9), 0);
+        fence.answered_by(1);
+        assert_eq!(fence.shown(), [3, 1, 10].into());
+        assert!(fence.is_at_its_address(1) && !fence.is_at_its_address(2));
     }
 
     #[test]

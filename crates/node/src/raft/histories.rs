@@ -8,6 +8,9 @@
 //! [lineage](ordo_storage::Lineage). A leader polls before each stream or snapshot, and a follower also checks each request.
 //! Two nodes that *conflict* take no part in consensus with each other, and tell all others. Once one of the two leads a
 //! quorum, the other stops. So a single node that returns cannot stop a working cluster, and some node is left to report.
+//!
+//! A clone of a node has its name, and calls the same addresses. So what a caller says counts only if it is the process
+//! that answers this node's own polls. Any other caller just gets an answer.
 
 mod findings;
 mod following;
@@ -71,6 +74,15 @@ fn position(log: &Log, store: &StateStore) -> LogPosition {
     let vote = log.vote();
     vote.map_or([0, 0, index], |vote| [vote.term, vote.node_id, index])
         .into()
+}
+
+/// Returns true if a node's membership is one that this history has left, and not one that only another history has.
+fn was_removed(disk: &Disk, history: &proto::History) -> bool {
+    let applied = disk.store.applied();
+    let set_by = history.membership.map(convert::log_id);
+    set_by.is_some_and(|set_by| {
+        Some(set_by) < *applied.membership.log_id() && !applied.contradicts(set_by, None)
+    })
 }
 
 impl Histories {
@@ -167,11 +179,35 @@ impl Histories {
         from: NodeName,
         history: &proto::History,
     ) -> Option<proto::History> {
-        let found = self.learn(from, history);
+        let disk = self.disk.get()?;
+        let found = if self.believes(disk, from, history.process_id) {
+            self.learn(disk, from, history)
+        } else {
+            self.compare(disk, from, history)
+        };
         let mut account = self.account(from)?;
         // A conflict is not kept if the caller became a member only in the other history.
-        account.conflicts.extend(found);
+        account.conflicts.extend(found.map(Conflict::to_proto));
         Some(account)
+    }
+
+    /// Takes the account of the process that has answered at a node's address.
+    pub(super) fn learn_answer(&self, from: NodeName, history: &proto::History) {
+        let fence = self.fences.of(from.node_id, from.storage_id);
+        fence.answered_by(history.process_id);
+        if let Some(disk) = self.disk.get() {
+            self.learn(disk, from, history);
+        }
+    }
+
+    /// Returns true if a caller's word may stop a node. An only voter also believes nodes that it does not know: if it
+    /// was reverted to the time before they joined, it has no address for them, and would go on leading beside them.
+    fn believes(&self, disk: &Disk, from: NodeName, process_id: u64) -> bool {
+        let fence = self.fences.of(from.node_id, from.storage_id);
+        fence.is_at_its_address(process_id) || {
+            let members = disk.store.applied().membership;
+            members.voter_ids().eq([self.identity.node_id()]) && !from.is_in(members.membership())
+        }
     }
 
     /// Compares this node's disk with what another node remembers of it.
@@ -206,12 +242,7 @@ impl Histories {
     }
 
     /// Takes another node's account. Returns the conflict between the two, if that shows one.
-    pub(super) fn learn(
-        &self,
-        from: NodeName,
-        history: &proto::History,
-    ) -> Option<proto::HistoryConflict> {
-        let disk = self.disk.get()?;
+    fn learn(&self, disk: &Disk, from: NodeName, history: &proto::History) -> Option<Conflict> {
         let shown = self
             .fences
             .of(from.node_id, from.storage_id)
@@ -226,46 +257,47 @@ impl Histories {
                 .take_if(|(last, _)| last.leader_id.node_id == from.node_id);
         }
         drop(state);
-        let kept = history.kept.map(convert::log_id);
-        let found = kept
-            .filter(|kept| disk.store.applied().contradicts(*kept, history.fingerprint))
-            .map(|kept| Conflict::new([NodeName::of(&self.identity), from], kept.index));
+        let found = self.compare(disk, from, history);
         let own = NodeName::of(&self.identity);
-        let applied = disk.store.applied();
-        let is_member = from.is_in(applied.membership.membership());
-        // Its membership is one that this history has left, and not one that only another history has.
-        let was_removed = history
-            .membership
-            .map(convert::log_id)
-            .is_some_and(|set_by| {
-                Some(set_by) < *applied.membership.log_id() && !applied.contradicts(set_by, None)
-            });
-        for mut conflict in history
-            .conflicts
-            .iter()
-            .filter_map(Conflict::from_proto)
-            .chain(found)
-        {
+        let is_member = from.is_in(disk.store.applied().membership.membership());
+        let was_removed = was_removed(disk, history);
+        let told = history.conflicts.iter().filter_map(Conflict::from_proto);
+        for mut conflict in told.chain(found) {
             // Removed nodes can form a quorum under an old membership, and must not stop a member.
             if !is_member && (was_removed || conflict.stopped != Some(own)) {
                 conflict.stopped = None;
             }
             self.add(disk, conflict);
-            if conflict.nodes == Conflict::new([own, from], 0).nodes && !is_member {
-                self.lock().findings.outsiders.add(Outsider {
-                    node: from,
-                    process_id: history.process_id,
-                    index: history.kept.unwrap_or_default().index,
-                    is_given_up: false,
-                    was_removed,
-                });
-            }
         }
         // A former member may be the only node that an outsider can find.
         let is_witness = is_member || !self.involves(from);
         self.learn_outsiders(disk, is_witness, &history.outsiders);
         self.check_own_past(disk, from, &history.shown);
-        found.map(Conflict::to_proto)
+        found
+    }
+
+    /// Returns the conflict that another node's account shows. One with a node that is not a member is recorded, which
+    /// reports it and stops no member.
+    fn compare(&self, disk: &Disk, from: NodeName, history: &proto::History) -> Option<Conflict> {
+        let applied = disk.store.applied();
+        let pair = [NodeName::of(&self.identity), from];
+        let kept = history.kept.map(convert::log_id);
+        let found = kept
+            .filter(|kept| applied.contradicts(*kept, history.fingerprint))
+            .map(|kept| Conflict::new(pair, kept.index));
+        let told = history.conflicts.iter().filter_map(Conflict::from_proto);
+        let is_between_them = |conflict: Conflict| conflict.nodes == Conflict::new(pair, 0).nodes;
+        if !from.is_in(applied.membership.membership()) && told.chain(found).any(is_between_them) {
+            let outsider = Outsider {
+                node: from,
+                process_id: history.process_id,
+                index: history.kept.unwrap_or_default().index,
+                is_given_up: false,
+                was_removed: was_removed(disk, history),
+            };
+            self.lock().findings.outsiders.add(outsider);
+        }
+        found
     }
 
     fn learn_outsiders(&self, disk: &Disk, from_witness: bool, outsiders: &[proto::Outsider]) {

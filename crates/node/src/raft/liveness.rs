@@ -16,6 +16,7 @@ use ordo_storage::{LogId, Vote};
 use ordo_wire::internal::v1::ProbeResponse;
 use ordo_wire::v1::ClusterProblemKind as Kind;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -47,6 +48,7 @@ pub(crate) struct Liveness {
     state: Mutex<State>,
     /// When a leader's last request arrived, or this node last led.
     led_at: Mutex<Instant>,
+    has_had_leader: AtomicBool,
 }
 
 /// This node's situation, taken twice a second.
@@ -162,6 +164,7 @@ impl Liveness {
                 ..State::default()
             }),
             led_at: Mutex::new(Instant::now()),
+            has_had_leader: AtomicBool::new(false),
         }
     }
 
@@ -277,6 +280,12 @@ impl Liveness {
     /// Notes that a leader's request has arrived.
     pub(crate) fn led(&self) {
         *self.led_at.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        self.has_had_leader.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true if a leader's request has arrived since this node started, or it has led.
+    pub(crate) fn has_had_leader(&self) -> bool {
+        self.has_had_leader.load(Ordering::Relaxed)
     }
 
     /// The time since a leader's last request.

@@ -151,7 +151,7 @@ impl PeerService {
     /// and the next one must not disturb an installation.
     async fn receive(
         &self,
-        from: NodeName,
+        (from, process_id): (NodeName, u64),
         mut parts: Streaming<proto::InstallSnapshotRequest>,
     ) -> Result<mpsc::Receiver<Result<proto::InstallSnapshotResponse, Status>>, Status> {
         let silence = self.raft.config().install_snapshot_timeout();
@@ -176,7 +176,7 @@ impl PeerService {
             tracing::info!(log_index, "received a snapshot");
             // A snapshot does not show which entries it replaces.
             let ids = meta.last_log_id.as_slice();
-            check_leader(&peers, &raft, from, vote, ids, true).await?;
+            check_leader(&peers, &raft, (from, process_id), vote, ids, true).await?;
             let members = &meta.last_membership;
             if let Some(set_by) = members.log_id() {
                 peers
@@ -339,7 +339,8 @@ impl proto::peer_service_server::PeerService for PeerService {
             }
         };
         let arrivals = arrivals_of(&request);
-        let answers = self.receive(from, request.into_inner()).await;
+        let sender = (from, process_of(request.metadata()));
+        let answers = self.receive(sender, request.into_inner()).await;
         let answers = ReceiverStream::new(answers.inspect_err(&report)?);
         let answers = arrivals.reported_in(answers, |_| {
             Some(Ok(proto::InstallSnapshotResponse::default()))
@@ -377,6 +378,8 @@ impl proto::peer_service_server::PeerService for PeerService {
                     .load(Ordering::Relaxed),
             ),
             feature_level_max: SUPPORTED,
+            process_id: self.identity.process_id,
+            predecessors: self.forwarder.peers.marks.predecessors(),
         }))
     }
 
@@ -481,6 +484,7 @@ impl proto::peer_service_server::PeerService for PeerService {
             rules: SUPPORTED,
             settings: self.forwarder.peers.checks.settings(),
             wall_clock_ms: self.forwarder.proposer.wall_ms(),
+            predecessors: self.forwarder.peers.marks.predecessors(),
         }))
     }
 }

@@ -43,6 +43,7 @@ impl Strangers {
             )
             .await
             .ok()?;
+            peers.marks.hear(&peers.identity, &found.predecessors);
             let is_stranger = found.cluster_id == peers.identity.cluster_id()
                 && !found.name.is_in(members.membership());
             let node = Member {

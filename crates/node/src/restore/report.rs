@@ -152,8 +152,9 @@ impl LossReport {
                 "The old cluster's nodes were reverted or cloned, so its sequences may each have stood for several \
                  messages. Its positions acknowledge nothing and begin a position hold, its cursors are refused, and \
                  its messages have new idempotency keys. Senders must also resend all that they sent to another history, \
-                 whatever the time and last message id below say. Unless this is history 1, that is everything since the \
-                 machines' snapshot was taken, and receivers may lack messages that count as delivered; compare with them."
+                 whatever the time and last message id below say. If this history began with a revert, that is everything \
+                 since the machines' snapshot was taken, and receivers may lack messages that count as delivered; \
+                 compare with them."
                     .to_owned(),
             );
         }

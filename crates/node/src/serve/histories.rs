@@ -37,6 +37,7 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) -> Resul
 pub(super) async fn meet_strangers(context: Arc<Context>, stop: CancellationToken) {
     let rounds = async {
         loop {
+            context.cluster.look_for_itself().await;
             tokio::time::sleep(STRANGERS_EVERY).await;
             let members = membership(&context.raft);
             let answers = |node_id| context.resources.of(node_id).is_some();

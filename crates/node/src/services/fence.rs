@@ -52,13 +52,18 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let gate = Arc::clone(&self.gate);
+        let known = incarnation::of_headers(request.headers()).unwrap_or(incarnation::FIRST);
         let call = check(&gate, &request).map(|()| self.inner.call(request));
         Box::pin(async move {
             let mut response = match call {
                 Ok(call) => call.await?,
                 Err(failure) => failure.to_status().into_http(),
             };
-            let own = gate.restores.incarnation().0;
+            let mut own = gate.restores.incarnation().0;
+            // After a recovery is undone, the cluster that serves has the lower incarnation, and clients must accept it.
+            if gate.restores.superseded().is_some() {
+                own = own.min(known);
+            }
             response.headers_mut().insert(METADATA, own.into());
             Ok(response)
         })

@@ -27,16 +27,16 @@ pub(super) async fn lead(context: &Context) -> Result<(RunId, RunId), Failure> {
 
 /// The failure of a call to a node that does not lead, with a hint at the leader.
 pub(super) fn not_leader(context: &Context) -> Failure {
-    let metrics = context.raft.metrics();
-    let metrics = metrics.borrow_watched();
-    if metrics.membership_config.nodes().next().is_none() {
-        return Failure::new(Reason::NotInitialized, NOT_A_MEMBER);
-    }
-    let other = metrics
-        .current_leader
-        .filter(|leader| *leader != metrics.id);
-    let member = other.and_then(|leader| metrics.membership_config.get_node(&leader));
-    Failure::not_leader(member.map(|member| member.public.clone()))
+    let other = {
+        let metrics = context.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        if metrics.membership_config.nodes().next().is_none() {
+            return Failure::new(Reason::NotInitialized, NOT_A_MEMBER);
+        }
+        let leader = metrics.current_leader;
+        leader.filter(|leader| *leader != metrics.id)
+    };
+    context.cluster.redirect_to(other)
 }
 
 /// Converts a proposal's error to the failure of a call.
@@ -44,7 +44,7 @@ pub(super) fn failed(context: &Context, error: ProposeError) -> Failure {
     match error {
         ProposeError::NotLeader {
             leader: Some(leader),
-        } => Failure::not_leader(Some(leader)),
+        } => context.cluster.redirect(Some(leader)),
         ProposeError::NotLeader { leader: None } | ProposeError::ShuttingDown => {
             not_leader(context)
         }

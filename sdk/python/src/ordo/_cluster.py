@@ -136,7 +136,7 @@ class Cluster:
         except Failure:
             self._asked = None
         else:
-            for node in status.nodes:
+            for node in () if status.is_at_new_address else status.nodes:
                 self.learn(node.public_address)
             # DNS may be down by the time that another node leads.
             for known in self.addresses:

@@ -152,6 +152,8 @@ async fn keep_the_later_history(command: &str) {
     shell.produce("new1 new2 new3").await;
     shell.hold_and_stop().await;
     if command == "ordo restore" {
+        let list = "ordo backup list --from backups 2>&1 | grep -c 'its archive ends at log entry'";
+        assert_eq!(shell.ok(list).await, "2\n");
         shell.destroy();
     }
     let report = shell.json(&format!("{command} --config node1.toml")).await;

@@ -72,7 +72,19 @@ async fn a_site_that_returns_after_a_recovery_serves_nobody_until_its_mark_is_re
         .ok("ordo interface release --all --ingest --delivery")
         .await;
 
+    let old = text(&report["old_cluster_id"]);
+    for command in [
+        "backup verify",
+        "restore --config node2.toml --data-dir drill",
+    ] {
+        let line = format!("ordo {command} --from share/backups --cluster-id {old}");
+        shell.says(&line, 0, "was superseded by cluster").await;
+    }
+
+    // The old node starts before its share is mounted, and learns of the mark from its successor.
+    shell.ok("mv share away").await;
     shell.start_superseded(0).await;
+    shell.ok("mv away share").await;
     shell.ok("echo after | ordo produce lab").await;
     assert_eq!(
         shell
@@ -100,7 +112,17 @@ async fn a_site_that_returns_after_a_recovery_serves_nobody_until_its_mark_is_re
     let remove = from_runbook("--remove", 1).replace("OLD", text(&report["old_cluster_id"]));
     shell.says(&remove, 0, "removed").await;
     shell.says(&remove, 0, "had no mark").await;
-    shell.ok("echo again | ordo produce lab").await;
+    // The abandoned cluster returns, and neither takes clients nor keeps them from the one that serves.
+    shell.start_superseded(1).await;
+    let [serving, abandoned] = [0, 1].map(|place| shell.nodes.nodes[place].public);
+    shell
+        .ok(&format!(
+            "echo again | ordo produce lab --cluster {abandoned},{serving}"
+        ))
+        .await;
+    let (_, status, _) = shell.run("ordo cluster status").await;
+    let is_to_stop = |address| status.contains(&format!("{address} belongs to cluster"));
+    assert!(is_to_stop(abandoned) && !is_to_stop(serving), "{status}");
     assert_eq!(
         shell
             .ok("ordo consume lab --count 2 -o json | grep -ow 'before\\|after\\|again'")
@@ -161,4 +183,20 @@ async fn the_clients_of_a_running_cluster_move_to_the_one_that_supersedes_it() {
     send(&shell.nodes.cluster().unwrap(), 3, 3).await.unwrap();
     until("all messages", || arrivals.count("lab") == 3).await;
     shell.wait_delivered("lab", 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_node_learns_its_mark_from_the_successor_at_its_own_address() {
+    let mut shell = Shell::configured(1, 1);
+    shell.back_up_to(shell.path("backups"));
+    shell.start_cluster(1).await;
+    shell.wait_archived().await;
+    shell.kill_all();
+    let mut old = Shell::configured(1, 1);
+    old.back_up_to(old.path("unmounted/backups"));
+    std::fs::rename(&shell.nodes.nodes[0].data, &old.nodes.nodes[0].data).unwrap();
+    shell.restore("--supersede").await;
+    shell.serve(0).await;
+    old.nodes.start(0).await;
+    old.wait_superseded(0).await;
 }

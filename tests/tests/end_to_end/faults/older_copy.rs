@@ -156,7 +156,7 @@ async fn an_older_copy_stops_for_good_when_its_peers_answer_late() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_copy_is_told_so_by_a_member_that_it_does_not_know() {
+async fn an_older_copy_believes_a_member_that_it_does_not_know_only_at_a_configured_address() {
     let mut nodes = Nodes::configure_some(3, 2, STABLE_LEADER).unwrap();
     for place in 0..2 {
         nodes.start(place).await;
@@ -176,6 +176,22 @@ async fn an_older_copy_is_told_so_by_a_member_that_it_does_not_know() {
     create(&nodes.cluster().unwrap(), "lab", &[]).await;
     nodes.nodes[1].kill().unwrap();
     put_back(&nodes, 1);
+    nodes.start(1).await;
+    eventually("the leader to refuse the copy", async || {
+        nodes.nodes[2]
+            .said()
+            .contains("node 2 lost entries")
+            .then_some(())
+    })
+    .await;
+    assert!(nodes.nodes[1].runs());
+    nodes.nodes[1].kill().unwrap();
+    let third = &nodes.nodes[2];
+    let entry = format!(
+        "[[peers]]\nnode_id = 3\npeer = '{}'\npublic = '{}'\n",
+        third.peer, third.public
+    );
+    nodes.nodes[1].configure_more(&entry).unwrap();
     nodes.nodes[1].start().unwrap();
     assert_eq!(nodes.nodes[1].ended().await.code(), Some(10));
     assert!(nodes.nodes[1].said().contains("but node 3 knows"));

@@ -112,8 +112,12 @@ impl Directory {
         if let (None, newest @ 2..) = (self.history, directory.history()) {
             note(&format!(
                 "warning: the nodes of this cluster were reverted or cloned, so it has {newest} histories; this uses \
-                 the one that began last, which is that of the reverted or cloned nodes. The original is --history 1"
+                 the one that began last. Choose the one that was written for as long as your clients used the \
+                 original nodes:"
             ));
+            for line in directory.describe_histories().await? {
+                note(&line);
+            }
         }
         Ok((repository, directory))
     }

@@ -30,7 +30,8 @@ pub struct Args {
     /// The cluster that supersedes it: cluster_id in the loss report.
     #[arg(long, value_name = "ID", group = "change")]
     by: Option<Uuid>,
-    /// Remove the mark, so that the cluster serves again. Stop the cluster that superseded it first.
+    /// Remove the mark, so that the cluster serves again, and mark the cluster that superseded it instead. Stop that
+    /// one first.
     #[arg(long, group = "change")]
     remove: bool,
     /// Write even if the location has no backups of the cluster.
@@ -67,7 +68,7 @@ pub async fn run(output: Output, args: Args) -> Result<()> {
         require_known(&repository, old).await?;
     }
     let removed = repository.cluster(old).remove_mark(now_ms()).await?;
-    let text = if removed {
+    let mut text = if removed.is_some() {
         format!(
             "removed the mark of cluster {old} in {repository}; its nodes serve again when they read that"
         )
@@ -76,7 +77,12 @@ pub async fn run(output: Output, args: Args) -> Result<()> {
             "cluster {old} had no mark in {repository}; nodes that remember one serve again when they read that"
         )
     };
-    output.done(&text, &json!({ "cluster_id": old, "removed": removed }))
+    let abandoned = removed.and_then(|mark| mark.successor_id);
+    if let Some(id) = abandoned {
+        text += &format!("\n{}", describe(&repository, &[id]));
+    }
+    let object = json!({ "cluster_id": old, "removed": removed.is_some(), "abandoned": abandoned });
+    output.done(&text, &object)
 }
 
 /// Marks `old` as superseded by `new`, and returns the marked clusters. Without `force`, the repository must know `old`.

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use super::repository::{Key, Source};
 use crate::commands::restore::{failed, watched};
 use crate::exit::UsageError;
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::views;
 
 /// Arguments of `verify`.
@@ -33,6 +33,9 @@ pub struct Args {
 pub async fn run(output: Output, args: Args) -> Result<()> {
     let identities = args.key.identities()?;
     let (_, directory) = args.source.open().await?;
+    if let Some(warning) = directory.superseded_warning().await? {
+        note(&format!("warning: {warning}"));
+    }
     let reader = directory.reader(identities);
     let parent = args.work_dir.unwrap_or_else(std::env::temp_dir);
     // Signals are caught from before the directory exists, so that none leaves it behind.

@@ -8,6 +8,7 @@ use ordo_node::restore::{LossReport, Options, Prepared, Recovery, Watch};
 use tokio::sync::oneshot;
 
 use crate::args::Global;
+use crate::commands::backup::repository::S3;
 use crate::commands::restore::{Target, failed, watched};
 use crate::exit::{Conflict, UsageError};
 use crate::output::note;
@@ -29,6 +30,8 @@ pub struct Args {
     /// Recover a node that has diverged, or whose data a rebuild was about to delete. Its state may be wrong.
     #[arg(long)]
     allow_diverged: bool,
+    #[command(flatten, next_help_heading = "For --supersede, instead of [backup.s3]")]
+    s3: S3,
 }
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
@@ -48,6 +51,10 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 .to_owned()
         ));
     }
+    let repository = args
+        .target
+        .supersede
+        .then(|| args.s3.open_either(None, config.backup.as_ref()));
     let publisher = args.target.publisher(global, &config)?;
     let report = watched(async |watch| {
         let options = Options {
@@ -66,7 +73,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let report = report.await?;
     let marked = args
         .target
-        .mark_old_cluster(&report, None, config.backup.as_ref())
+        .mark_old_cluster(&config, &report, None, repository)
         .await;
     let published = publisher.publish(&report);
     marked.and(published)

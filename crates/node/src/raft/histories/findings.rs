@@ -20,7 +20,8 @@ pub enum Exclusion {
     /// It lacks entries or a vote that the other nodes count on.
     #[error(
         "is an older copy: its log ended at {}, but node {} knows that this node had {} on its disk. The node cannot \
-         rejoin with this copy. Move its data directory aside and add the node again with `ordo cluster add --replace`",
+         rejoin with this copy. Move its data directory aside and add the node again with `ordo cluster add --replace`. \
+         If this machine is a clone of a node that still runs, leave it stopped instead",
         .0.found, .0.witness, .0.shown
     )]
     OlderCopy(OlderCopy),

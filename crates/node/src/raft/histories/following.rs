@@ -18,7 +18,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(200);
 pub(crate) async fn check_leader(
     peers: &Peers,
     raft: &Raft,
-    leader: NodeName,
+    (leader, process_id): (NodeName, u64),
     vote: Vote,
     ids: &[LogId],
     may_truncate: bool,
@@ -37,7 +37,9 @@ pub(crate) async fn check_leader(
         && is_current()
     {
         let own = NodeName::of(&peers.identity);
-        histories.add(disk, Conflict::new([own, leader], kept.index));
+        if histories.believes(disk, leader, process_id) {
+            histories.add(disk, Conflict::new([own, leader], kept.index));
+        }
         return Err(refusal(own, leader));
     }
     histories.check(leader)

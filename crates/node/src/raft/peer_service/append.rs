@@ -167,7 +167,7 @@ impl Appends {
         check_leader(
             &self.peers,
             &self.raft,
-            self.from,
+            (self.from, self.process_id),
             request.vote,
             &ids,
             may_truncate,

@@ -190,15 +190,17 @@ final class Cluster {
     background.execute(
         () -> {
           try {
-            Calls.attempt(
+            var status =
+                Calls.attempt(
                     this,
                     address,
                     AdminServiceGrpc.getGetClusterStatusMethod(),
                     GetClusterStatusRequest.getDefaultInstance(),
                     LEARN_MAX.toNanos(),
-                    new Metadata())
-                .getNodesList()
-                .forEach(node -> learn(node.getPublicAddress()));
+                    new Metadata());
+            if (!status.getIsAtNewAddress()) {
+              status.getNodesList().forEach(node -> learn(node.getPublicAddress()));
+            }
             // DNS may be down by the time that another node leads.
             for (String known : addresses) {
               var unused = resolver.resolve(parse(known).getHost());
