@@ -19,6 +19,7 @@ mod restart;
 mod scrub;
 mod seams;
 mod servers;
+mod space;
 mod stop;
 mod storage;
 mod survey;
@@ -30,6 +31,7 @@ mod watch_raft;
 mod write_backpressure;
 
 pub use seams::{Measure, Seams};
+pub use space::wait_for_space;
 pub use stop::leave;
 pub use storage::SimulatedStorage;
 

@@ -1,6 +1,7 @@
 //! `ordo serve`.
 
 use std::path::PathBuf;
+use std::pin::pin;
 
 use anyhow::Result;
 use ordo_node::config::{Config, Overrides};
@@ -73,9 +74,7 @@ pub async fn run(args: Args, config: Config) -> Result<()> {
     if let Some(notice) = crate::cli::build_notice() {
         tracing::warn!("{notice}");
     }
-    let shutdown = async move {
-        // `serve` first polls this when the node is serving.
-        supervisor::ready();
+    let mut stop = pin!(async move {
         if args.exit_with_parent {
             tokio::select! {
                 () = signals.arrived() => {}
@@ -84,6 +83,16 @@ pub async fn run(args: Args, config: Config) -> Result<()> {
         } else {
             signals.arrived().await;
         }
+    });
+    tokio::select! {
+        biased;
+        () = ordo_node::serve::wait_for_space(&config) => {}
+        () = &mut stop => return Ok(()),
+    }
+    let shutdown = async move {
+        // `serve` first polls this when the node is serving.
+        supervisor::ready();
+        stop.await;
         supervisor::stopping();
     };
     Ok(ordo_node::serve::serve(config, shutdown).await?)

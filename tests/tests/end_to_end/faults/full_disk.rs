@@ -163,3 +163,20 @@ async fn a_leader_alone_with_a_full_disk_hands_over_and_ingest_goes_on() {
     send(&nodes.cluster().unwrap(), 151, 160).await.unwrap();
     nodes.agree().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn a_node_that_starts_on_a_full_disk_comes_back_when_there_is_space() {
+    let (mut nodes, disk) = that_can_fill().await;
+    nodes.nodes[FULL].kill().unwrap();
+    disk.fill(0);
+    nodes.nodes[FULL].start().unwrap();
+    eventually("the node to say why it waits", async || {
+        nodes.nodes[FULL].said().contains("is full").then_some(())
+    })
+    .await;
+    send(&nodes.cluster().unwrap(), 51, 100).await.unwrap();
+    disk.empty();
+    nodes.wait_up(FULL).await;
+    nodes.agree().await;
+}

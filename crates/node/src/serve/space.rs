@@ -1,0 +1,28 @@
+//! Keeps a node from opening its storage on a full disk. The first write would fail, and a failed write ends the process
+//! with a status after which a service manager does not restart it.
+
+use crate::config::Config;
+use crate::log_throttle::LogThrottle;
+use ordo_storage::disk_free_bytes;
+use std::time::Duration;
+
+/// Enough for the files that opening the storage writes, and for a vote.
+const START_BYTES_MIN: u64 = 1 << 20;
+const MEASURE_EVERY: Duration = Duration::from_millis(500);
+
+/// Waits until the disk of the data directory has the space to start a node, and logs that meanwhile.
+pub async fn wait_for_space(config: &Config) {
+    let mut throttle = LogThrottle::default();
+    // The start reports a directory that cannot be examined.
+    while let Ok(free_bytes @ ..START_BYTES_MIN) = disk_free_bytes(&config.data_dir) {
+        if throttle.may_log() {
+            tracing::error!(
+                free_bytes,
+                "the disk of {:?} is full; this node starts once {START_BYTES_MIN} bytes are free. Never delete files \
+                 from a data directory",
+                config.data_dir
+            );
+        }
+        tokio::time::sleep(MEASURE_EVERY).await;
+    }
+}
