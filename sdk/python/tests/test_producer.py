@@ -69,7 +69,8 @@ async def test_only_an_id_that_the_producer_drew_is_marked_as_random(
     push = Mock(wraps=producer._push)
     monkeypatch.setattr(producer, "_push", push)
     first = await producer.send("a", "x")
-    assert (await producer.send("a", "x", message_id=first.message_id)).duplicate
+    again = await producer.send("a", "x", message_id=first.message_id, key="another")
+    assert (again.duplicate, again.other_key, again.original_discarded) == (True, True, False)
     assert [call.args[1].message.random_id for call in push.call_args_list] == [True, False]
 
 

@@ -37,6 +37,10 @@ class Accepted:
     duplicate: bool
     """The id was already known, and this repeats the first answer."""
     message_id: UUID
+    original_discarded: bool = False
+    """It is a duplicate, and the original's dead letter was discarded. The same contents do not bring it back."""
+    other_key: bool = False
+    """It is a duplicate, and the original was sent with another key."""
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -187,7 +191,8 @@ class SendQueues:
                 entry.span.sequence = accepted.sequence
                 entry.span.end()
             if not entry.receipt.done():
-                entry.receipt.set_result(Accepted(queue.acknowledged, accepted.duplicate, entry.message_id))
+                remarks = accepted.original_discarded, accepted.other_key
+                entry.receipt.set_result(Accepted(queue.acknowledged, accepted.duplicate, entry.message_id, *remarks))
             self._want_limit(queue, now)
         elif kind is None:
             self._fail(queue, entry, OutcomeUnknownError("outcome unknown: the node sent an unknown kind of result"))

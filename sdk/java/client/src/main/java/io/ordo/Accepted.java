@@ -5,5 +5,14 @@ package io.ordo;
  *
  * @param sequence the message's number on its interface
  * @param duplicate true if the message was already known, and this repeats the first response
+ * @param originalDiscarded true for a duplicate whose original's dead letter was discarded; the
+ *     same contents do not bring it back
+ * @param otherKey true for a duplicate whose original was sent with another key
  */
-public record Accepted(long sequence, boolean duplicate) {}
+public record Accepted(
+    long sequence, boolean duplicate, boolean originalDiscarded, boolean otherKey) {
+  /** A response that says nothing about an original. */
+  public Accepted(long sequence, boolean duplicate) {
+    this(sequence, duplicate, false, false);
+  }
+}

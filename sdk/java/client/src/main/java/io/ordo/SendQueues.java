@@ -240,7 +240,13 @@ final class SendQueues {
       queue.pauses = 0;
       queue.lastAccepted = result.getAccepted().getSequence();
       queue.allowance += queue.allowance < Integer.MAX_VALUE ? 1 : 0;
-      entry.accepted = new Accepted(queue.lastAccepted, result.getAccepted().getDuplicate());
+      var wire = result.getAccepted();
+      entry.accepted =
+          new Accepted(
+              queue.lastAccepted,
+              wire.getDuplicate(),
+              wire.getOriginalDiscarded(),
+              wire.getOtherKey());
       finish(entry, null);
     } else if (result.hasRefused()) {
       onRefused(entry, result.getRefused(), now);

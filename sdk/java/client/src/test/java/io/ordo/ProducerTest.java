@@ -97,6 +97,8 @@ class ProducerTest extends SharedServerTest {
     producer.send(name, Message.of("sent at 1").withId(id).knownBy(identity));
     assertThat(producer.send(name, Message.of("sent at 2").withId(id).knownBy(identity)))
         .isEqualTo(new Accepted(1, true));
+    assertThat(producer.send(name, Message.of("3").withId(id).knownBy(identity).withKey("other")))
+        .isEqualTo(new Accepted(1, true, false, true));
   }
 
   @Test
