@@ -208,7 +208,7 @@ class JdbcReceiverTest {
     List<String> logged = new CopyOnWriteArrayList<>();
     LOG.setLevel(Level.ALL);
     LOG.setFilter(entry -> logged.add(entry.getMessage()));
-    send("a", "b");
+    send("a");
     JdbcReceiver.create(flaky)
         .subscribe(
             consumer,
@@ -226,10 +226,12 @@ class JdbcReceiverTest {
                 throw new UncheckedIOException(new SocketTimeoutException("Read timed out"));
               }
             });
+    // In flight behind the first message, the second would have a repeat from the start.
+    awaitCheckpoint(1);
+    send("b");
     awaitCheckpoint(2);
     assertThat(results()).containsExactly("a", "b");
-    assertThat(repeats).hasSize(5);
-    assertThat(repeats.get(4)).isGreaterThan(repeats.get(3));
+    assertThat(repeats.subList(2, repeats.size())).containsExactly(0, 0, 1);
     assertThat(logged)
         .anyMatch(line -> line.contains("java.sql.SQLException (SQLSTATE 40001"))
         .noneMatch(line -> line.contains("patient"));
