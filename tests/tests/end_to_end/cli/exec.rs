@@ -87,7 +87,8 @@ async fn a_program_that_ends_because_its_worker_or_consumer_is_stopped_counts_no
             "ordo consume I --exec '{stop}; exit 143' 2>errors"
         ))
         .await;
-    let marked = "ordo consume I --count 1 --exec 'echo $(cat) $ORDO_REPEATS >got' && cat got";
+    let marked =
+        "ordo consume I --count 1 --exec 'echo $(cat) $ORDO_REPEATS >got' >/dev/null && cat got";
     assert_eq!(shell.ok(marked).await, "1 1\n");
     let second = shell.json("ordo consume I --count 1").await;
     assert!(
