@@ -140,7 +140,8 @@ pub fn check_plan(given: Option<&str>, current: &str) -> Result<(), CallError> {
             "the cluster was restored from a backup since the dry run"
         }
         _ => {
-            "the plan is not that of the dry run: an interface was deleted and created again, or the selection has changed"
+            "the plan is not that of the dry run: an interface was deleted and created again, or the selection has changed, \
+             or the later messages of its keys have"
         }
     };
     let text = format!("{cause}, so nothing was changed; repeat the dry run");

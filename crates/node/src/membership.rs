@@ -589,8 +589,8 @@ fn votes(metrics: &RaftMetrics<TypeConfig>, node_id: u64) -> bool {
 fn replaced(node_id: u64, member: &Member) -> String {
     format!(
         "node {node_id} was replaced: its data directory is not the one recorded in the membership, so it does not \
-         participate. `ordo cluster add {node_id} --peer {} --public {} --replace` adds it again, and `ordo cluster \
-         promote {node_id}` makes it a voter",
+         participate. With an empty data directory, `ordo cluster add {node_id} --peer {} --public {} --replace` adds it \
+         again, and `ordo cluster promote {node_id}` makes it a voter",
         member.peer, member.public
     )
 }

@@ -490,6 +490,14 @@ impl Config {
         let own = self.peers.iter().find(|peer| peer.node_id == self.node_id);
         own.map_or_else(|| self.public.to_string(), |peer| peer.public.clone())
     }
+
+    /// Address at which other nodes reach this one, in the same way. `None` if it listens on no particular address.
+    pub(crate) fn peer_address(&self) -> Option<String> {
+        let own = self.peers.iter().find(|peer| peer.node_id == self.node_id);
+        let is_vague = self.peer.ip().is_unspecified() || self.peer.port() == 0;
+        let bound = (!is_vague).then(|| self.peer.to_string());
+        own.map(|own| own.peer.clone()).or(bound)
+    }
 }
 
 impl RaftTiming {

@@ -38,10 +38,7 @@ impl Membership {
     /// Returns true if this node is configured with other addresses than its membership has, and is not found there.
     pub(crate) fn is_at_new_address(&self) -> bool {
         let config = &self.config;
-        let listed = config.peers.iter().find(|it| it.node_id == config.node_id);
-        let is_vague = config.peer.ip().is_unspecified() || config.peer.port() == 0;
-        let bound = (!is_vague).then(|| config.peer.to_string());
-        let peer = listed.map(|own| own.peer.clone()).or(bound);
+        let peer = config.peer_address();
         self.unconfirmed().zip(peer).is_some_and(|(member, peer)| {
             peer != member.peer && config.public_address() != member.public
         })

@@ -49,6 +49,7 @@ pub(super) async fn ask_others(
 ) {
     let mut ticks = every(RESOURCES_ASKED_EVERY);
     let mut looked = Instant::now();
+    let mut looked_for = None;
     while next(&mut ticks, &stop).await {
         let members = members(&raft);
         let own = resources.node_id();
@@ -84,8 +85,11 @@ pub(super) async fn ask_others(
         let known = resources.misplaced().is_some_and(|before| before.cut_off);
         if cut_off.is_some() || known {
             resources.set_misplaced(cut_off);
-        } else if looked.elapsed() >= LOOK_EVERY {
+        } else if looked.elapsed() >= LOOK_EVERY
+            || looked_for.as_ref().is_some_and(|before| before != member)
+        {
             looked = Instant::now();
+            looked_for = Some(member.clone());
             resources.set_misplaced(hidden(&config, &peers, member).await);
         }
     }
@@ -138,10 +142,37 @@ async fn hidden(config: &Config, peers: &Peers, member: &Member) -> Option<Mispl
     let text = format!(
         "the membership sends clients of this node to {}, where {occupant}; the node listens on {bound}: correct the \
          address with `ordo cluster move {} --peer {} --public ADDR`",
-        member.public, config.node_id, member.peer
+        member.public,
+        config.node_id,
+        config.peer_address().unwrap_or_else(|| member.peer.clone())
     );
     Some(Misplaced {
         text,
         cut_off: false,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::services::tests::cluster::Cluster;
+
+    #[tokio::test]
+    async fn the_advice_to_move_a_node_has_its_new_peer_address() {
+        let cluster = Cluster::start(1).await;
+        let context = cluster.context(1);
+        let new = &cluster.peers[0].peer;
+        // No client finds the node at its peer address.
+        let old = Member {
+            peer: "old:7401".to_owned(),
+            public: new.clone(),
+            storage_id: context.identity.storage_id(),
+        };
+        let text = hidden(&context.config, &context.peers, &old)
+            .await
+            .unwrap()
+            .text;
+        assert!(text.contains(&format!("move 1 --peer {new} ")), "{text}");
+        cluster.shutdown().await;
+    }
 }

@@ -191,7 +191,8 @@ impl Findings {
         let outsiders = self.outsiders.undecided().map(|NodeName { node_id, .. }| {
             format!(
                 "a node {node_id} that is not a member has a log that conflicts with the cluster's, and may have the only \
-                 copy of acknowledged messages; keep its data directory, and {PROCEDURE}"
+                 copy of acknowledged messages; keep its data directory, and {PROCEDURE}. If it belongs to a clone that \
+                 served no real clients, stop it and run `ordo cluster remove {node_id} --outsider` instead"
             )
         });
         self.conflicts
