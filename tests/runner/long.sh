@@ -132,6 +132,8 @@ section_sweep() {
     "$target/debug/simulations" --scenario outages --replay 2 --seeds 300 --jobs "$(nproc)"
     # A watch is on a node that is removed, which leaves a single member.
     "$target/debug/simulations" --scenario progress --seed 1406
+    # Large reports wait for a narrow link for longer than a lease lasts.
+    "$target/debug/simulations" --scenario progress --seed 9400047
 }
 
 # The search takes hundreds of seeds, so optimizing the program saves more time than it takes.

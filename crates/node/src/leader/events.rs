@@ -45,6 +45,13 @@ pub enum Event {
         /// The assignments.
         holds: Vec<HeldAssignment>,
     },
+    /// A worker's stream is not being read, so its reports and extensions cannot arrive.
+    WorkerHeldBack {
+        /// Its stream.
+        session: SessionId,
+        /// Time within which none of its leases may end.
+        lease_ms: u64,
+    },
     /// A worker that had lost a lease has sent a frame again.
     WorkerSpoke {
         /// Its stream.
@@ -109,6 +116,7 @@ impl fmt::Debug for Event {
             Self::WorkerJoined(_) => "WorkerJoined",
             Self::WorkerCredits { .. } => "WorkerCredits",
             Self::WorkerExtends { .. } => "WorkerExtends",
+            Self::WorkerHeldBack { .. } => "WorkerHeldBack",
             Self::WorkerSpoke { .. } => "WorkerSpoke",
             Self::WorkerDrains { .. } => "WorkerDrains",
             Self::WorkerFreed { .. } => "WorkerFreed",

@@ -409,6 +409,10 @@ impl Observer for Loops {
             (Event::WorkerExtends { session, holds }, Some(leading)) => {
                 leading.dispatcher.extend(state, session, &holds, now);
             }
+            (Event::WorkerHeldBack { session, lease_ms }, Some(leading)) => {
+                let until = now.cluster.after_ms(lease_ms);
+                leading.dispatcher.keep_leases(session, until);
+            }
             (Event::WorkerSpoke { session }, Some(leading)) => leading.dispatcher.spoke(session),
             (Event::WorkerDrains { session }, Some(leading)) => leading.dispatcher.drain(session),
             (Event::WorkerFreed { session, freed }, Some(leading)) => {

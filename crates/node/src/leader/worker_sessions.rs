@@ -241,6 +241,15 @@ impl Dispatcher {
         self.look_at_leases(session);
     }
 
+    /// Lets no lease of a worker end before `until`.
+    pub(crate) fn keep_leases(&mut self, session: SessionId, until: ClusterTime) {
+        for (message, _) in self.held_by(session) {
+            if let Some(held) = self.held.get_mut(&message) {
+                held.lease_until = held.lease_until.max(until);
+            }
+        }
+    }
+
     /// Releases assignments that were reported, or could not be sent.
     pub(crate) fn freed(&mut self, state: &State, session: SessionId, freed: &[Freed], now: Now) {
         self.read_ahead(freed.iter().map(|freed| freed.message));

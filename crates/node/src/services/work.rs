@@ -47,6 +47,8 @@ const REPORT_FRAMES: usize = 64;
 /// Time for which results wait for assignments to go with. No worker is in a hurry to receive them, and a frame costs more
 /// than they do.
 const RESULTS_WAIT: Duration = Duration::from_millis(2);
+/// Time between two signs of life of a stream that is not read because its earlier reports are not committed yet.
+const HELD_BACK_EVERY: Duration = Duration::from_secs(1);
 /// Time that a new stream has to send its hello.
 const HELLO_WITHIN: Duration = Duration::from_secs(10);
 
@@ -144,9 +146,11 @@ impl Pump {
         let (push, mut pushes) = mpsc::unbounded_channel();
         self.greet(incoming, push, responses).await?;
         let context = Arc::clone(&self.stream.context);
+        let mut attended_at = Instant::now();
         loop {
+            let is_held_back = !self.pending.has_capacity();
             // Results that the client does not read would pile up without limit if its reports were still read.
-            let reads = self.pending.has_capacity() && self.next.results.len() < RESULTS;
+            let reads = !is_held_back && self.next.results.len() < RESULTS;
             let now = Instant::now();
             let waits_for = self.results_due.filter(|due| {
                 let has_more = self.next.heartbeat != 0 || self.next.welcome.is_some();
@@ -156,46 +160,65 @@ impl Pump {
             let writes = has_any && waits_for.is_none();
             let read_by = self.stream.read_by(writes);
             tokio::select! {
-                            biased;
-                            failure = self.stream.lost() => return Err(failure),
-                            committed = self.row.committed(&context) => {
-                                committed?;
-                                let session = self.stream.session;
-            let credits = self.withheld_credits;
-                                self.stream.tell(Event::WorkerCredits { session, credits }, 1).await?;
-                            }
-                            (reports, proposed) = self.pending.next() => self.reported(reports, proposed)?,
-                            push = pushes.recv() => match push {
-                                Some(WorkPush::Welcome { mut unknown_stages }) => {
-                                    unknown_stages.retain(|stage| hello::may_know_of(&self.stream.caller, stage));
-                                    self.next.welcome = Some(v1::WorkWelcome { unknown_stages });
-                                }
-                                Some(WorkPush::Assignments(new)) if self.assignments.is_empty() => self.assignments = new.into(),
-                                Some(WorkPush::Assignments(new)) => self.assignments.extend(new),
-                                Some(WorkPush::Replaced) => {
-                                    let text = "this stream was replaced by a newer stream with the same worker_id";
-                                    return Err(Failure::new(Reason::Replaced, text));
-                                }
-                                // The loops drop their streams when this node no longer leads.
-                                None => return Err(not_leader(&self.stream.context)),
-                            },
-                            permit = responses.reserve(), if writes => {
-                                let Ok(permit) = permit else { return Ok(()) };
-                                self.stream.renew_patience();
-                                self.read_ahead().await;
-                                let response = self.response()?;
-                                permit.send(Ok(response));
-                            }
-                            frame = incoming.message(), if reads => {
-                                let Some(mut frame) = received(frame, responses).await else { return Ok(()) };
-                                self.turns.subtract_from(&mut frame);
-                                self.frame(frame, responses).await?;
-                                others_turn().await;
-                            }
-                            () = tokio::time::sleep_until(read_by), if writes => return Err(self.stream.unread()),
-                            () = tokio::time::sleep_until(waits_for.unwrap_or(now)), if waits_for.is_some() => {}
-                        }
+                biased;
+                failure = self.stream.lost() => return Err(failure),
+                committed = self.row.committed(&context) => {
+                    committed?;
+                    let session = self.stream.session;
+                    let credits = self.withheld_credits;
+                    self.stream.tell(Event::WorkerCredits { session, credits }, 1).await?;
+                }
+                (reports, proposed) = self.pending.next() => self.reported(reports, proposed)?,
+                push = pushes.recv() => match push {
+                    Some(WorkPush::Welcome { mut unknown_stages }) => {
+                        unknown_stages.retain(|stage| hello::may_know_of(&self.stream.caller, stage));
+                        self.next.welcome = Some(v1::WorkWelcome { unknown_stages });
+                    }
+                    Some(WorkPush::Assignments(new)) if self.assignments.is_empty() => self.assignments = new.into(),
+                    Some(WorkPush::Assignments(new)) => self.assignments.extend(new),
+                    Some(WorkPush::Replaced) => {
+                        let text = "this stream was replaced by a newer stream with the same worker_id";
+                        return Err(Failure::new(Reason::Replaced, text));
+                    }
+                    // The loops drop their streams when this node no longer leads.
+                    None => return Err(not_leader(&self.stream.context)),
+                },
+                permit = responses.reserve(), if writes => {
+                    let Ok(permit) = permit else { return Ok(()) };
+                    self.stream.renew_patience();
+                    self.read_ahead().await;
+                    let response = self.response()?;
+                    permit.send(Ok(response));
+                }
+                frame = incoming.message(), if reads => {
+                    let Some(mut frame) = received(frame, responses).await else { return Ok(()) };
+                    self.turns.subtract_from(&mut frame);
+                    self.frame(frame, responses).await?;
+                    others_turn().await;
+                    attended_at = Instant::now();
+                }
+                () = tokio::time::sleep_until(attended_at + HELD_BACK_EVERY), if is_held_back => {
+                    self.keep_waiting(responses).await?;
+                    attended_at = Instant::now();
+                }
+                () = tokio::time::sleep_until(read_by), if writes => return Err(self.stream.unread()),
+                () = tokio::time::sleep_until(waits_for.unwrap_or(now)), if waits_for.is_some() => {}
+            }
         }
+    }
+
+    /// Stands in for the heartbeats and extensions that a held-back stream does not read. Otherwise the worker would
+    /// reconnect and repeat its reports, and its messages would be run again, all of which waits for the same slow link.
+    async fn keep_waiting(&mut self, responses: &Responses<Encoded>) -> Result<(), Failure> {
+        if self.stream.context.peers.liveness.replicates() {
+            // If the channel is full, the worker has responses to read.
+            let _ = responses.try_send(Ok(Encoded::default()));
+        }
+        let event = Event::WorkerHeldBack {
+            session: self.stream.session,
+            lease_ms: 3 * HELD_BACK_EVERY.as_millis() as u64,
+        };
+        self.stream.tell(event, 1).await
     }
 
     async fn greet(

@@ -226,6 +226,20 @@ fn a_worker_that_does_not_report_in_time_loses_its_lease() {
 }
 
 #[test]
+fn no_lease_ends_while_the_leader_does_not_read_the_worker() {
+    let (mut world, worker, _) = World::holding(&[stages(&["parse"])], 10);
+    for _ in 0..60 {
+        world.pass(1_000);
+        let until = world.now.cluster.after_ms(3_000);
+        world.dispatcher.keep_leases(worker.session, until);
+    }
+    world.pass(2_999);
+    assert_eq!(world.slot(1).losses, 0);
+    world.pass(1);
+    assert_eq!(world.slot(1).losses, 1);
+}
+
+#[test]
 fn a_message_that_was_lost_goes_to_another_worker_wherever_there_is_one() {
     let (mut world, mut frozen) = World::working(&[stages(&["parse"])], 1);
     assert_eq!(frozen.sequences(), [1]);
