@@ -734,7 +734,7 @@ async fn consume_for(mut life: Life, restless: bool) {
     plan.rejects_late_until = Some(life.common.ending.clone());
     if restless {
         plan.lives = Some(actors::Lives::restless(&mut life.random));
-        plan.leaves_when_idle = true;
+        plan.leaves_when_idle_until = Some(life.common.ending.clone());
     } else if life.common.has_prefixes() && !plan.seed.is_multiple_of(4) {
         // In these runs, consumers with prefixes of different lengths meet those that subscribe by name.
         let length = (plan.seed % 3) as usize;

@@ -53,8 +53,9 @@ pub struct ConsumerPlan {
     pub stall: Duration,
     /// Makes it leave and come back.
     pub lives: Option<Lives>,
-    /// Leaves as soon as there is nothing to do, and comes back.
-    pub leaves_when_idle: bool,
+    /// Makes it leave as soon as there is nothing to do and come back, until this is cancelled. With `max_in_flight` = 1
+    /// it then takes one message in each life, which would not drain a backlog.
+    pub leaves_when_idle_until: Option<CancellationToken>,
     /// Stores the last position with its own data, and presents it when it comes back.
     pub keeps_position: bool,
     /// Most deliveries unacknowledged at once; 0 for as many as the destination allows.
@@ -76,7 +77,7 @@ impl ConsumerPlan {
             stalls: random.random_range(0..5),
             stall: Duration::from_millis(random.random_range(500..15_000)),
             lives: random.random_bool(0.5).then(|| Lives::draw(random)),
-            leaves_when_idle: false,
+            leaves_when_idle_until: None,
             rejects_late_until: None,
             keeps_position: random.random_bool(0.3),
             credits: if random.random_bool(0.5) {
@@ -85,6 +86,11 @@ impl ConsumerPlan {
                 random.random_range(1..200)
             },
         }
+    }
+
+    fn leaves_when_idle(&self) -> bool {
+        let until = self.leaves_when_idle_until.as_ref();
+        until.is_some_and(|until| !until.is_cancelled())
     }
 }
 
@@ -145,7 +151,7 @@ pub async fn consume(
         let life = Lives::length(plan.lives.as_ref(), &mut random);
         let idle = async {
             while serving.join_next().await.is_some() {}
-            if !plan.leaves_when_idle {
+            if !plan.leaves_when_idle() {
                 std::future::pending::<()>().await;
             }
         };
@@ -247,7 +253,7 @@ struct Server {
 impl Server {
     async fn run(mut self, mut subscription: Subscription, leave: CancellationToken) {
         loop {
-            let gather = if self.plan.leaves_when_idle && self.epoch > 0 {
+            let gather = if self.plan.leaves_when_idle() && self.epoch > 0 {
                 IDLE
             } else {
                 GATHER
