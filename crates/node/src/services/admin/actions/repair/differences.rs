@@ -233,13 +233,13 @@ fn had_failed(before: &[Version<'_>], target: &Target) -> bool {
                 && (event.place.is_empty() || event.place == target.name)
         });
         // A failed message that held its interface has lost that status by its withdrawal.
-        let was_rejected = member.status != Status::Ready
-            && member
-                .events
-                .iter()
-                .any(|event| event.kind == EventKind::Rejected);
+        let failed_in_a_stage = member.status != Status::Ready
+            && member.events.iter().any(|event| {
+                use EventKind::{Expired, Lost, Rejected, Retried, TimedOut};
+                matches!(event.kind, Rejected | Retried | Lost | TimedOut | Expired)
+            });
         matches!(member.status, Status::Failed(_))
-            || was_rejected
+            || failed_in_a_stage
             || was_parked
             || number.is_some_and(|number| member.rejected.contains(number))
     })

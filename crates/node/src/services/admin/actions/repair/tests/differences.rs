@@ -37,7 +37,7 @@ fn history(text: &str) -> Vec<Member> {
         };
         let status = match words[words.len() - 1] {
             "failed" | "dead" | "discarded" => Status::Failed(FailCause::Rejected),
-            "parked" | "held" | "halted" => Status::Parked,
+            "parked" | "held" | "halted" | "exhausted" => Status::Parked,
             "canceled" | "needless" => Status::Cancelled,
             "filtered" => Status::Filtered,
             _ => Status::Ready,
@@ -45,6 +45,7 @@ fn history(text: &str) -> Vec<Member> {
         match words[words.len() - 1] {
             "parked" | "held" => event(EventKind::Parked, ""),
             "halted" => event(EventKind::Rejected, ""),
+            "exhausted" => event(EventKind::Retried, ""),
             "discarded" => event(EventKind::Discarded, ""),
             "canceled" => event(EventKind::Cancelled, ""),
             "needless" => event(EventKind::Cancelled, NEEDLESS_REPEAT),
@@ -93,6 +94,7 @@ async fn a_difference_is_what_a_destination_gets_otherwise_than_announced() {
         ("1 failed, 1 copy discarded", None),
         ("1 parked, 1 copy held", None),
         ("1 halted, 1 copy dead", None),
+        ("1 exhausted, 1 copy dead", None),
         ("1 refused, 1 copy dead", None),
         ("1 failed, 1 redrive dead", None),
         ("1 delivered, 1 old copy failed, 1 copy dead", None),
