@@ -72,6 +72,8 @@ async fn an_mllp_receiver_gets_nothing_twice_once_its_last_control_id_is_given()
     shell
         .says(&preview, 0, r#"the restore: #4 ("C-4"), #5 ("C-5")."#)
         .await;
+    let too_far = "ordo delivery received lab --through 7 --dry-run";
+    shell.says(too_far, 3, "the last one is 6").await;
     for _ in 0..2 {
         shell
             .says(received, 0, "the next message it gets is #6")

@@ -5,9 +5,11 @@
 
 use anyhow::Result;
 use ordo_client::Admin;
-use ordo_client::proto::{FindMessagesRequest, Interface, Message};
+use ordo_client::proto::{FindMessagesRequest, Interface};
 
 use super::received::CONTROL_ID;
+use crate::commands::message::found;
+use crate::views::Message;
 
 /// Most messages that are named.
 const NAMED_MAX: u32 = 100;
@@ -15,9 +17,7 @@ const NAMED_MAX: u32 = 100;
 #[derive(Default)]
 pub struct PassedOver {
     pub count: u64,
-    /// Those of the first messages.
-    pub sequences: Vec<u64>,
-    names: Vec<String>,
+    first: Vec<Message>,
 }
 
 impl PassedOver {
@@ -33,9 +33,7 @@ impl PassedOver {
             return Ok(Self::default());
         };
         let after_sequence = branch.last_sequence.max(checkpoint);
-        let last = through
-            .saturating_sub(is_named.into())
-            .min(interface.last_sequence);
+        let last = through.saturating_sub(is_named.into());
         if last <= after_sequence {
             return Ok(Self::default());
         }
@@ -45,17 +43,20 @@ impl PassedOver {
             limit: NAMED_MAX,
             ..FindMessagesRequest::default()
         };
-        let mut messages = admin.find_messages(request).await?.messages;
-        messages.retain(|message| message.sequence <= last);
-        Ok(Self {
-            count: last - after_sequence,
-            sequences: messages.iter().map(|message| message.sequence).collect(),
-            names: messages.iter().map(name_of).collect(),
-        })
+        let (mut first, _) = found(admin, request).await?;
+        first.retain(|message| message.sequence <= last);
+        let count = last - after_sequence;
+        Ok(Self { count, first })
+    }
+
+    /// Those of the first messages.
+    pub fn sequences(&self) -> Vec<u64> {
+        self.first.iter().map(|message| message.sequence).collect()
     }
 
     pub fn warning(&self, destination: &str) -> Option<String> {
-        let more = match self.count.saturating_sub(self.names.len() as u64) {
+        let names: Vec<_> = self.first.iter().map(name_of).collect();
+        let more = match self.count.saturating_sub(names.len() as u64) {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
@@ -64,7 +65,7 @@ impl PassedOver {
                 "warning: {destination} does not get these messages, which were accepted after the restore: {}{more}. \
                  If one of them is new instead of resent, give the sequence before it as --through. If that no longer \
                  lowers the checkpoint, use `ordo resend`",
-                self.names.join(", ")
+                names.join(", ")
             )
         })
     }
@@ -72,8 +73,8 @@ impl PassedOver {
 
 /// A caller without the role `reader` gets no headers.
 fn name_of(message: &Message) -> String {
-    match message.headers.iter().find(|it| it.name == CONTROL_ID) {
-        Some(header) => format!("#{} ({:?})", message.sequence, header.value),
+    match message.headers.get(CONTROL_ID) {
+        Some(control_id) => format!("#{} ({control_id:?})", message.sequence),
         None => format!("#{}", message.sequence),
     }
 }

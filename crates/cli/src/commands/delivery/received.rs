@@ -89,6 +89,12 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
             "{interface:?} has no destination {destination:?}"
         )));
     };
+    if through > before.last_sequence {
+        bail!(NotFound(format!(
+            "sequence {through} is not known; the last one is {}",
+            before.last_sequence
+        )));
+    }
     let passed = PassedOver::find(admin, &before, state.checkpoint, through, is_named).await?;
     if let Some(warning) = passed.warning(destination) {
         note(&warning);
@@ -110,7 +116,7 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
         "received_through": state.received_through,
         "dry_run": args.dry_run,
         "passed_over": passed.count,
-        "passed_over_sequences": passed.sequences,
+        "passed_over_sequences": passed.sequences(),
     });
     output.done(&text, &object)
 }
