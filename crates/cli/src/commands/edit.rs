@@ -20,7 +20,7 @@ pub struct Edit {
     /// File that contains the new payload, or - for standard input. Default: the payload is unchanged. An HL7 message's
     /// line ends and byte order mark are treated as by `ordo produce --hl7-dir`.
     #[arg(long, value_name = "FILE")]
-    payload: Option<PathBuf>,
+    pub payload: Option<PathBuf>,
     /// Set this header; an empty value removes it. Other headers are kept.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = args::header)]
     pub headers: Vec<Header>,
@@ -66,7 +66,7 @@ impl Edit {
 }
 
 /// Reads a new payload. An empty one usually means that the command before it in a pipeline failed.
-pub fn read(path: &Path) -> Result<Bytes> {
+fn read(path: &Path) -> Result<Bytes> {
     let payload = input::payload(path)?;
     if payload.is_empty() && path != Path::new("/dev/null") {
         bail!(UsageError(format!(
@@ -86,7 +86,7 @@ pub fn read(path: &Path) -> Result<Bytes> {
 }
 
 /// Sets headers by their names; an empty value removes one.
-pub fn merged(mut headers: Vec<Header>, changes: Vec<Header>) -> Vec<Header> {
+fn merged(mut headers: Vec<Header>, changes: Vec<Header>) -> Vec<Header> {
     for change in changes {
         headers.retain(|header| header.name != change.name);
         if !change.value.is_empty() {

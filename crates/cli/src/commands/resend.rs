@@ -237,14 +237,13 @@ async fn edited(
     if current.withheld {
         return Err(needs_reader("editing a message"));
     }
-    Ok(MessageEdit {
-        payload: args
-            .payload
-            .as_deref()
-            .map_or(Ok(current.payload), edit::read)?,
-        headers: edit::merged(current.headers, args.set_header.clone()),
+    let edit = edit::Edit {
+        payload: args.payload.clone(),
+        headers: args.set_header.clone(),
+        set_key: None,
         from_original: false,
-    })
+    };
+    edit.applied_to(current.payload, current.headers)
 }
 
 /// Resends a range in one call, which nodes of every version have.
