@@ -150,6 +150,10 @@ impl Repository {
                 let time = time_text(origin.claimed_ms);
                 text += &format!(", restored from {old} at {time}");
             }
+            let mark = self.cluster(*id).mark().await?;
+            if mark.is_some_and(|mark| !mark.is_removed) {
+                text += ", superseded";
+            }
         }
         if ids.len() > CLUSTERS_SHOWN_MAX {
             text += &format!("\n  and {} more", ids.len() - CLUSTERS_SHOWN_MAX);

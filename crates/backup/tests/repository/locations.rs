@@ -124,6 +124,12 @@ async fn the_cluster_must_be_named_if_there_are_several_and_a_claim_succeeds_onc
         archive(&other.writer(Recipients::default()), &[(1, 1)]).await;
         let error = repository.find_cluster(None).await.unwrap_err();
         assert_says(&error, &["--cluster-id", &id, &OTHER_CLUSTER.to_string()]);
+        repository
+            .supersede(CLUSTER, OTHER_CLUSTER, 1)
+            .await
+            .unwrap();
+        let error = repository.find_cluster(None).await.unwrap_err();
+        assert_says(&error, &[&format!("{id}, superseded")]);
         let found = repository.find_cluster(Some(OTHER_CLUSTER)).await.unwrap();
         let inventory = found.inventory().await.unwrap();
         assert_says(
