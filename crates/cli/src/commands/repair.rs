@@ -147,8 +147,8 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             }
             if open.difference_count() > 0 && plan.messages() == 0 {
                 output::note(
-                    "reprocessing cannot settle these differences; send what is needed \
-                     with `ordo resend`, and accept what remains",
+                    "reprocessing cannot settle these differences. Resolve any held key that they wait for. Otherwise \
+                     send what is needed with `ordo resend`, and accept what remains",
                 );
             }
             planned::run(&admin, output, plan, *dry_run).await

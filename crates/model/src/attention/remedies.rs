@@ -44,8 +44,11 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
         ProblemKind::DependencyFailing if problem.waiting > 0 => {
             "Fix the cause. The waiting messages use no attempts, and are retried automatically."
         }
+        ProblemKind::DependencyFailing if problem.destination.is_empty() => {
+            "Fix the cause. Until then, every message fails that no circuit breaker holds back."
+        }
         ProblemKind::DependencyFailing => {
-            "Fix the cause. Messages fail until then, unless their interface has a circuit breaker (--safe). That works less \
+            "Fix the cause. Until then, every message fails that no circuit breaker holds back. A breaker works less \
              well if a consumer serves several receivers without naming them, as gateways before version 0.7 do."
         }
         ProblemKind::FailedInOutage => {
@@ -71,7 +74,8 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
             "The leader compares it with the preview once the copies have passed their stages."
         }
         ProblemKind::RepairDiffers => {
-            "A destination that was held for the repair stays held. Any other may have wrong orders now."
+            "A destination that was held for the repair stays held. Any other may have wrong orders now. If the interface \
+             has held keys, resolve those first: a copy may be parked behind one."
         }
         ProblemKind::NoConsumer if problem.reason.is_empty() => {
             "Start the consumer or the gateway of this destination."
@@ -142,6 +146,7 @@ pub(super) fn of(problem: &proto::Problem, prefix: &str) -> Vec<Remedy> {
         first,
     };
     let mut remedies = commands.of_kind();
+    remedies.extend(commands.restart());
     if !commands.is_single {
         let list = format!("ordo interface list{}", commands.group());
         remedies.push(Remedy::new("List the interfaces", list));
@@ -332,6 +337,23 @@ impl Commands<'_> {
         } else {
             Remedy::new(&format!("{purpose} (first interface)"), command)
         }
+    }
+
+    /// A command about the only interface, or else about all with the prefix.
+    fn for_all(&self, purpose: &str, command: &str, options: &str) -> Remedy {
+        if self.is_single {
+            return self.for_first(purpose, command, options);
+        }
+        let command = format!("ordo {command}{}{options}", scope(self.prefix));
+        Remedy::new(purpose, command)
+    }
+
+    /// A retry gives a stage the same contents again, which does not help if an earlier stage has spoiled them.
+    fn restart(&self) -> Option<Remedy> {
+        let group = option("group", &self.problem.restartable_group);
+        let purpose = "Only if an earlier stage gave them wrong contents, fix it and preview a run from their originals";
+        let options = format!("{group} --from-original --repeat-later --dry-run");
+        (!group.is_empty()).then(|| self.for_all(purpose, "dlq redrive", &options))
     }
 
     const fn in_order(&self) -> &'static str {
@@ -556,14 +578,7 @@ impl Commands<'_> {
             at_ms => format!("{group} --as-counted {at_ms}"),
         };
         let dlq = |purpose, command, more: &str| {
-            if self.is_single {
-                self.for_first(purpose, command, &format!("{group}{more}"))
-            } else {
-                Remedy::new(
-                    purpose,
-                    format!("ordo {command}{}{group}{more}", scope(self.prefix)),
-                )
-            }
+            self.for_all(purpose, command, &format!("{group}{more}"))
         };
         let mut remedies = vec![dlq("List them", "dlq list", " --limit 20")];
         // Parked messages follow the decision about their key.

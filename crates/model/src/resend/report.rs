@@ -141,6 +141,9 @@ pub const fn reason_text(reason: RepairReason) -> &'static str {
             "they were edited in a later stage, and the stages before that one do not run again"
         }
         RepairReason::NoDeadLetter => "they have no dead letter that can be redriven now",
+        RepairReason::Parked => {
+            "their copies are parked, and go on once their key is resolved (see `ordo held`)"
+        }
         RepairReason::KeyUnknown => {
             "a stage may yet set their keys, so their order can be kept only by --repeat-later under a delivery hold"
         }

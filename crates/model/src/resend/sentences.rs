@@ -187,8 +187,13 @@ impl RepairPlan {
                 |counts| counts.moved,
                 |name, count| {
                     format!(
-                        "{name} gets {} behind them. Those pass only the stages that they have left.",
-                        counted(count, "later undelivered message")
+                        "{name} gets {} behind them. Those pass only the stages that they have left.{}",
+                        counted(count, "later undelivered message"),
+                        if self.repair.edit.as_ref().is_some_and(|edit| edit.from_original) {
+                            " If their contents are wrong too, use `ordo resend --reprocess` with a time range."
+                        } else {
+                            ""
+                        }
                     )
                 },
             ),
@@ -352,7 +357,8 @@ impl RepairPlan {
                 },
                 |name, count, which| {
                     format!(
-                        "{name} still lacks {} of the same keys{which}; redrive those afterward.",
+                        "{name} still lacks {} of the same keys{which}; redrive those afterward. If one holds its \
+                         key (see `ordo held`), resolve that first, or the copies are parked behind it.",
                         counted(count, "later dead letter")
                     )
                 },

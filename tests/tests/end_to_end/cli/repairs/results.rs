@@ -722,6 +722,57 @@ async fn an_interface_whose_messages_change_during_a_repair_of_many_stays_in_the
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_status_offers_the_originals_to_a_stage_that_follows_another() {
+    for policy in ["", "--hold-key", "--on-failure halt"] {
+        let shell = Shell::new().await;
+        let is_wrong = Arc::new(Mutex::new(false));
+        let spoils = Arc::clone(&is_wrong);
+        let worker = shell.nodes.cluster().unwrap().worker();
+        let worker = worker.stage_sync("enrich", move |_| {
+            if *spoils.lock().unwrap() {
+                Outcome::complete_with("order")
+            } else {
+                Outcome::complete()
+            }
+        });
+        let _worker = worker.start().unwrap();
+        let options = format!("{policy} --stage enrich");
+        let incident = Incident::on(shell, "lab/a", &options, RIGHT).await;
+        let shell = &incident.shell;
+        incident.deploy(REJECTS_ORDER).await;
+        *is_wrong.lock().unwrap() = true;
+        shell.ok("echo next | ordo produce lab/a --key P1").await;
+        let preview = eventually("the advice", async || {
+            let status = shell.run("ordo status").await.1;
+            let advice = status.lines().find(|line| line.contains("--from-original"));
+            advice.map(str::to_owned)
+        })
+        .await;
+        *is_wrong.lock().unwrap() = false;
+        let confirm = preview.replace("--dry-run", "--plan-id $PLAN");
+        incident.confirm(&preview, &confirm).await;
+        assert_eq!(incident.received().await, "next!", "{policy}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_is_parked_behind_a_later_invalid_order_is_not_made_again() {
+    let incident = Incident::new("lab/a", "--hold-key", WRONG).await;
+    let shell = &incident.shell;
+    incident.deploy(|_| Outcome::reject("invalid")).await;
+    shell.ok("echo bad | ordo produce lab/a --key P1").await;
+    incident.deploy(RIGHT).await;
+    let repair = "ordo delivery hold lab/a && ordo resend lab/a 1 2 --reprocess --destination lis";
+    shell.says(repair, 0, "resolve that first").await;
+    assert_eq!(incident.kinds().await, ["failed", "failed"]);
+    let (_, output, errors) = shell.run("ordo repair again lab/a --dry-run").await;
+    let said = output + &errors;
+    assert!(said.contains("their copies are parked"), "{said}");
+    shell.ok("ordo resolve lab/a --key P1 skip && ordo repair show --wait 10m && ordo delivery resume lab/a").await;
+    assert_eq!(incident.received().await, "order! cancel!");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_status_forgets_a_repair_as_soon_as_it_is_checked() {
     let shell = Shell::new().await;
     shell.ok("ordo interface create lab --stage map --keep-payload 1d --keep-original && seq 2 | ordo produce lab").await;

@@ -169,6 +169,11 @@ fn locate(listed: Listed, view: &LeaderView<'_>) -> Located {
         problem.dependency =
             dependency_name(dependency, &problem, interface, view).unwrap_or_default();
     }
+    if let Reason::DeadLetter(_, group) | Reason::Group(group, _) = listed.reason
+        && can_restart(&problem, id, view)
+    {
+        problem.restartable_group = group.to_string();
+    }
     let key = match listed.reason {
         Reason::None => None,
         Reason::Text(text) => {
@@ -184,4 +189,14 @@ fn locate(listed: Listed, view: &LeaderView<'_>) -> Located {
         }
     };
     (problem, key.map(|key| (id, key)))
+}
+
+/// True if an earlier stage may have spoiled the problem's messages, and a repair can begin them again.
+fn can_restart(problem: &v1::Problem, id: InterfaceId, view: &LeaderView<'_>) -> bool {
+    let interface = view.state.interface(id);
+    view.state.level() >= FeatureLevel::V7
+        && interface.is_some_and(|interface| {
+            let mut later = interface.config.stages.iter().skip(1);
+            interface.config.keep_original && later.any(|stage| stage.name == problem.stage)
+        })
 }

@@ -189,6 +189,14 @@ impl Planner<'_> {
         chosen
     }
 
+    /// True if a difference comes from a key hold that this repair does not end, so that another copy cannot mend it.
+    fn would_be_parked_again(&self, standing: &Standing<'_>) -> bool {
+        self.request.selection() == RepairSelection::Differing
+            && standing.waiting.iter().any(|(copy, _)| {
+                copy.place == WaitingPlace::Parked && !self.must_follow(standing, copy)
+            })
+    }
+
     /// The new copies of a family, if it is selected. Notes what is left out.
     pub(super) fn copies_of(
         &mut self,
@@ -222,7 +230,13 @@ impl Planner<'_> {
             let was_meant =
                 !standing.was_passed() || self.request.selection() == RepairSelection::Differing;
             let elsewhere = if was_meant { None } else { decision };
-            let refusal = if is_guarded { elsewhere } else { None };
+            let refusal = if self.would_be_parked_again(standing) {
+                Some(RepairReason::Parked)
+            } else if is_guarded {
+                elsewhere
+            } else {
+                None
+            };
             match (standing.judge(self.request), refusal) {
                 (Err(reason), _) | (_, Some(reason)) => reasons.push(reason),
                 (Ok(approval), None) => {
@@ -260,7 +274,7 @@ impl Planner<'_> {
         let misses_edit =
             self.request.kind() == RepairKind::Edit && reason == RepairReason::NotDelivered;
         if reason < RepairReason::NotDelivered
-            || reason == RepairReason::HistoryExpired
+            || matches!(reason, RepairReason::HistoryExpired | RepairReason::Parked)
             || misses_edit
         {
             note(&mut response.partly_left_out, reason, sequence);
