@@ -213,6 +213,12 @@ impl Operator {
                 for problem in problems.filter(|it| it.kind != "own_clock") {
                     self.notes.line(format_args!("status: {}", problem.kind));
                 }
+                // The access actor uses tokens that expire within seconds, so that warning is true of a healthy cluster.
+                let status = status.map(|mut status| {
+                    status.problems.retain(|it| it.kind != "token_expires");
+                    status.severity = status.problems.first().map(|worst| worst.severity);
+                    status
+                });
                 let is_ok = status.is_ok_and(|it| matches!(Check::from(&it).state, CheckState::Ok));
                 self.saw_ok.store(is_ok, Ordering::Release);
                 true
