@@ -1,4 +1,4 @@
-"""Runs deploy.md, upgrade.md, backup.md and restore.md of docs/operating, on machines with systemd."""
+"""Runs deploy.md, upgrade.md, replace-node.md, backup.md and restore.md of docs/operating, on machines with systemd."""
 
 import re
 import shlex
@@ -103,7 +103,7 @@ def reboot():
 def lose_disk():
     step("a lost data directory")
     run(on(3, "systemctl stop ordo; mv /var/lib/ordo{,.old}; systemctl start ordo"))
-    add, promote = blocks("deploy", "Replace a node")[0].splitlines()
+    add, promote = blocks("replace-node", "Replace a node")[0].splitlines()
     run(add)
     eventually(promote)
 

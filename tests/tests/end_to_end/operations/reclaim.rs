@@ -302,7 +302,7 @@ async fn an_erasure_that_waits_for_the_archive_is_reported_also_after_a_restart(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_procedure_for_a_wrong_interface_erases_its_messages_and_ends_no_other_hold() {
-    let page = include_str!("../../../../docs/operating/deploy.md");
+    let page = include_str!("../../../../docs/operating/erasure.md");
     let section = page
         .split("\n##")
         .find(|it| it.contains("the wrong interface\n"))
