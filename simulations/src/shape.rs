@@ -20,8 +20,6 @@ pub struct Shape {
     pub level_raised_after: Option<Duration>,
     /// Steps of long work that an entry and a command may take, if far fewer than in production.
     pub steps: Option<(u64, u64)>,
-    /// Milliseconds in an hour of retention, if things are to expire within the run.
-    pub retention_hour_ms: Option<u64>,
     /// Lease of all stages.
     pub lease: Duration,
     /// Producers send as fast as they can, into small windows.
@@ -78,7 +76,6 @@ impl Shape {
             steps: rng
                 .random_bool(0.3)
                 .then(|| (rng.random_range(4..40), rng.random_range(1..4))),
-            retention_hour_ms: None,
             lease,
             rush,
             messages: if rush {

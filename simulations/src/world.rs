@@ -387,7 +387,6 @@ impl World<'_, Workload> {
         }
         shape.chain_stages(seed);
         rules::limit_steps(shape.steps);
-        ordo_core::short_hours::set_for_thread(shape.retention_hour_ms);
         let secure = Secure::of(seed, root, &notes);
         for (at, host) in hosts.iter().enumerate() {
             let on = Arc::clone(host);

@@ -19,8 +19,8 @@ pub mod torture;
 pub mod traffic;
 
 pub use nodes::{
-    COMMAND_TIMEOUT, FOUR_THREADS, Node, Nodes, STABLE_LEADER, free_addresses, ordo, signal,
-    use_ports,
+    COMMAND_TIMEOUT, FOUR_THREADS, HOUR_VARIABLE, Node, Nodes, STABLE_LEADER, free_addresses, ordo,
+    signal, use_ports,
 };
 pub use ordo_cli_support::nodes::Process;
 pub use ordo_test_support::waiting::{eventually, until};

@@ -18,8 +18,11 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-/// Path of the `ordo` program: that in `ORDO_TEST_PROGRAM`, such as a release build, or else the one next to the test's
-/// own. Cargo builds it for the end-to-end tests, but not for `torture` and `conformance`.
+/// The environment variable from which `ordo-under-test` takes the length of an hour of retention, in milliseconds.
+pub const HOUR_VARIABLE: &str = "ORDO_TEST_HOUR_MS";
+
+/// Path of the `ordo` program: that in `ORDO_TEST_PROGRAM`, such as a release build. Without that variable, tests get
+/// `ordo-under-test`, which cargo builds for them, and `torture` and `conformance` get the `ordo` next to them.
 ///
 /// # Panics
 /// When it has not been built.
@@ -37,11 +40,9 @@ pub fn ordo() -> PathBuf {
     let test = std::env::current_exe().expect("a running program has a path");
     let directory = test.parent().expect("a program is in a directory");
     // Tests run in target/<profile>/deps, programs are one level up.
-    let directory = if directory.ends_with("deps") {
-        directory.parent().expect("deps is in a directory")
-    } else {
-        directory
-    };
+    if directory.ends_with("deps") {
+        return link_named_ordo(&directory.with_file_name("ordo-under-test"));
+    }
     let program = directory.join("ordo");
     assert!(
         program.exists(),
@@ -49,6 +50,18 @@ pub fn ordo() -> PathBuf {
         program.display()
     );
     program
+}
+
+/// Returns a link to `program` that shells find by the name `ordo`.
+fn link_named_ordo(program: &Path) -> PathBuf {
+    let directory = program.with_extension("link");
+    let link = directory.join("ordo");
+    std::fs::create_dir_all(&directory).expect("the target directory is writable");
+    let name = program.file_name().expect("a program has a name");
+    // Another test may have made it.
+    let made = std::os::unix::fs::symlink(Path::new("..").join(name), &link);
+    assert!(link.is_file(), "{}: {made:?}", link.display());
+    link
 }
 
 /// Ports for nodes: below those that Linux gives to connections (32768 and up), of which one could be taken again before

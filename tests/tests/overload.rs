@@ -1,7 +1,7 @@
 //! More valid work than a cluster can do, from well-meaning clients: honest clients beside them go on, excess work is
 //! refused with its reason, and nothing that was accepted is lost. Prints a table of the honest clients' latencies:
 //!
-//!     cargo test --release -p ordo-cli --test overload -- --nocapture
+//!     cargo test --release -p ordo-tests --test overload -- --nocapture
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use bytes::Bytes;

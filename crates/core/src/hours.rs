@@ -6,17 +6,24 @@
 use crate::ids::{ClusterTime, Sequence};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
+use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 
-/// Milliseconds of cluster time in an hour of retention. Only tests can shorten it.
+static RETENTION_HOUR_MS: AtomicU64 = AtomicU64::new(HOUR_MS);
+
+/// Milliseconds of cluster time in an hour of retention.
 #[must_use]
 pub fn retention_hour_ms() -> u64 {
-    #[cfg(feature = "short-hours")]
-    if let Some(hour_ms) = crate::short_hours::hour_ms() {
-        return hour_ms;
-    }
-    HOUR_MS
+    RETENTION_HOUR_MS.load(Ordering::Relaxed)
+}
+
+/// Shortens the hour of retention in this process, so that things expire within a test. `ordo` never calls it.
+///
+/// The length is not in the log, so a test must set the same one in every process that ever opens the cluster's data.
+pub fn shorten_retention_hour(ms: NonZeroU64) {
+    RETENTION_HOUR_MS.store(ms.get(), Ordering::Relaxed);
 }
 
 /// An hour of cluster time in which messages finished.

@@ -35,8 +35,6 @@ mod rules;
 mod save;
 mod session;
 mod shared_history;
-#[cfg(feature = "short-hours")]
-pub mod short_hours;
 mod sorted_blocks;
 mod state;
 mod stored_ids;
@@ -69,7 +67,7 @@ pub use config::{
 pub use dead_letter_store::{DeadLetterStore, NoStore};
 pub use digest::{TRACE_HEADERS, digest, digest_in_any_order, supplied_in_any_order};
 pub use effect::Effect;
-pub use hours::{FinishedHour, retention_hour_ms};
+pub use hours::{FinishedHour, retention_hour_ms, shorten_retention_hour};
 pub use ids::{
     BodyId, ClusterTime, ConsumerId, DeadLetterKey, DestinationNumber, DestinationSet, Digest,
     Epoch, Incarnation, InterfaceId, MessageId, MessageKey, ProducerSession, Sequence, StageNumber,

@@ -44,7 +44,7 @@ impl Journal for Notes {
 
 impl Analyst {
     pub(super) fn open(sim: &mut Sim<'_>, nodes: &[String], seed: u64, notes: &Notes) -> Self {
-        ordo_core::short_hours::set_for_thread(Some(HOUR_MS));
+        ordo_core::shorten_retention_hour(HOUR_MS.try_into().expect("it is positive"));
         let nodes: Vec<String> = nodes
             .iter()
             .map(|name| format!("{name}:{PUBLIC}"))

@@ -94,10 +94,7 @@ impl World {
         std::fs::write(directory.join("record"), "").unwrap();
         let path = |name| directory.join(name).to_str().unwrap().to_owned();
         let endpoint = |address: SocketAddr, tls: &[&str]| {
-            let script = concat!(
-                env!("CARGO_MANIFEST_DIR"),
-                "/../../tests/peers/webhook_endpoint.py"
-            );
+            let script = concat!(env!("CARGO_MANIFEST_DIR"), "/peers/webhook_endpoint.py");
             let port = address.port().to_string();
             let record = path("record");
             start(python, &[&[script, &port, &record, OLD, NEW], tls].concat())

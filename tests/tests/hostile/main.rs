@@ -1,7 +1,7 @@
 //! Attacks on every port of a real cluster, while honest clients go on. They check which attacks are refused and how,
 //! and that memory, descriptors and logs stay bounded. Prints a table of the honest clients' latencies:
 //!
-//!     cargo test --release -p ordo-cli --test hostile -- --nocapture
+//!     cargo test --release -p ordo-tests --test hostile -- --nocapture
 //!
 //! `ORDO_TEST_ATTACK` names a single attack to run alone.
 #![allow(clippy::unwrap_used, reason = "tests")]

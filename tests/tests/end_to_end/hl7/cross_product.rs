@@ -2,7 +2,7 @@
 //! odd way to acknowledge under every setting of a sender. All of the latter takes minutes, so it runs on demand:
 //!
 //!     cargo build --release --bin ordo
-//!     cargo test --release -p ordo-cli --test end_to_end -- --ignored --nocapture hl7::cross_product
+//!     cargo test --release -p ordo-tests --test end_to_end -- --ignored --nocapture hl7::cross_product
 
 mod acknowledgements;
 mod framing;

@@ -9,11 +9,8 @@ use std::path::Path;
 use std::process::Command;
 
 const LATEST: u32 = ordo_core::FeatureLevel::LATEST.0;
-const B4ABAAC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/0.1.0.tar.gz");
-const AA2BA34: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../tests/data/aa2ba34.tar.gz"
-);
+const B4ABAAC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/0.1.0.tar.gz");
+const AA2BA34: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/aa2ba34.tar.gz");
 
 /// A release that left a data directory and a repository.
 struct Release {
@@ -58,7 +55,7 @@ const V0_6: Release = Release {
 
 impl Release {
     fn archive(&self, suffix: &str) -> String {
-        let data = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data");
+        let data = concat!(env!("CARGO_MANIFEST_DIR"), "/data");
         format!("{data}/{}{suffix}.tar.gz", self.commit)
     }
 }

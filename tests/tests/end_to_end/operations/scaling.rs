@@ -10,10 +10,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-const PAGE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../docs/operating/scaling.md"
-);
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/scaling.md");
 const NAME: &str = "lab/north";
 const BATCH: u64 = 10;
 

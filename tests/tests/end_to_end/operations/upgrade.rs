@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-const POPULATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/populate");
+const POPULATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/populate");
 /// So that a node that was away needs a snapshot.
 const SHORT_LOG: &str = "[raft]\nsnapshot_entries = 100\nkeep_entries = 0\n";
 /// Entries after which the leader has truncated its log behind a snapshot. A fast build needs many: the log is kept

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use tokio::process::{Child, Command};
 
-pub const PEERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/peers");
+pub const PEERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/peers");
 
 /// Path of the Python that has the packages.
 pub fn python() -> PathBuf {

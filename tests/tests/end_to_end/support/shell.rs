@@ -1,16 +1,13 @@
 //! Runs command lines as an operator types them.
 
-use ordo_tests::{COMMAND_TIMEOUT, Nodes, PATIENCE, eventually, ordo};
+use ordo_tests::{COMMAND_TIMEOUT, HOUR_VARIABLE, Nodes, PATIENCE, eventually, ordo};
 use serde_json::Value;
 use std::process::Stdio;
 use tokio::process::{Child, Command};
 
 /// Prepares `program` to run with `ordo` in its path, pointed at `nodes`.
 pub fn with_ordo(program: &str, nodes: &Nodes) -> Command {
-    let programs = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../tests/tests/end_to_end/support/bin"
-    );
+    let programs = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/end_to_end/support/bin");
     let path = format!("{programs}:{}", std::env::var("PATH").unwrap());
     let mut command = Command::new(program);
     command
@@ -37,10 +34,10 @@ impl Shell {
     /// The same, with an hour of retention that lasts `hour_ms`.
     pub async fn with_hour_ms(hour_ms: u64) -> Self {
         let mut nodes = Nodes::configure(1, "").unwrap();
-        let variable = ordo_core::short_hours::VARIABLE.to_owned();
-        nodes.nodes[0]
-            .environment
-            .push((variable, hour_ms.to_string()));
+        let node = &mut nodes.nodes[0];
+        node.program = Some(env!("CARGO_BIN_EXE_ordo-under-test").into());
+        node.environment
+            .push((HOUR_VARIABLE.to_owned(), hour_ms.to_string()));
         nodes.form().await.unwrap();
         Self { nodes }
     }
