@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules, lowest first. Outside its tests, a module may only use those before it.
-const LAYERS: [&str; 27] = [
+const LAYERS: [&str; 30] = [
     "limits",
     "fixed_map",
     "log_throttle",
@@ -29,6 +29,9 @@ const LAYERS: [&str; 27] = [
     "error",
     "context",
     "backup",
+    "calls",
+    "queries",
+    "search",
     "services",
     "serve",
     "restore",

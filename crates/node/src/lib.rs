@@ -10,6 +10,7 @@
 mod access;
 mod backup;
 mod backup_status;
+mod calls;
 mod checks;
 pub mod components;
 pub mod config;
@@ -29,10 +30,12 @@ pub mod membership;
 pub mod metrics;
 mod overview;
 pub mod proposer;
+mod queries;
 pub mod raft;
 pub mod recovery;
 pub mod resources;
 pub mod restore;
+mod search;
 pub mod serve;
 pub mod services;
 #[cfg(test)]

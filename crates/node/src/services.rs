@@ -4,15 +4,10 @@ mod access;
 mod admin;
 mod authorize;
 mod bounds;
-mod cursors;
 mod delivery;
 mod fence;
-mod ids;
 mod ingest;
-mod leadership;
 mod outstanding;
-mod response_size;
-mod store;
 mod stream;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -1,12 +1,16 @@
 //! The Access service: tokens, grants and denied certificates. Only admins on all interfaces get here, except to
 //! `GetCaller`.
 
-use super::admin::{Answer, Operator, Reader, Scope, limit_of, propose, unexpected};
+use super::admin::{Answer, Operator};
 use super::authorize::first_admins;
-use super::response_size::ResponseSize;
 use crate::access::Caller;
+use crate::calls::arguments::limit_of;
+use crate::calls::change::{propose, unexpected};
+use crate::calls::response_size::ResponseSize;
+use crate::calls::scope::Scope;
 use crate::context::Context;
 use crate::leader::LeaderView;
+use crate::queries::Reader;
 use crate::services::unary::methods;
 use ordo_core::access::{Access, OIDC_PREFIX, Role, RoleGrant, TOKEN_PREFIX, Token};
 use ordo_core::limits::{AUDIT_DAYS_MAX, INTERFACE_NAME_BYTES_MAX};

@@ -1,44 +1,34 @@
 //! The Admin service, and in modules of their own the Order, Search, Status and Backup services.
 //!
 //! A service first checks that the call's interface is in the caller's scope. It then passes a query to the [`Reader`]
-//! in `queries`, and a change to the [`Operator`], [`Producer`] or [`Consumer`] in `actions`. Contents leave only
-//! through a [`Disclosure`]. Actions use queries, and both use `convert` and the small modules beside it.
+//! of `crate::queries`, and a change to the [`Operator`], [`Producer`] or [`Consumer`] in `actions`. Contents leave
+//! only through a [`Disclosure`].
 
 mod actions;
-pub(super) mod arguments;
-mod audit;
 mod backup;
-mod change;
 mod contents;
-mod convert;
 mod disclosure;
 mod orders;
 mod parameters;
-mod queries;
-mod reasons;
-mod scope;
 mod search;
 mod status;
 
 pub(super) use actions::Operator;
 pub(crate) use actions::check_repairs;
 pub(super) use actions::producer::Producer;
-pub(super) use arguments::limit_of;
 pub(super) use backup::Backups;
-pub(super) use change::{propose, unexpected};
 pub(super) use contents::Answer;
-pub(super) use queries::Reader;
-pub(super) use reasons::Reasons;
-pub(super) use scope::Scope;
 pub(super) use search::Searches;
 pub(super) use status::Statuses;
 
-use super::ids::bytes_of;
 use crate::access::Caller;
+use crate::calls::audit::Actor;
+use crate::calls::ids::bytes_of;
+use crate::calls::scope::Scope;
 use crate::context::Context;
+use crate::queries::Reader;
 use crate::services::unary::methods;
 use actions::consumer::Consumer;
-use audit::Actor;
 use contents::respond;
 use disclosure::Disclosure;
 use ordo_core::access::Role;

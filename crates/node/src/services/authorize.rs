@@ -2,9 +2,9 @@
 
 mod rechecked;
 
-use super::leadership::{lead, not_leader};
 use crate::access::permissions::{Permission, Rpc};
 use crate::access::{Caller, Credential, not_current};
+use crate::calls::leadership::{lead, not_leader};
 use crate::checks::cut_off_clients::Client;
 use crate::config::AccessMode;
 use crate::context::Context;

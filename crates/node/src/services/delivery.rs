@@ -7,16 +7,16 @@ mod positions;
 mod subscribe;
 
 use super::bounds::{EVENTS_AHEAD, FRAME_ITEMS, ITEM_BYTES, RESULTS};
-use super::ids::bytes_of;
-use super::leadership::failed;
 use super::outstanding::Outstanding;
-use super::response_size::{ResponseSize, Written};
-use super::store::{body_bytes, read_ahead, with_body};
 use super::stream::session_row::SessionRow;
 use super::stream::{
     ResponseStream, Responses, Stream, end, others_turn, received, spawn, while_permitted,
 };
 use crate::access::Caller;
+use crate::calls::ids::bytes_of;
+use crate::calls::leadership::failed;
+use crate::calls::response_size::{ResponseSize, Written};
+use crate::calls::store::{body_bytes, read_ahead, with_body};
 use crate::context::Context;
 use crate::leader::{Content, DeliverPush, Delivery, DestinationKey, Event, LastSeen};
 use crate::limits::STREAM_QUORUM_RECHECK;

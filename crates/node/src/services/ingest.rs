@@ -6,13 +6,13 @@ mod originals;
 mod tests;
 
 use super::bounds::{ENDS_WITHIN, RESULTS};
-use super::leadership::{failed, not_leader, run_ended, stopped};
 use super::outstanding::Outstanding;
-use super::response_size::ResponseSize;
 use super::stream::{
     ResponseStream, Responses, Stream, broken, end, others_turn, spawn, while_permitted,
 };
 use crate::access::Caller;
+use crate::calls::leadership::{failed, not_leader, run_ended, stopped};
+use crate::calls::response_size::ResponseSize;
 use crate::context::Context;
 use crate::proposer::{LeadershipStatus, Proposed, RunId};
 use crate::transport::service::service;

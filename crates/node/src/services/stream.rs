@@ -4,8 +4,8 @@
 pub(super) mod session_row;
 
 use super::bounds::{ENDS_WITHIN, EVENTS_AHEAD, FRAMES_WAITING, READ_WITHIN};
-use super::leadership::{lead, not_leader, stopped};
 use crate::access::Caller;
+use crate::calls::leadership::{lead, not_leader, stopped};
 use crate::context::Context;
 use crate::leader::{Event, SessionId};
 use crate::proposer::{LeadershipStatus, RunId};

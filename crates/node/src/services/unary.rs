@@ -40,7 +40,7 @@ macro_rules! methods {
                 match path {
                     $(v1::$request::PATH => {
                         let request = decoded::<v1::$request>(request)?;
-                        let reasons = $crate::services::admin::Reasons::of(&request);
+                        let reasons = $crate::calls::reasons::Reasons::of(&request);
                         let encode = move |mut response: tonic::Response<_>| {
                             reasons.hide(response.get_mut());
                             encoded::<v1::$request>(response)

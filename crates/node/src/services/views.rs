@@ -1,6 +1,6 @@
 //! Finds the view of an interface that admission control keeps.
 
-use super::leadership::stopped;
+use crate::calls::leadership::stopped;
 use crate::context::Context;
 use crate::resources::admission::InterfaceView;
 use ordo_core::{Interface, InterfaceId, State};

@@ -2,12 +2,13 @@
 //! node, so any node answers, and none has to remember who watches.
 
 use super::bounds::{FRAME_ITEMS, READ_WITHIN};
-use super::ids::bytes_of;
-use super::leadership::{not_leader, stopped};
 use super::stream::{ResponseStream, Responses, end, others_turn, spawn, while_permitted};
-use super::{admin, cursors};
 use crate::access::Caller;
+use crate::calls::cursors;
+use crate::calls::ids::bytes_of;
+use crate::calls::leadership::{not_leader, stopped};
 use crate::context::Context;
+use crate::queries::Reader;
 use crate::transport::service::service;
 use futures_util::FutureExt as _;
 use openraft::async_runtime::WatchReceiver;
@@ -198,7 +199,7 @@ impl Cursor {
         if is_applied() {
             return Ok(());
         }
-        let reader = admin::Reader {
+        let reader = Reader {
             context: Arc::clone(context),
         };
         let applied = reader.read(false, |view| view.applied_index).await?;

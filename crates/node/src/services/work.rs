@@ -6,15 +6,15 @@ mod report;
 mod turns;
 
 use super::bounds::{FRAME_ITEMS, HOLDS_PER_EVENT, ITEM_BYTES, RESULTS};
-use super::leadership::{failed, not_leader};
 use super::outstanding::Outstanding;
-use super::response_size::{ResponseSize, Written};
-use super::store::{body_bytes, read_ahead, with_body};
 use super::stream::session_row::SessionRow;
 use super::stream::{
     ResponseStream, Responses, Stream, end, others_turn, received, spawn, while_permitted,
 };
 use crate::access::Caller;
+use crate::calls::leadership::{failed, not_leader};
+use crate::calls::response_size::{ResponseSize, Written};
+use crate::calls::store::{body_bytes, read_ahead, with_body};
 use crate::context::Context;
 use crate::leader::{
     Assignment, Event, Freed, HeldAssignment, MessageRef, RunningStage, WorkPush, WorkerHello,

@@ -23,11 +23,11 @@ mod update;
 
 pub(crate) use repair::check_repairs;
 
-use super::arguments::check_level;
-use super::audit::Actor;
-use super::change::propose;
-use super::queries::Reader;
 use crate::access::Caller;
+use crate::calls::arguments::check_level;
+use crate::calls::audit::Actor;
+use crate::calls::change::propose;
+use crate::queries::Reader;
 use ordo_core::{Command, FeatureLevel, Reply};
 use ordo_wire::instance::{self, Instance};
 use ordo_wire::status::Failure;

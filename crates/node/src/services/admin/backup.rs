@@ -1,10 +1,10 @@
 //! The Backup service: sends the files of a fresh snapshot to an admin, who uploads them.
 
-use super::audit::Actor;
 use crate::access::Caller;
 use crate::backup::BackupSnapshot;
+use crate::calls::audit::Actor;
+use crate::calls::leadership::{not_leader, stopped};
 use crate::context::Context;
-use crate::services::leadership::{not_leader, stopped};
 use crate::services::stream::{ResponseStream, Responses, end, received, spawn, while_permitted};
 use crate::transport::service::service;
 use ordo_wire::request::quoted;

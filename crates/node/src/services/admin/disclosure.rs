@@ -1,13 +1,13 @@
 //! Calls that return contents or search messages. Contents are withheld from a caller who is no reader. Otherwise the
 //! audit row is committed before the response is returned, and without the row there is no response.
 
-use super::audit::{Actor, LIST, READ, SEARCH};
-use super::change::propose;
 use super::contents::Contents;
 use super::parameters::{dead_letter_parameters, find_parameters};
-use super::queries::Reader;
-use super::scope::Scope;
 use crate::access::Caller;
+use crate::calls::audit::{Actor, LIST, READ, SEARCH};
+use crate::calls::change::propose;
+use crate::calls::scope::Scope;
+use crate::queries::Reader;
 use ordo_core::access::Role;
 use ordo_core::{FeatureLevel, MessageId};
 use ordo_wire::request::quoted;

@@ -1,10 +1,10 @@
 //! The Order service: orders that come in parts.
 
 use super::actions::producer::Producer;
-use super::arguments::order_of;
 use super::contents::{Answer, respond};
 use super::disclosure::Disclosure;
 use crate::access::Caller;
+use crate::calls::arguments::order_of;
 use crate::services::unary::methods;
 use ordo_core::access::Role;
 use ordo_wire::v1;

@@ -1,18 +1,18 @@
 //! The Search service: queries across interfaces, and the contents of a message. It decides what the caller may ask, and
 //! withholds or audits contents; the queries only read.
 
-use super::arguments::limit_of;
-use super::audit::{EXPORT, LIST, READ, SEARCH};
 use super::contents::{Answer, Contents, respond};
 use super::disclosure::{Disclosure, summary};
 use super::parameters::{browse_parameters, dead_letter_parameters, search_parameters};
-use super::queries::Reader;
-use super::queries::search::browse::Browser;
-use super::queries::search::walk::Walk;
-use super::queries::search::{accounts, counts, dead_letters, messages, summary};
-use super::scope::Scope;
 use crate::access::Caller;
+use crate::calls::arguments::limit_of;
+use crate::calls::audit::{EXPORT, LIST, READ, SEARCH};
+use crate::calls::scope::Scope;
 use crate::context::Context;
+use crate::queries::Reader;
+use crate::search::browse::Browser;
+use crate::search::walk::Walk;
+use crate::search::{accounts, counts, dead_letters, messages, summary};
 use crate::services::unary::methods;
 use ordo_core::access::Role;
 use ordo_wire::audit::with_scope;
@@ -222,7 +222,10 @@ impl Searches {
             call.require_reader()?;
         }
         let shown = call.disclosure.shown();
-        let response = self.browser.browse(&mut call.walk, asked, &shown).await?;
+        let response = self
+            .browser
+            .browse(&mut call.walk, asked, &shown, Contents::withhold)
+            .await?;
         if is_by_contents || response.has_contents() {
             let action = match (asked.is_export, is_by_contents) {
                 (true, _) => EXPORT,

@@ -1,11 +1,11 @@
 //! The Status service: views of the whole cluster. The machine thread only copies; other threads filter, sort and group.
 
 use super::contents::{Answer, respond};
-use super::queries::Reader;
-use super::scope::Scope;
 use crate::access::Caller;
+use crate::calls::scope::Scope;
 use crate::context::Context;
 use crate::overview::SAMPLE_EVERY;
+use crate::queries::Reader;
 use crate::services::unary::methods;
 use ordo_wire::v1;
 use std::sync::Arc;

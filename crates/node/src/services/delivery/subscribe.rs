@@ -2,8 +2,8 @@
 
 use super::Pump;
 use crate::access::Caller;
+use crate::calls::arguments::check_level;
 use crate::leader::{ClaimEvent, Event, SubscribeEvent, SubscriptionKey};
-use crate::services::admin::arguments::check_level;
 use ordo_core::access::{Role, RoleGrant};
 use ordo_core::limits::{INTERFACE_NAME_BYTES_MAX, NAME_BYTES_MAX};
 use ordo_core::{ConsumerId, FeatureLevel, PrefixKey, validate_name};

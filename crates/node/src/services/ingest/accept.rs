@@ -1,10 +1,10 @@
 //! Turns a frame into a proposal: refuses messages for good or for now, and proposes the others.
 
-use super::super::leadership::{failed, run_ended, stopped};
-use super::super::store::store_failed;
 use super::super::views::view_named;
 use super::originals::{self, Duplicate, KeyHash};
 use crate::access::Caller;
+use crate::calls::leadership::{failed, run_ended, stopped};
+use crate::calls::store::store_failed;
 use crate::context::Context;
 use crate::proposer::{Pending, RunId, headers_bytes};
 use crate::resources::admission::{AdmissionPermit, InterfaceView, Transient};

@@ -1,8 +1,8 @@
 //! The audit row of a worker's or a consumer's session.
 
-use super::super::leadership::failed;
 use super::Stream;
 use crate::access::Caller;
+use crate::calls::leadership::failed;
 use crate::context::Context;
 use crate::proposer::Pending;
 use ordo_core::access::Role;

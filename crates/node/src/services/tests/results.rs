@@ -3,8 +3,8 @@
 use super::search::client;
 use super::secure::{SecureNode, failure, grant};
 use super::*;
+use crate::calls::change::propose;
 use crate::config::AccessMode;
-use crate::services::admin::propose;
 use ordo_core::{AnswerKind, Command, DestinationNumber, InterfaceId, Sequence};
 use ordo_test_support::commands;
 use ordo_wire::v1::search_service_client::SearchServiceClient;

@@ -3,9 +3,9 @@
 //!
 //! An assignment that was sent on the stream needs no check. For any other, only the machine thread knows the holder.
 
-use super::super::leadership::stopped;
 use super::super::stream::Stream;
 use super::super::views::view_of;
+use crate::calls::leadership::stopped;
 use crate::fixed_map::FixedMap;
 use crate::leader::{Assignment, HeldAssignment, LeaderView, MessageRef};
 use ordo_core::access::Role;

@@ -2,8 +2,8 @@
 
 use super::Operator;
 use super::update::{Current, Update};
+use crate::calls::arguments::{check_level, unknown_destination, unknown_interface};
 use crate::leader::LeaderView;
-use crate::services::admin::arguments::{check_level, unknown_destination, unknown_interface};
 use futures_util::future::join_all;
 use ordo_core::access::Role;
 use ordo_core::{

@@ -1,8 +1,8 @@
 //! Operators' changes of the cluster itself: its members, its leader and its feature level.
 
 use super::Operator;
+use crate::calls::leadership::{lead, not_leader};
 use crate::config::PeerConfig;
-use crate::services::leadership::{lead, not_leader};
 use ordo_core::{Command, FeatureLevel, RaiseLevel};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;

@@ -1,10 +1,10 @@
 //! Calls of consumers: notes about what a receiver says of a finished message.
 
 use super::check_level;
-use crate::services::admin::arguments::sequence_of;
-use crate::services::admin::change::propose;
-use crate::services::admin::convert::results::is_rejection_code;
-use crate::services::admin::queries::Reader;
+use crate::calls::arguments::sequence_of;
+use crate::calls::change::propose;
+use crate::calls::convert::results::is_rejection_code;
+use crate::queries::Reader;
 use ordo_core::limits::{NOTE_CODE_BYTES_MAX, NOTE_TEXT_BYTES_MAX, NOTES_MAX, REPLIES_AT_ONCE};
 use ordo_core::{
     Command, CountUnmatched, DestinationNumber, Epoch, EventKind, FeatureLevel, InterfaceId,

@@ -1,15 +1,15 @@
 //! Redrives and discards dead letters: one by its sequence, or all that fit a filter.
 
 use super::Operator;
+use crate::calls::arguments::{LIST_MAX, bounded, turn_of};
+use crate::calls::change::unexpected;
+use crate::calls::convert::dead_letters::dead_letter_to_proto;
+use crate::calls::convert::interfaces::stage_names;
+use crate::calls::response_size::ResponseSize;
 use crate::leader::LeaderView;
-use crate::services::admin::arguments::{LIST_MAX, bounded, turn_of};
-use crate::services::admin::change::unexpected;
-use crate::services::admin::convert::dead_letters::dead_letter_to_proto;
-use crate::services::admin::convert::interfaces::stage_names;
+use crate::queries::overtaken::{Again, overtaken_within};
+use crate::search::dead_letters::{Convert, Selection};
 use crate::services::admin::disclosure::Disclosure;
-use crate::services::admin::queries::overtaken::{Again, overtaken_within};
-use crate::services::admin::queries::search::dead_letters::{Convert, Selection};
-use crate::services::response_size::ResponseSize;
 use ordo_core::{
     Command, DeadLetter, DeadLetterKey, DiscardDeadLetter, DiscardDeadLetters, FeatureLevel,
     Interface, InterfaceId, RedriveDeadLetter, RedriveDeadLetters, Reply, Sequence,

@@ -1,9 +1,9 @@
 //! What an operator decides about messages and keys: resolve and cancel.
 
 use super::{Operator, check_level};
+use crate::calls::arguments::{sequence_of, turn_of};
+use crate::calls::change::unexpected;
 use crate::leader::{DestinationKey, LeaderView};
-use crate::services::admin::arguments::{sequence_of, turn_of};
-use crate::services::admin::change::unexpected;
 use ordo_core::access::Role;
 use ordo_core::limits::KEY_BYTES_MAX;
 use ordo_core::{

@@ -1,10 +1,10 @@
 //! Decisions by an operator about a destination's head.
 
 use super::Operator;
+use crate::calls::arguments::{sequence_of, turn_of};
+use crate::calls::convert::interfaces::{ahead_text, destination_to_proto};
 use crate::leader::LeaderView;
 use crate::overview::missing_text;
-use crate::services::admin::arguments::{sequence_of, turn_of};
-use crate::services::admin::convert::interfaces::{ahead_text, destination_to_proto};
 use ordo_core::access::Role;
 use ordo_core::{
     Command, DestinationNumber, Interface, MarkReceived, Reply, ResumeDelivery, Sequence,

@@ -1,7 +1,7 @@
 //! Creates, deletes and repairs an interface, and sets the last sequence of a producer that does its own numbering.
 
 use super::Operator;
-use crate::services::admin::arguments::check_level;
+use crate::calls::arguments::check_level;
 use ordo_core::limits::PRODUCER_SEQUENCE_MAX;
 use ordo_core::{
     Command, CreateInterface, DeleteInterface, FeatureLevel, InterfaceId, LiftQuarantine,

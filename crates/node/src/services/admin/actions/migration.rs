@@ -1,8 +1,8 @@
 //! Operator holds, first sequences, and the mark of an interface that is switched back.
 
 use super::Operator;
-use crate::services::admin::arguments::check_level;
-use crate::services::admin::change::unexpected;
+use crate::calls::arguments::check_level;
+use crate::calls::change::unexpected;
 use ordo_core::{
     Command, EndDeliveryHold, FeatureLevel, HoldDelivery, Reply, SetFirstSequence, SetForwarding,
 };

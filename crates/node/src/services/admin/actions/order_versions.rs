@@ -6,7 +6,7 @@
 
 use super::fingerprint::Call;
 use crate::leader::LeaderView;
-use crate::services::admin::queries::Reader;
+use crate::queries::Reader;
 use bytes::Bytes;
 use ordo_core::{FeatureLevel, Interface, Lookup, MessageId, Refusal, Sequence};
 use ordo_storage::StateStore;

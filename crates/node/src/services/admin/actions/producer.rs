@@ -2,15 +2,15 @@
 
 use super::fingerprint::{self, Call};
 use super::order_versions::Versions;
+use crate::calls::arguments::{order_of, unknown_interface};
+use crate::calls::audit::Actor;
+use crate::calls::change::{propose, unexpected};
+use crate::calls::leadership::lead;
 use crate::context::Context;
+use crate::queries::Reader;
+use crate::queries::orders::Found;
 use crate::resources::admission::{AdmissionPermit, InterfaceView};
 use crate::resources::id_claims::IdClaim;
-use crate::services::admin::arguments::{order_of, unknown_interface};
-use crate::services::admin::audit::Actor;
-use crate::services::admin::change::{propose, unexpected};
-use crate::services::admin::queries::Reader;
-use crate::services::admin::queries::orders::Found;
-use crate::services::leadership::lead;
 use crate::services::views::view_named;
 use bytes::Bytes;
 use ordo_core::limits::{ORDER_TTL_MS_DEFAULT, ORDER_TTL_MS_MAX};

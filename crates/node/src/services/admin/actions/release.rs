@@ -1,10 +1,10 @@
 //! Releases interfaces that are held since a restore.
 
 use super::Operator;
+use crate::calls::arguments::unknown_interface;
+use crate::calls::scope::Scope;
 use crate::leader::LeaderView;
-use crate::services::admin::arguments::unknown_interface;
-use crate::services::admin::queries::restore_holds::Batch;
-use crate::services::admin::scope::Scope;
+use crate::queries::restore_holds::Batch;
 use ordo_core::Command;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;

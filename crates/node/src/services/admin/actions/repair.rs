@@ -20,8 +20,8 @@ use self::families::{Families, Snapshot};
 use self::plan::{InterfaceRepairPlan, OriginPlan};
 use super::Operator;
 use super::reprocess::{BYTES_AT_ONCE, MESSAGES_AT_ONCE, edit_of_original};
-use crate::services::admin::arguments::check_level;
-use crate::services::admin::change::unexpected;
+use crate::calls::arguments::check_level;
+use crate::calls::change::unexpected;
 use ordo_core::access::Role;
 use ordo_core::{
     BodyId, Command, DestinationNumber, Edit, FeatureLevel, ManageRepair, MessageKey, Refusal,

@@ -1,11 +1,11 @@
 //! Sends originals through the stages again. Apply reads no bodies, so the leader reads them and proposes them as edits.
 
 use super::Operator;
+use crate::calls::arguments::sequences_of;
+use crate::calls::change::unexpected;
 use crate::leader::LeaderView;
-use crate::services::admin::arguments::sequences_of;
-use crate::services::admin::change::unexpected;
-use crate::services::admin::queries::body::no_original;
-use crate::services::admin::queries::overtaken::{Again, earliest_origins};
+use crate::queries::body::no_original;
+use crate::queries::overtaken::{Again, earliest_origins};
 use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
     Command, DeadLetterKey, DestinationSet, Edit, Interface, InterfaceId, Refusal, Reply,

@@ -1,11 +1,11 @@
 //! Sends delivered messages to a destination once more, or dismisses its late rejections of them.
 
 use super::Operator;
+use crate::calls::arguments::{LIST_MAX, sequence_of, sequences_of};
+use crate::calls::change::unexpected;
+use crate::calls::convert::messages::was_delivered_to;
 use crate::leader::LeaderView;
-use crate::services::admin::arguments::{LIST_MAX, sequence_of, sequences_of};
-use crate::services::admin::change::unexpected;
-use crate::services::admin::convert::messages::was_delivered_to;
-use crate::services::admin::queries::overtaken::{Again, earliest_origins};
+use crate::queries::overtaken::{Again, earliest_origins};
 use ordo_core::{
     Command, Destination, DestinationNumber, DestinationSet, DismissRejections, EventKind,
     EventRow, Interface, InterfaceId, Refusal, Reply, Resend, ResendMessage, Sequence, Status,

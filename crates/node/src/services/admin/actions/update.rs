@@ -1,7 +1,7 @@
 //! Updates an interface, by a mask or else with the settings kept that an older client leaves out.
 
 use super::{Operator, check_level_3};
-use crate::services::admin::arguments::check_level;
+use crate::calls::arguments::check_level;
 use ordo_core::{
     Command, FeatureLevel, Interface, InterfaceConfig, InterfaceId, Refusal, Reply, UpdateInterface,
 };

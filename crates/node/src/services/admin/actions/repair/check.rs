@@ -2,9 +2,9 @@
 
 use super::differences::Differences;
 use super::families::{EXAMINED_MAX, Families, Snapshot};
+use crate::calls::change::propose;
 use crate::context::Context;
-use crate::services::admin::change::propose;
-use crate::services::admin::queries::Reader;
+use crate::queries::Reader;
 use futures_util::{StreamExt, stream};
 use ordo_core::{InterfaceId, RepairStep};
 use ordo_wire::status::Failure;

@@ -3,8 +3,8 @@
 
 use super::request::restarts;
 use crate::leader::{DestinationKey, LeaderView};
+use crate::queries::Reader;
 use crate::services::admin::actions::reprocess::bytes_of;
-use crate::services::admin::queries::Reader;
 use ordo_core::limits::{DESTINATIONS_MAX, EDITS_MAX};
 use ordo_core::{
     BodyId, DeadLetterKey, Destination, DestinationNumber, DestinationSet, Details, EventRow,

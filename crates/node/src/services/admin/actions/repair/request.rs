@@ -1,6 +1,6 @@
 //! What the request of a repair means, and whether it is valid.
 
-use crate::services::admin::arguments::sequence_of;
+use crate::calls::arguments::sequence_of;
 use bytes::Bytes;
 use ordo_core::limits::{DESTINATIONS_MAX, REPAIR_ID_BYTES_MAX, REPAIR_SEQUENCES_MAX};
 use ordo_wire::request::{check_bytes, message_key_of};

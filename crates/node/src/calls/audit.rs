@@ -1,0 +1,73 @@
+//! Who makes a call, and the commands that leave its audit row.
+
+use crate::access::Caller;
+use crate::context::Context;
+use ordo_core::limits::{ACTOR_BYTES_MAX, REASON_BYTES_MAX};
+use ordo_core::{Command, Operate, RecordAction};
+pub(crate) use ordo_wire::audit::{EXPORT, LIST, READ, SEARCH};
+use ordo_wire::request::check_bytes;
+use ordo_wire::status::Failure;
+use tonic::Request;
+
+/// Metadata of a call: who asks for it, and why.
+const ACTOR: &str = "ordo-actor-bin";
+const WHY: &str = "ordo-why-bin";
+
+/// The actor and the reason for the audit rows of a call.
+#[derive(Clone, Debug)]
+pub(crate) struct Actor {
+    actor: String,
+    why: String,
+}
+
+impl Actor {
+    pub(crate) fn of<T>(request: &Request<T>) -> Result<Self, Failure> {
+        let text = |name: &'static str, bytes_max| {
+            let value = request.metadata().get_bin(name);
+            let bytes = value.and_then(|value| value.to_bytes().ok());
+            let text = String::from_utf8(bytes.unwrap_or_default().to_vec());
+            let text = text.map_err(|_| Failure::field(name, format!("{name} is not UTF-8")))?;
+            check_bytes(name, &text, bytes_max)?;
+            Ok::<_, Failure>(text)
+        };
+        Ok(Self {
+            actor: Caller::of(request).actor(text(ACTOR, ACTOR_BYTES_MAX)?),
+            why: text(WHY, REASON_BYTES_MAX)?,
+        })
+    }
+
+    /// The actor of a call that leaves a row only if its caller is audited.
+    pub(crate) fn if_audited<T>(request: &Request<T>) -> Result<Option<Self>, Failure> {
+        let is_audited = Caller::of(request).is_audited();
+        is_audited.then(|| Self::of(request)).transpose()
+    }
+
+    /// Leaves a row about a call that any node serves, also without a leader.
+    pub(crate) async fn record_if_possible(&self, context: &Context, action: &str, detail: String) {
+        let record = self.records(action, "", detail);
+        if let Err(status) = context.forwarder().forward(vec![record]).await {
+            let error = status.message();
+            tracing::warn!(action, error, "the audit row may not have been written");
+        }
+    }
+
+    /// The command that only leaves an audit row. An `interface` needs feature level 3.
+    pub(crate) fn records(&self, action: &str, interface: &str, detail: String) -> Command {
+        Command::RecordAction(RecordAction {
+            actor: self.actor.clone(),
+            why: self.why.clone(),
+            action: action.to_owned(),
+            interface: interface.to_owned(),
+            detail,
+        })
+    }
+
+    /// The command that leaves an audit row where it changes something.
+    pub(crate) fn asks_for(&self, command: Command) -> Command {
+        Command::Operate(Operate {
+            actor: self.actor.clone(),
+            why: self.why.clone(),
+            command: Box::new(command),
+        })
+    }
+}

@@ -1,0 +1,7 @@
+//! Converts the state to its form in the protocol, for both queries and actions. Nothing here reads the store or waits.
+
+pub(crate) mod dead_letters;
+pub(crate) mod history;
+pub(crate) mod interfaces;
+pub(crate) mod messages;
+pub(crate) mod results;

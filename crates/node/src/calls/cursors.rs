@@ -1,0 +1,49 @@
+//! Checks the cursors of watches and of the audit trail against the restores since they were read.
+
+use ordo_core::{Incarnation, RestorePoint, State};
+use ordo_wire::status::Failure;
+use ordo_wire::v1::Reason;
+use std::fmt::Display;
+
+/// Checks that the cluster has everything up to a cursor that was read in the incarnation `given`.
+///
+/// `shared` is the last place that both histories of a restore have; with `None`, the very beginning. `field` and `text`
+/// are for errors: the request's field, and the text of a cursor for a place in an incarnation.
+pub(crate) fn check<P: Copy + Ord, T: Display>(
+    state: &State,
+    field: &str,
+    (given, place): (Incarnation, P),
+    shared: impl Fn(Option<&RestorePoint>) -> P,
+    text: impl Fn(Incarnation, P) -> T,
+) -> Result<(), Failure> {
+    let current = state.incarnation();
+    // Nothing is shared with an incarnation that has forked.
+    let restore = state
+        .restore_after(given)
+        .filter(|restore| restore.log_index > 0);
+    let cursor = text(given, place);
+    let shared = shared(restore);
+    if given > current {
+        let text = format!(
+            "the cursor {cursor} is of incarnation {given}, and this node has {current}; use a node of the restored \
+             cluster, or check that the cursor belongs to this one"
+        );
+        return Err(Failure::field(field, text));
+    }
+    if given == current || place <= shared {
+        return Ok(());
+    }
+    let next = text(current, shared);
+    let text = match restore {
+        Some(_) => format!(
+            "the cursor {cursor} is beyond what the cluster was restored to, so what was read after {} is lost; to \
+             accept this, continue from the cursor {next}",
+            text(given, shared)
+        ),
+        None => format!(
+            "the cursor {cursor} is from another restore, or from nodes that were reverted or cloned; to read again \
+             all that is kept, continue from the cursor {next}"
+        ),
+    };
+    Err(Failure::new(Reason::Restored, text))
+}

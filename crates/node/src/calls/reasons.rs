@@ -1,0 +1,348 @@
+//! With `access.hide_reasons`, hides the texts that workers and receivers wrote from callers who are no readers.
+//!
+//! Every unary response passes here last, so problems and dead letters have been grouped by the whole texts. A reply's
+//! code, a receiver's address and the texts that Ordo itself wrote stay.
+
+use super::scope::Scope;
+use crate::access::Caller;
+use ordo_core::{GIVEN_UP, split_note};
+use ordo_wire::v1::{self, DeadLetterCause, MessageEventKind, ProblemKind};
+use std::any::Any;
+use std::net::SocketAddr;
+use tonic::Request;
+
+const HIDDEN: &str = "(text for readers only)";
+/// How the gateway introduces a reply's code.
+const INTRODUCTIONS: [&str; 2] = ["the receiver answered ", "the endpoint responded "];
+/// The phrases in which the gateway describes an outage. `*` stands for a time span, `@` for an address and `#` for an
+/// interface. Reasons are free text in the protocol, so only what is recognized word for word is shown.
+const OWN_PHRASES: [&str; 18] = [
+    "no connection to @",
+    " within *",
+    "DNS does not answer",
+    "DNS",
+    "TLS handshake failed",
+    "the connection failed",
+    "no acknowledgement",
+    "no complete response",
+    "the peer did not read the message",
+    "the receiver closed the connection",
+    " without an acknowledgement",
+    "committed, unanswered: the receiver committed the message (CA)",
+    " and has not answered",
+    " and has closed the connection",
+    "; it is not resent automatically",
+    "given up: the grant may have been assigned to another consumer",
+    "given up: the gateway stopped before the receiver answered",
+    "not sent: the shared connection is paused after a failed attempt for interface #",
+];
+
+/// The interfaces whose reasons the caller of one request gets; `None` for all.
+pub(crate) struct Reasons(Option<Scope>);
+
+/// A part of a response that has reasons.
+trait HasReasons {
+    /// Hides them, unless they belong to an interface in `shown`.
+    fn hide(&mut self, shown: &Scope);
+}
+
+impl Reasons {
+    pub(crate) fn of<T>(request: &Request<T>) -> Self {
+        let caller = request.extensions().get::<Caller>();
+        let caller = caller.filter(|caller| caller.needs_reader_for_reasons());
+        Self(caller.map(Scope::readable_by))
+    }
+}
+
+/// Defines [`Reasons::hide`] by the responses that have reasons, each with the fields that lead to them.
+macro_rules! responses {
+    ($($response:ident { $($field:ident)+ })*) => {
+        impl Reasons {
+            /// Hides the reasons in any response.
+            pub(crate) fn hide(&self, response: &mut dyn Any) {
+                let Some(shown) = &self.0 else {
+                    return;
+                };
+                $(if let Some(response) = response.downcast_mut::<v1::$response>() {
+                    $(response.$field.hide(shown);)+
+                })*
+                if let Some(response) = response.downcast_mut::<v1::GetDeadLetterResponse>() {
+                    let mut dead_letter = response.dead_letter.iter();
+                    if !dead_letter.any(|dead_letter| shown.contains(&dead_letter.interface)) {
+                        response.events.hide(shown);
+                    }
+                }
+                if let Some(response) = response.downcast_mut::<v1::MarkReceivedResponse>() {
+                    // It does not name its interface.
+                    response.destination.hide(shown);
+                }
+            }
+        }
+    };
+}
+
+responses! {
+    GetMessageResponse { message }
+    FindMessagesResponse { messages }
+    SearchMessagesResponse { hits }
+    BrowseMessagesResponse { messages }
+    ExplainInterfaceResponse { interface head }
+    GetDeadLetterResponse { dead_letter }
+    ListDeadLettersResponse { dead_letters }
+    DiscardDeadLettersResponse { dead_letters }
+    SearchDeadLettersResponse { dead_letters }
+    SummarizeDeadLettersResponse { groups }
+    ListHeldResponse { held }
+    CreateInterfaceResponse { interface }
+    UpdateInterfaceResponse { interface }
+    GetInterfaceResponse { interface }
+    RepairInterfaceResponse { interface }
+    SetFirstSequenceResponse { interface }
+    SetForwardingResponse { interface }
+    HoldDeliveryResponse { interface }
+    EndDeliveryHoldResponse { interface }
+    ListInterfacesResponse { interfaces }
+    ListProblemsResponse { problems }
+    QueryInterfacesResponse { interfaces }
+    GetPipelineResponse { interface problems }
+}
+
+/// Implements [`HasReasons`] by fields. `if` names the interface, or the prefix, that decides for all of them.
+macro_rules! parts {
+    ($($part:ident $(if $name:ident)? { $($field:ident)+ })*) => {$(
+        impl HasReasons for v1::$part {
+            fn hide(&mut self, shown: &Scope) {
+                $(if shown.contains(&self.$name) {
+                    return;
+                })?
+                $(self.$field.hide(shown);)+
+            }
+        }
+    )*};
+}
+
+parts! {
+    Message if interface { events waiting results }
+    MessageHit { message }
+    Interface if name { destinations suspensions }
+    InterfaceStatus { interface problem }
+    DestinationState { reason tries }
+    DeliveryTry { reason }
+    DeliveryResult { text }
+    StageSuspension { reason }
+}
+
+impl HasReasons for v1::MessageEvent {
+    fn hide(&mut self, shown: &Scope) {
+        use MessageEventKind::{
+            Accepted, Corrected, Edited, GivenUp, Lost, Noted, Redriven, RejectedLate, Reprocessed,
+            Resent, TimedOut,
+        };
+        match self.kind() {
+            Accepted | Corrected | Edited | GivenUp | Lost | Redriven | Reprocessed | Resent
+            | TimedOut => {}
+            Noted | RejectedLate => hide_note(&self.code, &mut self.reason),
+            _ => self.reason.hide(shown),
+        }
+    }
+}
+
+impl HasReasons for v1::DeadLetter {
+    fn hide(&mut self, shown: &Scope) {
+        if !shown.contains(&self.interface) && is_reported(self.cause()) {
+            self.reason.hide(shown);
+        }
+    }
+}
+
+impl HasReasons for v1::DeadLetterGroup {
+    fn hide(&mut self, shown: &Scope) {
+        if !shown.contains(&self.example_interface) && is_reported(self.cause()) {
+            self.reason.hide(shown);
+        }
+    }
+}
+
+impl HasReasons for v1::Held {
+    fn hide(&mut self, shown: &Scope) {
+        if !shown.contains(&self.interface)
+            && self.ahead.is_none()
+            && self.receiver_behind.is_none()
+            && self.expired_orders == 0
+        {
+            self.reason.hide(shown);
+        }
+    }
+}
+
+impl HasReasons for v1::Problem {
+    fn hide(&mut self, shown: &Scope) {
+        use ProblemKind::{OperatorHold, Quarantined, RejectedLate, RestoreHold, SenderRefused};
+        match self.kind() {
+            _ if shown.contains(&self.common_prefix) || !is_reported(self.cause()) => {}
+            OperatorHold
+            | Quarantined
+            | RestoreHold
+            | SenderRefused
+            | ProblemKind::RepairUnfinished
+            | ProblemKind::ReceiverBehind => {}
+            RejectedLate | ProblemKind::RejectionUnmatched => hide_note("", &mut self.reason),
+            _ => self.reason.hide(shown),
+        }
+    }
+}
+
+impl HasReasons for String {
+    fn hide(&mut self, _: &Scope) {
+        *self = hidden(self);
+    }
+}
+
+impl<T: HasReasons> HasReasons for Vec<T> {
+    fn hide(&mut self, shown: &Scope) {
+        self.iter_mut().for_each(|item| item.hide(shown));
+    }
+}
+
+impl<T: HasReasons> HasReasons for Option<T> {
+    fn hide(&mut self, shown: &Scope) {
+        self.iter_mut().for_each(|item| item.hide(shown));
+    }
+}
+
+/// False for the causes whose reasons Ordo writes itself.
+const fn is_reported(cause: DeadLetterCause) -> bool {
+    use DeadLetterCause::{DeliveryLosses, HeldKey, Losses};
+    !matches!(cause, Losses | DeliveryLosses | HeldKey)
+}
+
+/// Keeps the code of what [`ordo_core::note_text`] writes.
+fn hide_note(code: &str, note: &mut String) {
+    let (code, text) = split_note(code, note);
+    if !text.is_empty() {
+        *note = format!("{code} {HIDDEN}");
+    }
+}
+
+/// What is left of a reason: the gateway's own words at its beginning, with the address and the code.
+pub(crate) fn hidden(reason: &str) -> String {
+    if reason.is_empty() || reason == GIVEN_UP {
+        return reason.to_owned();
+    }
+    let mut rest = reason;
+    while let Some(after) = after_own_phrase(rest).or_else(|| after_address(rest)) {
+        rest = after.strip_prefix(": ").unwrap_or(after);
+    }
+    if rest.is_empty() || is_system_error(rest) {
+        return reason.to_owned();
+    }
+    let mut left = reason[..reason.len() - rest.len()].to_owned();
+    if !left.is_empty() && !left.ends_with(' ') {
+        left.push(' ');
+    }
+    for introduction in INTRODUCTIONS {
+        let code = rest
+            .strip_prefix(introduction)
+            .and_then(|rest| rest.split([':', ' ']).next());
+        if let Some(code) = code
+            .filter(|code| code.len() <= 3 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()))
+        {
+            left += &format!("{introduction}{code} ");
+        }
+    }
+    left + HIDDEN
+}
+
+fn after_own_phrase(text: &str) -> Option<&str> {
+    OWN_PHRASES.iter().find_map(|phrase| {
+        let rest = text.strip_prefix(phrase.trim_end_matches(['*', '@', '#']))?;
+        let word = rest.split([' ', ';']).next()?.trim_end_matches(':');
+        let fits = match phrase.chars().last()? {
+            '*' => word
+                .strip_suffix('s')
+                .is_some_and(|number| number.trim_end_matches('m').parse::<f64>().is_ok()),
+            '@' => is_address(word, true),
+            '#' => ordo_core::validate_interface_name(word).is_ok(),
+            _ => return Some(rest),
+        };
+        fits.then_some(&rest[word.len()..])
+    })
+}
+
+fn after_address(text: &str) -> Option<&str> {
+    let (first, rest) = text.split_once(": ")?;
+    let is_announced = after_own_phrase(rest).is_some()
+        || INTRODUCTIONS
+            .iter()
+            .any(|introduction| rest.starts_with(introduction));
+    is_address(first, is_announced).then_some(rest)
+}
+
+/// True for the operating system's text for an error, such as `Connection refused (os error 111)`.
+fn is_system_error(text: &str) -> bool {
+    let code = text
+        .trim_end_matches(')')
+        .rsplit(' ')
+        .next()
+        .and_then(|word| word.parse().ok());
+    code.is_some_and(|code| std::io::Error::from_raw_os_error(code).to_string() == text)
+}
+
+/// A host without a dot, or in capitals, counts only beside the gateway's own words, since `MRN:4711` looks the same.
+fn is_address(word: &str, is_announced: bool) -> bool {
+    let is_name = |host: &str| {
+        host.bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+            && (is_announced || host.contains('.') && !host.contains(char::is_uppercase))
+    };
+    let named = word.rsplit_once(':');
+    word.parse::<SocketAddr>().is_ok()
+        || named.is_some_and(|(host, port)| is_name(host) && port.parse::<u16>().is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_address_and_the_code_are_left() {
+        for (reason, left) in [
+            ("Patient 77 DOE not found", ""),
+            ("MRN:4711: not found", ""),
+            ("no connection to DOE", ""),
+            (
+                "no connection to lis:2575: DOE (os error 111)",
+                "no connection to lis:2575: ",
+            ),
+            (
+                "lis:2575: no acknowledgement within DOE",
+                "lis:2575: no acknowledgement ",
+            ),
+            ("the receiver answered DOE77 is unknown", ""),
+            (
+                "the receiver answered AR: Patient 77 DOE",
+                "the receiver answered AR ",
+            ),
+            ("lab.example:2575: connection refused", "lab.example:2575: "),
+            (
+                "[::1]:2575: the receiver answered 503",
+                "[::1]:2575: the receiver answered 503 ",
+            ),
+        ] {
+            assert_eq!(hidden(reason), format!("{left}{HIDDEN}"));
+        }
+        let refused = format!(
+            "no connection to 10.0.0.1:2575: {}",
+            std::io::Error::from_raw_os_error(111)
+        );
+        for own in [
+            "",
+            &refused,
+            "no connection to LIS:2575 within 5s",
+            "no connection to [::1]:2575: DNS does not answer",
+            "lis:2575: no acknowledgement within 1.5s",
+        ] {
+            assert_eq!(hidden(own), own);
+        }
+    }
+}

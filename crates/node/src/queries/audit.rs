@@ -1,0 +1,222 @@
+//! Lists the audit rows that a caller may see.
+
+use super::Reader;
+use crate::access::Caller;
+use crate::calls::arguments::{LIST_MAX, limit_of};
+use crate::calls::audit::SEARCH;
+use crate::calls::cursors;
+use crate::calls::response_size::ResponseSize;
+use crate::calls::scope::Scope;
+use crate::leader::LeaderView;
+use bytes::Bytes;
+use ordo_core::access::Role;
+use ordo_core::limits::{ACTOR_BYTES_MAX, INTERFACE_NAME_BYTES_MAX, NAME_BYTES_MAX};
+use ordo_core::{AuditRow, Incarnation, RestorePoint, State};
+use ordo_storage::{StateStore, StoreError};
+use ordo_wire::audit::{concerns, scope_of, with_scope};
+use ordo_wire::request::check_bytes;
+use ordo_wire::status::Failure;
+use ordo_wire::v1;
+
+/// Rows that are read at once for a caller who sees only some of them.
+const EXAMINED_AT_ONCE: usize = 1_000;
+const WITHHELD: &str = "(withheld)";
+
+impl Reader {
+    pub(crate) async fn audit_rows(
+        &self,
+        caller: &Caller,
+        request: v1::SearchAuditRowsRequest,
+    ) -> Result<v1::ListAuditRowsResponse, Failure> {
+        let list = request.list.unwrap_or_default();
+        let limit = limit_of(list.limit);
+        check_bytes("actor", &request.actor, ACTOR_BYTES_MAX)?;
+        check_bytes("action", &request.action, NAME_BYTES_MAX)?;
+        check_bytes(
+            "interface_prefix",
+            &request.interface_prefix,
+            INTERFACE_NAME_BYTES_MAX,
+        )?;
+        let look = move |view: LeaderView<'_>| {
+            check_cursor(view.state, &list)?;
+            Ok::<_, Failure>((view.state.audit().clone(), view.state.incarnation()))
+        };
+        let (chain, incarnation) = self.read(list.stale_ok, look).await??;
+        let filtered = !caller.may(Role::Reader, "");
+        // A hash would confirm guesses of what is left out.
+        let hash = |hash: &[u8]| {
+            if filtered {
+                Bytes::new()
+            } else {
+                Bytes::copy_from_slice(hash)
+            }
+        };
+        let (anchor_number, anchor_hash) = chain.anchor();
+        let mut unread = Unread::of(&request, anchor_number, chain.last);
+        let actor = request.actor.to_lowercase();
+        let is_wanted = |row: &AuditRow| {
+            concerns(
+                &row.interface,
+                &row.action,
+                &row.detail,
+                &request.interface_prefix,
+            ) && (request.action.is_empty() || row.action == request.action)
+                && (actor.is_empty() || row.actor.to_lowercase().contains(&actor))
+        };
+        let filters = [&request.actor, &request.action, &request.interface_prefix];
+        let takes_all =
+            caller.may(Role::Viewer, "") && filters.iter().all(|filter| filter.is_empty());
+        let seen = Scope::seen_by(caller, "");
+        let mut rows = Vec::new();
+        let mut examined = 0;
+        while !unread.is_empty() && rows.len() < limit && examined < LIST_MAX as usize {
+            let count = if takes_all {
+                limit - rows.len()
+            } else {
+                EXAMINED_AT_ONCE
+            };
+            let read = move |store: &StateStore| unread.read(store, count);
+            let next = self.read_store(read).await?;
+            examined += count;
+            if next.is_empty() {
+                unread.pass_all();
+            }
+            for (number, mut row) in next {
+                if rows.len() == limit {
+                    break;
+                }
+                unread.pass(number);
+                let scope = scope_of(&row.interface, &row.action, &row.detail).map(str::to_owned);
+                let is_in_scope = caller.may(Role::Viewer, &row.interface);
+                // Whoever answers for some interfaces learns of a list that may have had them, but not what else it had.
+                let overlaps = scope.as_ref().is_some_and(|scope| seen.overlaps(scope));
+                if !is_in_scope || row.action == SEARCH && !caller.may(Role::Reader, &row.interface)
+                {
+                    row.detail = match scope.filter(|scope| !scope.is_empty()) {
+                        Some(prefix) => with_scope(&prefix, WITHHELD),
+                        None => WITHHELD.to_owned(),
+                    };
+                }
+                if (is_in_scope || overlaps) && is_wanted(&row) {
+                    rows.push(row_to_proto(number, hash(&row.hash), row));
+                }
+            }
+        }
+        if ResponseSize::page().truncate(&mut rows)
+            && let Some(last) = rows.last()
+        {
+            unread.pass(last.number);
+        }
+        Ok(v1::ListAuditRowsResponse {
+            rows,
+            more: !unread.is_empty(),
+            anchor_number,
+            anchor_hash: hash(&anchor_hash),
+            last_number: chain.last,
+            last_hash: hash(&chain.hash),
+            filtered,
+            through_number: unread.passed(),
+            retention_days: chain.retention_days(),
+            incarnation: incarnation.0,
+        })
+    }
+}
+
+/// The numbers of the rows that a request has yet to examine, from one end or the other.
+#[derive(Clone, Copy)]
+struct Unread {
+    after: u64,
+    through: u64,
+    newest_first: bool,
+}
+
+impl Unread {
+    fn of(request: &v1::SearchAuditRowsRequest, anchor: u64, last: u64) -> Self {
+        let after = request.list.unwrap_or_default().after_number;
+        Self {
+            after: if request.newest_first {
+                after.max(anchor)
+            } else {
+                after
+            },
+            through: request
+                .before_number
+                .checked_sub(1)
+                .map_or(last, |number| number.min(last)),
+            newest_first: request.newest_first,
+        }
+    }
+
+    const fn is_empty(self) -> bool {
+        self.after >= self.through
+    }
+
+    /// The next rows, at most `count`.
+    fn read(self, store: &StateStore, count: usize) -> Result<Vec<(u64, AuditRow)>, StoreError> {
+        let after = if self.newest_first {
+            self.after.max(self.through.saturating_sub(count as u64))
+        } else {
+            self.after
+        };
+        let mut rows = store.audit_rows(after, count)?;
+        // Some may have come since.
+        rows.retain(|(number, _)| *number <= self.through);
+        if self.newest_first {
+            rows.reverse();
+        }
+        Ok(rows)
+    }
+
+    /// Makes a row the last one that was examined.
+    const fn pass(&mut self, number: u64) {
+        if self.newest_first {
+            self.through = number - 1;
+        } else {
+            self.after = number;
+        }
+    }
+
+    const fn pass_all(&mut self) {
+        if self.newest_first {
+            self.through = self.after;
+        } else {
+            self.after = self.through;
+        }
+    }
+
+    /// The last row that was examined.
+    const fn passed(self) -> u64 {
+        if self.newest_first {
+            self.through + 1
+        } else {
+            self.after
+        }
+    }
+}
+
+/// Fails if a restore has lost the row that the request continues after.
+fn check_cursor(state: &State, request: &v1::ListAuditRowsRequest) -> Result<(), Failure> {
+    if request.after_incarnation == 0 {
+        return Ok(());
+    }
+    let given = (Incarnation(request.after_incarnation), request.after_number);
+    let shared = |restore: Option<&RestorePoint>| restore.map_or(0, |restore| restore.audit_number);
+    let text = |incarnation, number: u64| match incarnation {
+        Incarnation::FIRST => number.to_string(),
+        _ => format!("{incarnation}:{number}"),
+    };
+    cursors::check(state, "after_incarnation", given, shared, text)
+}
+
+fn row_to_proto(number: u64, hash: Bytes, row: AuditRow) -> v1::AuditRow {
+    v1::AuditRow {
+        number,
+        at_ms: row.at.0,
+        actor: row.actor,
+        why: row.why,
+        action: row.action,
+        interface: row.interface,
+        detail: row.detail,
+        hash,
+    }
+}

@@ -1,0 +1,232 @@
+//! Reads the contents of one message, wherever it stands: its payload and headers, its original, or a reply to it.
+
+use super::Reader;
+use crate::calls::arguments::sequence_of;
+use crate::leader::LeaderView;
+use ordo_core::{
+    BodyId, DeadLetterKey, DestinationNumber, Details, EditStart, Interface, InterfaceId,
+    MessageKey, Refusal, Sequence,
+};
+use ordo_storage::{Body, StateStore, StoreError};
+use ordo_wire::convert::{headers_to_proto, key_to_proto};
+use ordo_wire::request::{destination_or_default, quoted};
+use ordo_wire::status::Failure;
+use ordo_wire::v1::{self, MessagePart, Reason};
+
+/// Where a message's contents are.
+struct Location {
+    body: BodyId,
+    header_rows: u64,
+    key: Option<MessageKey>,
+    /// The number of the operator's edit with which it entered its first stage.
+    first_edit: Option<u16>,
+}
+
+fn first_edit(details: Option<&Details>) -> Option<u16> {
+    let edit = details?.edit()?;
+    (edit.start == EditStart::FirstStage).then_some(edit.number)
+}
+
+/// What the state knows of a message; the rest is in its dead letter or its record.
+struct Known {
+    dead_letter: Option<DeadLetterKey>,
+    unfinished: Option<Location>,
+    keep_payload_hours: u32,
+}
+
+impl Reader {
+    pub(crate) async fn read_message(
+        &self,
+        request: &v1::ReadMessageRequest,
+    ) -> Result<v1::ReadMessageResponse, Failure> {
+        let name = &request.interface;
+        let sequence = sequence_of("sequence", request.sequence)?;
+        let part = MessagePart::try_from(request.part).map_err(|_| {
+            let text = format!("part is {}, which this node does not know", request.part);
+            Failure::field("part", text)
+        })?;
+        if part == MessagePart::Reply {
+            return self.read_reply(request, sequence).await;
+        }
+        let (id, destination) = self.find(name, &request.destination).await?;
+        let look = move |interface: &Interface, _: &LeaderView<'_>| {
+            Known::of(interface, sequence, destination)
+        };
+        let known = self.read_interface(name, true, look).await??;
+        let hours = known.keep_payload_hours;
+        let read = move |store: &StateStore| {
+            let Some(location) = known.locate(store, id, sequence)? else {
+                return Ok(None);
+            };
+            let body = store.body(id, location.body, location.header_rows)?;
+            Ok(body.map(|body| (location, body)))
+        };
+        let mut read = self.read_store(read).await?;
+        if let Some(body) = read.as_ref().map(|(location, _)| location.body) {
+            // The cache may still have a body that is no longer kept.
+            let is_kept =
+                self.read_interface(name, true, move |interface, _| interface.has_body(body));
+            if !is_kept.await? {
+                read = None;
+            }
+        }
+        let (location, mut body) = read.ok_or_else(|| {
+        let kept = match hours {
+            0 => "keeps no payloads of finished messages".to_owned(),
+            hours => format!("keeps those of finished messages for {hours} h"),
+        };
+        let text = format!(
+            "the payload of sequence {sequence} is no longer kept: interface {name:?} {kept} (keep_payload_hours)"
+        );
+        Failure::new(Reason::Trimmed, text)
+    })?;
+        let mut edits = location.body.edits().into();
+        if let (MessagePart::BeforeStages, Some(number)) = (part, location.first_edit) {
+            let edited = location.body.edited(number);
+            let read = self.read_store(move |store| store.body_before_stages(id, edited));
+            body = read.await?.ok_or_else(|| no_original(name, sequence))?;
+            edits = number.into();
+        } else if part != MessagePart::Unspecified {
+            (body, edits) = (self.original(name, id, sequence, location.body).await?, 0);
+        }
+        let payload_bytes = body.payload.len() as u64;
+        if request.payload_bytes_max > 0 {
+            body.payload.truncate(request.payload_bytes_max as usize);
+        }
+        Ok(v1::ReadMessageResponse {
+            headers: headers_to_proto(&body.headers),
+            payload: body.payload,
+            key: key_to_proto(location.key.as_ref()),
+            payload_bytes,
+            edits,
+            withheld: false,
+            part: request.part,
+        })
+    }
+
+    /// The original of a sequence whose body is kept.
+    pub(crate) async fn original(
+        &self,
+        name: &str,
+        id: InterfaceId,
+        sequence: Sequence,
+        body: BodyId,
+    ) -> Result<Body, Failure> {
+        let read = move |store: &StateStore| store.original(id, body.origin());
+        self.read_store(read)
+            .await?
+            .ok_or_else(|| no_original(name, sequence))
+    }
+
+    async fn read_reply(
+        &self,
+        request: &v1::ReadMessageRequest,
+        sequence: Sequence,
+    ) -> Result<v1::ReadMessageResponse, Failure> {
+        let name = &request.interface;
+        let (id, number) = self.place(name, &request.destination).await?;
+        let look = move |interface: &Interface, _: &LeaderView<'_>| {
+            interface.check_sequence(sequence)?;
+            Ok(interface
+                .destination(number)
+                .and_then(|destination| destination.number_at(sequence, number)))
+        };
+        let number = self.read_interface(name, true, look).await?;
+        let number = number.map_err(|refusal: Refusal| Failure::from(&refusal))?;
+        let read = move |store: &StateStore| {
+            number
+                .map(|number| store.reply(id, sequence, number))
+                .transpose()
+        };
+        let reply = self.read_store(read).await?.flatten();
+        let mut reply = reply.filter(|reply| !reply.body.is_empty()).ok_or_else(|| {
+            let to = quoted(destination_or_default(&request.destination));
+            let text = format!("no reply of destination {to} to sequence {sequence} is kept; a plain acceptance never is");
+            Failure::new(Reason::Trimmed, text)
+        })?;
+        if request.payload_bytes_max > 0 {
+            reply.body.truncate(request.payload_bytes_max as usize);
+        }
+        Ok(v1::ReadMessageResponse {
+            payload: reply.body.into(),
+            payload_bytes: reply.body_bytes.into(),
+            part: request.part,
+            ..v1::ReadMessageResponse::default()
+        })
+    }
+}
+
+/// The failure for a message whose payload is kept, but not its original.
+pub(crate) fn no_original(interface: &str, sequence: Sequence) -> Failure {
+    let text = format!(
+        "the original of sequence {sequence} is not kept: a stage replaced it, and interface {interface:?} did not have \
+         keep_original set when it came"
+    );
+    Failure::new(Reason::Trimmed, text)
+}
+
+impl Known {
+    fn of(
+        interface: &Interface,
+        sequence: Sequence,
+        destination: Option<DestinationNumber>,
+    ) -> Result<Self, Failure> {
+        let assigned = interface.check_sequence(sequence);
+        assigned.map_err(|refusal| Failure::from(&refusal))?;
+        let mut dead_letters = interface
+            .dead_letters_of(sequence)
+            .map(|dead_letter| dead_letter.at());
+        // A destination's dead letter may be edited, so it stands for all only once the message is finished.
+        let takes_any = destination.is_none() && interface.slot(sequence).is_none();
+        // One that is being redriven in place says nothing of the message as it is now.
+        let dead_letter = dead_letters.find(|at| {
+            interface.dead_letters.redriven_as(*at) != Some(sequence)
+                && (takes_any || at.destination.is_none() || at.destination == destination)
+        });
+        let head_of = destination.and_then(|number| interface.destination(number));
+        let head_of = head_of.filter(|destination| destination.checkpoint.next() == sequence);
+        let unfinished = interface.slot(sequence).map(|slot| {
+            let edited = head_of.and_then(|destination| destination.edited);
+            let contents = edited.unwrap_or_else(|| slot.contents());
+            Location {
+                body: contents.body,
+                header_rows: contents.header_rows,
+                key: slot.key().cloned(),
+                first_edit: first_edit(slot.details.as_deref()),
+            }
+        });
+        Ok(Self {
+            dead_letter,
+            unfinished,
+            keep_payload_hours: interface.config.keep_payload_hours,
+        })
+    }
+
+    /// `None` if the message's record is gone.
+    fn locate(
+        self,
+        store: &StateStore,
+        id: InterfaceId,
+        sequence: Sequence,
+    ) -> Result<Option<Location>, StoreError> {
+        if let Some(at) = self.dead_letter
+            && let Some(dead_letter) = store.stored_dead_letter(id, at)?
+        {
+            return Ok(Some(Location {
+                body: dead_letter.body,
+                header_rows: dead_letter.header_rows,
+                key: dead_letter.key().cloned(),
+                first_edit: first_edit(dead_letter.details.as_deref()),
+            }));
+        }
+        if self.unfinished.is_some() {
+            return Ok(self.unfinished);
+        }
+        Ok(store.record(id, sequence)?.map(|record| Location {
+            body: record.body_of(sequence),
+            header_rows: record.header_rows,
+            first_edit: first_edit(record.details.as_deref()),
+            key: record.details.and_then(|details| details.key),
+        }))
+    }
+}

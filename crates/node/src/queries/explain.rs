@@ -1,0 +1,742 @@
+//! Explains, in sentences, what the head of an interface is waiting for.
+
+mod failures;
+
+use super::Reader;
+use crate::calls::convert::interfaces::{ahead_text, interface_to_proto, silent_for_ms};
+use crate::calls::convert::messages::unfinished;
+use crate::calls::reasons::hidden;
+use crate::leader::{DestinationKey, LeaderView};
+use crate::overview::missing_text;
+use ordo_core::{
+    ClusterTime, DeadLetterKey, Destination, DestinationNumber, EventKind, FailCause, Interface,
+    InterfaceId, OnFailure, Sequence, Slot, StageNumber, Status, Wait,
+};
+use ordo_storage::StateStore;
+use ordo_wire::status::Failure;
+use ordo_wire::units::counted;
+use ordo_wire::v1;
+
+/// Findings from the state, before the store is asked for the last reason.
+struct Seen {
+    id: InterfaceId,
+    response: v1::ExplainInterfaceResponse,
+    /// Index of the sentence about the head, and its sequence, if the reason for its retry is to be added.
+    tried: Option<(usize, Sequence)>,
+    /// The texts of workers and receivers that the sentences may quote.
+    quoted: Vec<String>,
+}
+
+impl Reader {
+    /// With `hides_reasons`, the sentences quote no worker and no receiver.
+    pub(crate) async fn explain(
+        &self,
+        name: &str,
+        hides_reasons: bool,
+    ) -> Result<v1::ExplainInterfaceResponse, Failure> {
+        let Seen {
+            id,
+            mut response,
+            tried,
+            mut quoted,
+        } = self.read_interface(name, false, look_at).await?;
+        if let Some((at, sequence)) = tried {
+            let read = move |store: &StateStore| store.events(id, sequence);
+            let events = self.read_store(read).await?;
+            let is_try = |kind| {
+                matches!(
+                    kind,
+                    EventKind::Retried | EventKind::Lost | EventKind::TimedOut
+                )
+            };
+            let last = events.iter().rfind(|event| is_try(event.kind));
+            if let (Some(last), Some(sentence)) = (last, response.sentences.get_mut(at))
+                && !last.reason.is_empty()
+            {
+                sentence.push_str(&format!(" (last: {})", last.reason));
+                quoted.push(last.reason.clone());
+            }
+        }
+        // The longest first, since one may contain another.
+        quoted.sort_by_key(|reason| std::cmp::Reverse(reason.len()));
+        for reason in quoted
+            .iter()
+            .filter(|reason| hides_reasons && !reason.is_empty())
+        {
+            for sentence in &mut response.sentences {
+                for (open, close) in [("(", ")"), (": ", ")"), (": ", ";")] {
+                    let left = format!("{open}{}{close}", hidden(reason));
+                    *sentence = sentence.replace(&format!("{open}{reason}{close}"), &left);
+                }
+            }
+        }
+        let dead_letters = response
+            .interface
+            .as_ref()
+            .map_or(0, |interface| interface.dead_letters);
+        if let Some(halted) = self
+            .context
+            .admission
+            .dead_letter_cap
+            .refusal(name, dead_letters)
+        {
+            response
+                .sentences
+                .push(format!("ingest is refused: {}", halted.text));
+        }
+        if let Some(why) = self.context.resources.refusal() {
+            response.sentences.push(format!("ingest is refused: {why}"));
+        }
+        Ok(response)
+    }
+}
+
+fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
+    let mut response = v1::ExplainInterfaceResponse {
+        interface: Some(interface_to_proto(interface, view)),
+        ..Default::default()
+    };
+    response.sentences.extend(interface.quarantine_text());
+    let head = interface.watermark.next();
+    let now = view.cluster_time();
+    let mut tried = None;
+    match interface.slot(head) {
+        None if !interface.has_had_messages() => {
+            let mut sentence = "no message has been ingested yet".to_owned();
+            if interface.last_sequence > Sequence::ZERO {
+                sentence.push_str(&format!("; the first will be sequence {head}"));
+            }
+            response.sentences.push(sentence);
+        }
+        None => response.sentences.push(format!(
+            "everything through sequence {} is released",
+            interface.watermark
+        )),
+        Some(slot) => {
+            // One that was made from another has the times of that one.
+            if slot.origin() == head {
+                response.head_waiting_ms = view.age_ms(slot.last_progress());
+            }
+            response.behind = interface.window().saturating_sub(1);
+            let behind = head.0.saturating_add(1)..=interface.last_sequence.0;
+            let behind = behind.filter_map(|behind| interface.slot(Sequence(behind)));
+            response.behind_ready = behind.filter(|slot| slot.status.is_final()).count() as u64;
+            let stage = interface.stage_name(slot.stage);
+            response.workers =
+                u32::try_from(view.workers_for(stage, &interface.name)).unwrap_or(u32::MAX);
+            let message = unfinished(interface, head, slot, view);
+            let is_tried = slot.status == Status::Pending && (slot.attempts > 0 || slot.losses > 0);
+            tried = is_tried.then_some((response.sentences.len(), head));
+            let waits = what_head_waits_for(interface, slot, &message, &response, view);
+            response
+                .sentences
+                .push(head_sentence(&message, &response, &waits));
+            response.head = Some(message);
+        }
+    }
+    let head = response.head.as_ref();
+    // The head's sentence says it of its own stage, unless a worker has the head.
+    let head_stage = head.filter(|head| head.worker.is_empty());
+    let head_stage = head_stage.map_or("", |head| head.stage.as_str());
+    for stage in interface.suspended_stages() {
+        let name = interface.stage_name(stage);
+        if let Some(outage) = outage_text(interface, stage, now, view)
+            && (name != head_stage || interface.is_work_stopped())
+        {
+            response.sentences.push(format!("stage {name} {outage}"));
+        }
+    }
+    response
+        .sentences
+        .extend(held_keys_sentence(interface, view));
+    response.sentences.extend(expired_orders(interface));
+    response.sentences.extend(full(interface));
+    response.sentences.extend(closed(interface));
+    response.sentences.extend(silence(interface, view));
+    response.sentences.extend(restore_holds(interface));
+    for (number, destination) in interface.numbered_destinations() {
+        let hold = operator_hold(interface, number, destination, view);
+        if hold.is_none() || destination.is_held() || destination.received_through().is_some() {
+            let sentence = destination_sentence(interface, number, destination, view);
+            response.sentences.push(sentence);
+        }
+        response.sentences.extend(hold);
+        response
+            .sentences
+            .extend(relay_sentences(interface, number, destination, view));
+        if let Some(open) = &destination.extension.replies.unmatched {
+            response.sentences.push(format!("destination {} has rejected messages that could not be identified ({}); see `ordo status`", interface.destination_name(number), open.count));
+        }
+        response.sentences.extend(late_rejections(
+            interface.destination_name(number),
+            destination,
+        ));
+    }
+    response.sentences.extend(failures::suspects(interface));
+    response
+        .sentences
+        .extend(failures::without_key(interface, view));
+    let failed = view.dead_letter(interface.id, DeadLetterKey::of(interface.watermark.next()));
+    let outages = interface
+        .stages
+        .values()
+        .filter_map(|stage| stage.outage.as_ref());
+    let quoted = interface
+        .destinations
+        .iter()
+        .map(|destination| destination.reason.clone());
+    let quoted = quoted.chain(outages.map(|outage| outage.reason.clone()));
+    let quoted = quoted.chain(failures::quoted(interface));
+    Seen {
+        quoted: quoted.chain(failed.map(|failed| failed.reason)).collect(),
+        id: interface.id,
+        response,
+        tried,
+    }
+}
+
+fn late_rejections(name: &str, destination: &Destination) -> Option<String> {
+    let count = destination.extension.replies.late_rejections();
+    (count > 0).then(|| {
+        format!(
+            "destination {name} has rejected {count} of its messages after their delivery; resend them, or end this with \
+             `ordo delivery dismiss`"
+        )
+    })
+}
+
+/// Says why producers are refused, if there is too much in the interface.
+fn full(interface: &Interface) -> Option<String> {
+    let window = interface.window();
+    let backlog = interface.backlog();
+    let config = &interface.config;
+    if backlog >= config.backlog {
+        Some(format!(
+            "the backlog is full: {backlog} released messages wait for the slowest destination, {} are allowed; \
+             ingest is refused",
+            config.backlog
+        ))
+    } else if window >= u64::from(config.window) {
+        Some(format!(
+            "the window is full: {window} sequences are not released, {} are allowed; ingest is refused",
+            config.window
+        ))
+    } else {
+        None
+    }
+}
+
+/// Says that an operator has closed the interface, and what is left in it.
+fn closed(interface: &Interface) -> Option<String> {
+    if interface.forwarding {
+        let text = "the interface is switched back: its new messages belong to another system, and ingest is refused \
+                    until `ordo interface switch-over`";
+        return Some(text.to_owned());
+    }
+    if interface.first_sequence_pending {
+        let text = "the interface waits for its first sequence: ingest is refused until `ordo interface update` sets \
+                    --first-sequence";
+        return Some(text.to_owned());
+    }
+    if interface.config.paused {
+        let paused = "the interface is paused: ingest is refused and nothing is assigned";
+        return Some(paused.to_owned());
+    }
+    if !interface.config.draining {
+        return None;
+    }
+    let undelivered = interface.window() + interface.backlog();
+    let dead_letters = interface.dead_letters.len();
+    let orders = interface.orders.len();
+    let left = [
+        (undelivered, "undelivered message"),
+        (dead_letters as u64, "dead letter"),
+        (orders as u64, "open order"),
+    ];
+    let left = left.into_iter().filter(|(count, _)| *count > 0);
+    let left: Vec<String> = left.map(|(count, noun)| counted(count, noun)).collect();
+    Some(if left.is_empty() {
+        "the interface is drained: ingest is refused, and nothing is left".to_owned()
+    } else {
+        format!(
+            "the interface is draining: ingest is refused; remaining: {}",
+            left.join(", ")
+        )
+    })
+}
+
+/// Says that the silence alarm is raised.
+fn silence(interface: &Interface, view: &LeaderView<'_>) -> Option<String> {
+    Some(format!(
+        "the interface is silent: it has accepted no message for {}, and expects one every {}; check its senders",
+        span(silent_for_ms(interface, view)?),
+        span(interface.config.silence_ms)
+    ))
+}
+
+/// Says what is held since a restore.
+fn restore_holds(interface: &Interface) -> impl Iterator<Item = String> {
+    let ingest = "ingest is held since a restore: new messages are refused";
+    let delivery = "delivery is held since a restore: nothing is assigned or delivered";
+    let ingest = interface.is_ingest_held().then_some(ingest);
+    let delivery = interface.is_delivery_held().then_some(delivery);
+    ingest.into_iter().chain(delivery).map(str::to_owned)
+}
+
+/// "1 key is held, since sequence 17 failed 93.0 s ago; 4 messages are parked behind it: decide with `ordo resolve`"
+fn held_keys_sentence(interface: &Interface, view: &LeaderView<'_>) -> Option<String> {
+    let scope = interface.hold_scopes().next()?;
+    let (key, held) = interface.holds(scope).first_key_value()?;
+    let count = interface.held_key_count();
+    if count > 1 {
+        let text = "`ordo held` lists them, with what is parked behind each";
+        return Some(format!(
+            "{count} keys are held until an operator decides: {text}"
+        ));
+    }
+    let parked = interface.parked_count(scope, key) as u64;
+    let place = scope.map_or_else(String::new, |number| {
+        format!(" for destination {}", interface.destination_name(number))
+    });
+    Some(format!(
+        "1 key is held{place} until an operator decides with `ordo resolve`, since sequence {} failed {} ago; {} \
+         parked behind it",
+        held.failed,
+        span(view.age_ms(held.since)),
+        subject(parked, "message", "is", "are"),
+    ))
+}
+
+/// "2 orders were left open for too long, for an operator to finish or abandon: `ordo order list lab --expired`"
+fn expired_orders(interface: &Interface) -> Option<String> {
+    let count = interface.expired_orders as u64;
+    let name = &interface.name;
+    (count > 0).then(|| {
+        format!(
+            "{} left open for too long, for an operator to finish or abandon: `ordo order list {name} --expired`",
+            subject(count, "order", "was", "were")
+        )
+    })
+}
+
+/// "head is sequence 17, in stage enrich for 4.2 s: worker lab-2 has it, attempt 2 of 3; 12 behind it, 9 of them done"
+fn head_sentence(
+    message: &v1::Message,
+    response: &v1::ExplainInterfaceResponse,
+    waits: &str,
+) -> String {
+    let place = match message.stage.as_str() {
+        "" => "through its stages".to_owned(),
+        stage => format!("in stage {stage}"),
+    };
+    let behind = match response.behind {
+        0 => "nothing is behind it".to_owned(),
+        behind => format!("{behind} behind it, {} of them done", response.behind_ready),
+    };
+    let since = if message.origin == message.sequence {
+        format!(" for {}", span(response.head_waiting_ms))
+    } else {
+        String::new()
+    };
+    let sequence = message.sequence;
+    format!("head is sequence {sequence}, {place}{since}: {waits}; {behind}")
+}
+
+fn what_head_waits_for(
+    interface: &Interface,
+    slot: &Slot,
+    message: &v1::Message,
+    response: &v1::ExplainInterfaceResponse,
+    view: &LeaderView<'_>,
+) -> String {
+    let cluster = view.cluster_time();
+    match interface.wait_of(slot) {
+        Some(Wait::Stage) => {
+            let mut waits = if message.worker.is_empty() {
+waits_for_worker(interface, slot, message, response, cluster, view)
+} else {
+is_worked_on(message)
+};
+            waits.push_str(&tries(interface, slot, message));
+            waits.push_str(chain_text(interface, slot, message));
+            waits
+        }
+        Some(Wait::Operator) => {
+            let held = "is held until an operator decides with `ordo resolve`";
+            let failed = failed_text(interface, message, view);
+            format!("{failed} and {held}{}", why_for_good(interface))
+        }
+        Some(Wait::Until(until_ms)) => {
+            let left_ms = until_ms.saturating_sub(interface.time_ms(cluster));
+            let failed = failed_text(interface, message, view);
+            let left = span(left_ms);
+            format!(
+                "{failed} and is held for {left} more, unless an operator decides earlier with `ordo resolve`; then \
+                 it is skipped"
+            )
+        }
+        Some(Wait::DeadLetters) if slot.status == Status::Ready => {
+            "its key is held, and there is no capacity to park it: resolve keys with `ordo resolve`, or discard or \
+             redrive some dead letters"
+                .to_owned()
+        }
+        Some(Wait::DeadLetters) => {
+            "it failed, and the interface's dead letters are at their cap: discard or redrive some"
+                .to_owned()
+        }
+Some(Wait::Repair) => ordo_core::Refusal::RepairUnfinished.to_string(),
+        None => "nothing keeps it from being released".to_owned(),
+    }
+}
+
+fn is_worked_on(message: &v1::Message) -> String {
+    let mut text = format!("worker {} has it", message.worker);
+    if message.worked_on_ms >= 1_000 {
+        text.push_str(&format!(" for {}", span(message.worked_on_ms)));
+    }
+    if message.lease_extensions > 0 {
+        let times = counted(message.lease_extensions.into(), "time");
+        text.push_str(&format!(" and extended its lease {times}"));
+    }
+    text
+}
+
+/// Says why no worker has the head.
+fn waits_for_worker(
+    interface: &Interface,
+    slot: &Slot,
+    message: &v1::Message,
+    response: &v1::ExplainInterfaceResponse,
+    cluster: ClusterTime,
+    view: &LeaderView<'_>,
+) -> String {
+    let wait = span(message.retry_in_ms);
+    if interface.config.paused {
+        "it waits until the interface is no longer paused".to_owned()
+    } else if interface.is_delivery_held() {
+        "it waits until the interface's delivery is released".to_owned()
+    } else if let Some(outage) = outage_text(interface, slot.stage, cluster, view) {
+        format!("its stage {outage}")
+    } else if let Some((_, trouble)) = interface
+        .excused_in(slot.stage)
+        .filter(|(sequence, _)| sequence.0 == message.sequence)
+    {
+        format!("it {}", failures::excused(trouble, "stage", view))
+    } else if message.retry_in_ms > 0 && message.deferrals > 0 && message.attempts == 0 {
+        format!("it is deferred for {wait} more")
+    } else if message.retry_in_ms > 0 {
+        format!("it is retried in {wait}")
+    } else if response.workers == 0 {
+        format!("no worker is connected for stage {}", message.stage)
+    } else {
+        let workers = subject(response.workers.into(), "worker", "is", "are");
+        format!("{workers} connected, and none has capacity for it yet")
+    }
+}
+
+/// ", attempt 2 of 3, 1 of 3 losses, deferred 4 times and for 29 d more at most"
+fn tries(interface: &Interface, slot: &Slot, message: &v1::Message) -> String {
+    let limits = interface.config.stage(slot.stage);
+    let (attempts_max, losses_max) =
+        limits.map_or((0, 0), |stage| (stage.max_attempts, stage.max_losses));
+    let mut text = format!(", attempt {} of {attempts_max}", message.attempts + 1);
+    if message.losses > 0 {
+        text.push_str(&format!(", {} of {losses_max} losses", message.losses));
+    }
+    if message.deferrals > 0 {
+        let times = counted(message.deferrals.into(), "time");
+        let left = span(message.deadline_in_ms);
+        text.push_str(&format!(", deferred {times} and for {left} more at most"));
+    }
+    text
+}
+
+/// Says what chained stages mean for the head. Its stage advances only with the report of the whole chain.
+fn chain_text(interface: &Interface, slot: &Slot, message: &v1::Message) -> &'static str {
+    // A worker names the stage that it runs only when it extends its lease.
+    let stage = interface
+        .config
+        .stage_number(&message.stage)
+        .unwrap_or(slot.stage);
+    let next = interface.stage_after(slot, stage);
+    if slot.is_unchained() {
+        ", one stage at a time since a chain of its stages was lost"
+    } else if !message.worker.is_empty() && interface.chains_to(next) {
+        ", and the worker may have gone on to a chained stage"
+    } else {
+        ""
+    }
+}
+
+/// "it failed 93.0 s ago (no such patient)"
+fn failed_text(interface: &Interface, message: &v1::Message, view: &LeaderView<'_>) -> String {
+    let at = DeadLetterKey::of(Sequence(message.sequence));
+    let Some(dead_letter) = view.dead_letter(interface.id, at) else {
+        return "it failed".to_owned();
+    };
+    let ago = span(view.age_ms(dead_letter.failed_at));
+    format!("it failed {ago} ago{}", in_brackets(&dead_letter.reason))
+}
+
+/// Says why the time for which failures are held does not end the hold, if that is not plain from the configuration.
+fn why_for_good(interface: &Interface) -> String {
+    let failures = interface.failures_in_a_row + 1;
+    let config = &interface.config;
+    if config.halt_after_failures > 0 && failures >= config.halt_after_failures {
+        return format!(", since it is failure {failures} in a row");
+    }
+    match config.on_failure {
+        OnFailure::HoldThenHalt { ms } => format!(", which is expected within {}", span(ms)),
+        OnFailure::Skip | OnFailure::Hold { .. } | OnFailure::Halt | OnFailure::HoldKey => {
+            String::new()
+        }
+    }
+}
+
+/// "has been suspended for 93.0 s (connection refused) and is retried in 12.0 s"
+fn outage_text(
+    interface: &Interface,
+    stage: StageNumber,
+    cluster: ClusterTime,
+    view: &LeaderView<'_>,
+) -> Option<String> {
+    let outage = interface.outage(stage)?;
+    let since = span(view.age_ms(outage.since));
+    let left_ms = outage.until.0.saturating_sub(cluster.0);
+    let next = match (interface.probe(stage), left_ms) {
+        (Some(probe), _) => format!("is tried with sequence {probe} now"),
+        (None, 0) if interface.stage_waiter(stage).is_some() => {
+            "waits for a probe of the stage to pass".to_owned()
+        }
+        (None, 0) => "is tried with the next message that is ready".to_owned(),
+        (None, left_ms) => format!("is retried in {}", span(left_ms)),
+    };
+    let reason = in_brackets(&outage.reason);
+    Some(format!("has been suspended for {since}{reason} and {next}"))
+}
+
+/// "destination lab has been on an operator's hold for 15 min (upgrade), until `ordo delivery resume`; 3 messages wait"
+fn operator_hold(
+    interface: &Interface,
+    number: DestinationNumber,
+    destination: &Destination,
+    view: &LeaderView<'_>,
+) -> Option<String> {
+    let hold = destination.operator_hold()?;
+    let reasons = destination
+        .extension
+        .operator_holds
+        .iter()
+        .map(|hold| hold.reason.as_str());
+    let watermark = interface.watermark.0;
+    let checkpoint = destination.checkpoint.0;
+    if interface.repair_hold(destination).is_some() {
+        return Some(format!(
+            "destination {} is held by an unfinished repair, which `ordo repair show` explains; {}",
+            interface.destination_name(number),
+            subject(
+                watermark.saturating_sub(checkpoint),
+                "message",
+                "waits",
+                "wait"
+            ),
+        ));
+    }
+    Some(format!(
+        "destination {} has been on an operator's hold for {}{}, until `ordo delivery resume`; {}",
+        interface.destination_name(number),
+        span(view.age_ms(hold.since)),
+        in_brackets(
+            &reasons
+                .filter(|reason| !reason.is_empty())
+                .collect::<Vec<_>>()
+                .join("; ")
+        ),
+        subject(
+            watermark.saturating_sub(checkpoint),
+            "message",
+            "waits",
+            "wait"
+        ),
+    ))
+}
+
+fn destination_sentence(
+    interface: &Interface,
+    number: DestinationNumber,
+    destination: &Destination,
+    view: &LeaderView<'_>,
+) -> String {
+    let name = interface.destination_name(number);
+    if let Some(cause) = ahead_text(destination).or_else(|| missing_text(interface, destination)) {
+        return format!("destination {name} is held: {cause}");
+    }
+    if let Some(through) = destination.received_through() {
+        return format!(
+            "destination {name} is marked as having everything through sequence {through}, and gets what follows"
+        );
+    }
+    let waiting = interface
+        .watermark
+        .0
+        .saturating_sub(destination.checkpoint.0);
+    if waiting == 0 && !interface.dead_letters.is_empty() {
+        return format!(
+            "destination {name} has reached sequence {}, but the interface has {}; see `ordo dlq list {}`",
+            destination.checkpoint,
+            counted(interface.dead_letters.len() as u64, "dead letter"),
+            interface.name
+        );
+    }
+    if waiting == 0 {
+        return format!(
+            "destination {name} has everything that is released, through sequence {}",
+            destination.checkpoint
+        );
+    }
+    let waits = format!("{waiting} {}", if waiting == 1 { "waits" } else { "wait" });
+    let suspended_ms = destination
+        .suspended_until
+        .0
+        .saturating_sub(view.cluster_time().0);
+    let reason = if destination.reason.is_empty() {
+        String::new()
+    } else {
+        format!(": {}", destination.reason)
+    };
+    let head = destination.checkpoint.next();
+    let repeats = match destination.repeats {
+        0 => String::new(),
+        times => format!(
+            ", sequence {head} may have reached its receiver {}",
+            counted(times.into(), "time")
+        ),
+    };
+    if destination.is_held() {
+        let held = held_text(interface, number, destination, view.cluster_time());
+        return format!("destination {name} is held {held}{repeats}{reason}; {waits}");
+    }
+    if interface.is_delivery_held() {
+        return format!(
+            "destination {name} gets nothing until the interface's delivery is released; {waits}"
+        );
+    }
+    if let Some((_, trouble)) = interface.excused_at(number)
+        && destination.holder.is_some()
+    {
+        let excused = failures::excused(trouble, "receiver", view);
+        return format!("destination {name}: sequence {head} {excused}{repeats}; {waits}");
+    }
+    if suspended_ms > 0 {
+        let attempts = match destination.attempts {
+            0 => String::new(),
+            attempts => format!(" after {}", counted(attempts.into(), "failed attempt")),
+        };
+        return format!(
+            "destination {name} is suspended for {} more{attempts}{repeats}{reason}; {waits}",
+            span(suspended_ms)
+        );
+    }
+    match &destination.holder {
+        _ if interface.sendable_through(number) < head && !interface.has_work_left => format!(
+            "destination {name} has stopped before sequence {head}, whose key is held, because no more messages can be \
+             parked: resolve keys with `ordo resolve`, or discard or redrive some dead letters; {waits}"
+        ),
+        None => format!("destination {name} has no consumer{repeats}{reason}; {waits}"),
+        Some(_) if interface.destination_waiter(destination).is_some() => format!(
+            "destination {name} is suspended until a probe of its receiver passes{repeats}{reason}; {waits}"
+        ),
+        Some(holder) => {
+            let in_flight = view.in_flight(DestinationKey {
+                interface: interface.id,
+                destination: number,
+            });
+            format!(
+                "destination {name}: consumer {} has been sent {in_flight} of them and has not acknowledged sequence \
+                 {head}{repeats}; {waits}",
+                holder.name
+            )
+        }
+    }
+}
+
+/// Says until when a destination is held, and what its receiver refused.
+fn held_text(
+    interface: &Interface,
+    number: DestinationNumber,
+    destination: &Destination,
+    cluster: ClusterTime,
+) -> String {
+    let Some(refused) = destination.refused else {
+        return "until an operator decides".to_owned();
+    };
+    let head = destination.checkpoint.next();
+    let mut what = match refused.cause {
+        FailCause::DeliveryLosses => {
+            format!("since too many consumers were lost while delivering sequence {head}")
+        }
+        _ => format!("since its receiver refused sequence {head}"),
+    };
+    if interface.halts_under(&interface.config, number) {
+        let failures = destination.extension.failures_in_a_row.saturating_add(1);
+        what.push_str(&format!(", which is failure {failures} in a row"));
+    }
+    match interface.held_until_ms(number, refused) {
+        None => format!("until an operator decides with `ordo resolve`, {what}"),
+        Some(until_ms) => {
+            let left = span(until_ms.saturating_sub(interface.time_ms(cluster)));
+            format!(
+                "for {left} more, unless an operator decides earlier with `ordo resolve`, {what}"
+            )
+        }
+    }
+}
+
+fn in_brackets(reason: &str) -> String {
+    match reason {
+        "" => String::new(),
+        reason => format!(" ({reason})"),
+    }
+}
+
+/// "1 worker is", "2 workers are"
+fn subject(count: u64, noun: &str, one: &str, many: &str) -> String {
+    let verb = if count == 1 { one } else { many };
+    format!("{} {verb}", counted(count, noun))
+}
+
+/// A duration for a sentence: "4.2 s", "15 min", "3 h", "29 d"; long ones are rounded down.
+fn span(ms: u64) -> String {
+    const MINUTE_MS: u64 = 60_000;
+    const HOUR_MS: u64 = 60 * MINUTE_MS;
+    const DAY_MS: u64 = 24 * HOUR_MS;
+    match ms {
+        0..600_000 => format!("{}.{} s", ms / 1_000, ms % 1_000 / 100),
+        600_000..7_200_000 => format!("{} min", ms / MINUTE_MS),
+        7_200_000..172_800_000 => format!("{} h", ms / HOUR_MS),
+        _ => format!("{} d", ms / DAY_MS),
+    }
+}
+
+/// Why a relay's delivery takes long, and what it awaits from its receiver.
+fn relay_sentences(
+    interface: &Interface,
+    number: DestinationNumber,
+    destination: &ordo_core::Destination,
+    view: &LeaderView<'_>,
+) -> impl Iterator<Item = String> {
+    let name = interface.destination_name(number);
+    let key = crate::leader::DestinationKey {
+        interface: interface.id,
+        destination: number,
+    };
+    let delay = view
+        .delay_of(key)
+        .map(|delay| format!("destination {name} is delayed: {delay}"));
+    delay
+        .into_iter()
+        .chain(super::awaited::sentences(name, destination, view))
+}
+
+#[cfg(test)]
+mod tests;

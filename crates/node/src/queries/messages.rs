@@ -1,0 +1,441 @@
+//! Describes messages, each with its complete history.
+
+use super::Reader;
+use crate::calls::convert::history::{Past, history};
+use crate::calls::convert::interfaces::stage_names;
+use crate::calls::convert::interfaces::{destination_to_proto, instance_of};
+use crate::calls::convert::messages::{
+    describe_dead_letter, describe_record, unfinished, was_delivered,
+};
+use crate::calls::convert::results::{Kept, Recipient};
+use crate::calls::response_size::shorten_history;
+use crate::calls::store::{read_ahead, store_failed};
+use crate::context::Context;
+use crate::leader::LeaderView;
+use ordo_core::{
+    BodyId, DeadLetter, DeadLetterKey, Destination, DestinationNumber, DestinationSet, Details,
+    EventRow, Header, Interface, InterfaceConfig, InterfaceId, MessageId, Record, ReplyRow,
+    Sequence, Slot, StageLists,
+};
+use ordo_storage::{BodyLocation, StateStore, StoreError};
+use ordo_wire::convert::headers_to_proto;
+use ordo_wire::request::uuid_of;
+use ordo_wire::status::Failure;
+use ordo_wire::v1::{self, Reason};
+use prost::Message as _;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// What messages are described for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// One message, which has to be kept still.
+    One,
+    /// The hits of a search.
+    Hits,
+    /// The rows of a list, with their kept headers and a short history. No body is read for them.
+    Rows,
+}
+
+/// The state's knowledge of a message; the rest is in the store.
+struct Known {
+    interface: InterfaceId,
+    config: Arc<InterfaceConfig>,
+    stage_lists: StageLists,
+    stages_known_from: u64,
+    last: Sequence,
+    /// What can be said without the store.
+    message: v1::Message,
+    /// The message's slot, until every destination is done with it.
+    slot: Option<Slot>,
+    dead_letter: Option<DeadLetterKey>,
+    /// The destinations that were there when it was released.
+    destinations: DestinationSet,
+    recipients: Vec<Recipient>,
+    applied_index: u64,
+}
+
+impl Reader {
+    pub(crate) async fn message(
+        &self,
+        request: v1::GetMessageRequest,
+    ) -> Result<v1::GetMessageResponse, Failure> {
+        let name = &request.interface;
+        let wanted = Wanted::of(request.sequence, &request.message_id)?;
+        let look =
+            move |interface: &Interface, view: &LeaderView<'_>| known(interface, wanted, view);
+        let found = self.read_interface(name, request.stale_ok, look).await?;
+        let known = found.ok_or_else(|| wanted.unknown(name))?;
+        Ok(v1::GetMessageResponse {
+            withheld: false,
+            applied_index: known.applied_index,
+            message: self.describe_all(vec![known], Purpose::One).await?.pop(),
+        })
+    }
+
+    /// The messages of these sequences, without those that are no longer kept.
+    pub(crate) async fn messages(
+        &self,
+        name: &str,
+        sequences: Vec<Sequence>,
+    ) -> Result<Vec<v1::Message>, Failure> {
+        let look = move |interface: &Interface, view: &LeaderView<'_>| {
+            let wanted = sequences.into_iter().map(Wanted::Sequence);
+            wanted
+                .filter_map(|wanted| known(interface, wanted, view))
+                .collect::<Vec<_>>()
+        };
+        let known = self.read_interface(name, true, look).await?;
+        self.describe_all(known, Purpose::Hits).await
+    }
+
+    /// The same as the rows of a list; none if the interface has been deleted.
+    pub(crate) async fn listed_messages(
+        &self,
+        id: InterfaceId,
+        sequences: Vec<Sequence>,
+    ) -> Result<Vec<v1::Message>, Failure> {
+        let look = move |view: LeaderView<'_>| {
+            let known =
+                |sequence| known(view.state.interface(id)?, Wanted::Sequence(sequence), &view);
+            sequences.into_iter().filter_map(known).collect::<Vec<_>>()
+        };
+        let known = self.read(true, look).await?;
+        self.describe_all(known, Purpose::Rows).await
+    }
+
+    /// Completes messages of one interface from the store. One that is no longer kept is skipped, or fails the call.
+    async fn describe_all(
+        &self,
+        known: Vec<Known>,
+        purpose: Purpose,
+    ) -> Result<Vec<v1::Message>, Failure> {
+        let Some(id) = known.first().map(|message| message.interface) else {
+            return Ok(Vec::new());
+        };
+        let read = move |store: &StateStore| {
+            let stored = known.into_iter().map(|known| {
+                let stored = Stored::read(store, &known, purpose)?;
+                Ok((known, stored))
+            });
+            stored.collect::<Result<Vec<_>, StoreError>>()
+        };
+        let mut messages = Vec::new();
+        let skips_forgotten = purpose != Purpose::One;
+        for (known, stored) in self.read_store(read).await? {
+            match describe(&self.context, known, stored, purpose).await {
+                Ok(message) => messages.push(message),
+                Err(failure) if skips_forgotten && failure.reason == Reason::UnknownMessage => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        self.add_outcomes(id, &mut messages).await?;
+        for message in &mut messages {
+            let mut events = std::mem::take(&mut message.events);
+            if purpose == Purpose::Rows {
+                // Only the newest of each kind and place, so that one destination's attempts hide no other's answer.
+                let mut seen = BTreeSet::new();
+                events.reverse();
+                events.retain(|event| seen.insert((event.kind, event.place.clone())));
+                events.reverse();
+            }
+            shorten_history(&mut events, message.encoded_len());
+            message.events = events;
+        }
+        Ok(messages)
+    }
+
+    /// The sequence of a message that is named by its sequence or by its id.
+    pub(crate) async fn find_message(
+        &self,
+        name: &str,
+        sequence: u64,
+        message_id: &[u8],
+    ) -> Result<Sequence, Failure> {
+        match Wanted::of(sequence, message_id)? {
+            Wanted::Sequence(sequence) => Ok(sequence),
+            Wanted::Id(id) => {
+                let look = move |interface: &Interface, _: &LeaderView<'_>| interface.newest_of(id);
+                let found = self.read_interface(name, false, look).await?;
+                found.ok_or_else(|| Wanted::Id(id).unknown(name))
+            }
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Wanted {
+    Sequence(Sequence),
+    Id(MessageId),
+}
+
+impl Wanted {
+    /// Reads a request, which names one of the two.
+    fn of(sequence: u64, message_id: &[u8]) -> Result<Self, Failure> {
+        match (sequence, message_id.is_empty()) {
+            (0, true) => {
+                let text = "neither sequence nor message_id is given";
+                Err(Failure::field("sequence", text))
+            }
+            (0, false) => Ok(Self::Id(MessageId(uuid_of("message_id", message_id)?))),
+            (sequence, true) => Ok(Self::Sequence(Sequence(sequence))),
+            (_, false) => {
+                let text = "both sequence and message_id are given";
+                Err(Failure::field("message_id", text))
+            }
+        }
+    }
+
+    fn unknown(self, name: &str) -> Failure {
+        let text = match self {
+            Self::Sequence(sequence) => format!("interface {name:?} has no sequence {sequence}"),
+            Self::Id(id) => {
+                format!(
+                    "interface {name:?} has no message_id {id}, or its record is no longer kept"
+                )
+            }
+        };
+        Failure::new(Reason::UnknownMessage, text)
+    }
+}
+
+fn known(interface: &Interface, wanted: Wanted, view: &LeaderView<'_>) -> Option<Known> {
+    let sequence = match wanted {
+        Wanted::Sequence(sequence) => sequence,
+        Wanted::Id(id) => interface.newest_of(id)?,
+    };
+    if sequence < interface.first_sequence || sequence > interface.last_sequence {
+        return None;
+    }
+    let slot = interface.slot(sequence);
+    let mut message = match slot {
+        Some(slot) => unfinished(interface, sequence, slot, view),
+        None => v1::Message {
+            interface: interface.name.to_string(),
+            sequence: sequence.0,
+            released: true,
+            instance: instance_of(interface),
+            ..v1::Message::default()
+        },
+    };
+    let waits = |destination: &Destination| {
+        slot.is_some()
+            && destination.checkpoint.next() == sequence
+            && sequence <= interface.watermark
+    };
+    let waiting = (0u8..).zip(&interface.destinations);
+    let waiting = waiting.filter(|(_, destination)| waits(destination));
+    let waiting = waiting.map(|(number, destination)| {
+        destination_to_proto(interface, DestinationNumber(number), destination, view)
+    });
+    message.waiting = waiting.collect();
+    let numbered = (0u8..).zip(&interface.destinations);
+    let numbered = numbered.filter(|(_, destination)| destination.since < sequence);
+    let mut dead_letters = interface
+        .dead_letters_of(sequence)
+        .map(|dead_letter| dead_letter.at());
+    // One that is being redriven in place says nothing of the message as it is now.
+    let dead_letter =
+        dead_letters.find(|at| interface.dead_letters.redriven_as(*at) != Some(sequence));
+    Some(Known {
+        interface: interface.id,
+        config: Arc::clone(&interface.config),
+        stage_lists: interface.stage_lists.clone(),
+        stages_known_from: interface.stages_known_from(),
+        last: interface.last_sequence,
+        message,
+        slot: slot.cloned(),
+        dead_letter,
+        destinations: numbered
+            .map(|(number, _)| DestinationNumber(number))
+            .collect(),
+        recipients: Recipient::all(interface, sequence),
+        applied_index: view.applied_index,
+    })
+}
+
+/// What the store has of a message, but for its body.
+struct Stored {
+    events: Vec<EventRow>,
+    /// None of one that is not finished, or no longer kept.
+    record: Option<Record>,
+    dead_letter: Option<DeadLetter>,
+    kept_headers: Vec<Header>,
+    /// One for each recipient.
+    replies: Vec<Option<ReplyRow>>,
+}
+
+impl Stored {
+    fn read(store: &StateStore, known: &Known, purpose: Purpose) -> Result<Self, StoreError> {
+        let interface = known.interface;
+        let sequence = Sequence(known.message.sequence);
+        let record = match known.slot {
+            Some(_) => None,
+            None => store.record(interface, sequence)?,
+        };
+        let (redrive_of, details) = match (&known.slot, &record) {
+            (Some(slot), _) => (slot.redrive_of().copied(), slot.details.as_deref()),
+            (None, Some(record)) => (record.redrive_of, record.details.as_deref()),
+            (None, None) => (None, None),
+        };
+        let events = events_of(store, (interface, sequence), redrive_of, details)?;
+        let dead_letter = known
+            .dead_letter
+            .map(|at| store.stored_dead_letter(interface, at));
+        let dead_letter = dead_letter.transpose()?.flatten();
+        let slot = known.slot.as_ref();
+        let body = dead_letter
+            .as_ref()
+            .map(|dead_letter| dead_letter.body)
+            .or(slot.map(|slot| slot.body));
+        let body = body.or(record.as_ref().map(|record| record.body_of(sequence)));
+        let needs_kept = match purpose {
+            Purpose::Rows => !known.config.kept_headers.is_empty(),
+            _ => record
+                .as_ref()
+                .is_some_and(|record| record.header_rows != 0),
+        };
+        let mut kept_headers = if let Some(body) = body
+            && needs_kept
+        {
+            store.kept_headers(interface, sequence, body)?
+        } else {
+            Vec::new()
+        };
+        if purpose == Purpose::Rows {
+            kept_headers.retain(|header| known.config.kept_headers.contains(&header.name));
+        }
+        let reply_of = |recipient: &Recipient| {
+            if purpose == Purpose::One || recipient.may_have_replied(&events) {
+                store.reply(interface, sequence, recipient.number)
+            } else {
+                Ok(None)
+            }
+        };
+        Ok(Self {
+            replies: known
+                .recipients
+                .iter()
+                .map(reply_of)
+                .collect::<Result<_, _>>()?,
+            events,
+            record,
+            dead_letter,
+            kept_headers,
+        })
+    }
+}
+
+/// The events of a message. When it was made as a redrive of another one, or to send that once more, the other one's
+/// history says.
+pub(super) fn events_of(
+    store: &StateStore,
+    (interface, sequence): (InterfaceId, Sequence),
+    redrive_of: Option<DeadLetterKey>,
+    details: Option<&Details>,
+) -> Result<Vec<EventRow>, StoreError> {
+    let mut events = store.events(interface, sequence)?;
+    let redriven = redrive_of.map(|key| key.sequence);
+    // One that is redriven in place names itself.
+    let redriven = redriven.filter(|redriven| *redriven != sequence);
+    if let Some(source) = redriven.or_else(|| details?.resend_of) {
+        let named = store.events(interface, source)?.into_iter();
+        let named = named.filter(|event| event.copy() == Some(sequence));
+        let own = |event| EventRow {
+            reason: format!("from sequence {source}"),
+            copy: source,
+            ..event
+        };
+        events.splice(..0, named.take(1).map(own));
+    }
+    Ok(events)
+}
+
+/// Adds what is in the store.
+async fn describe(
+    context: &Context,
+    known: Known,
+    stored: Stored,
+    purpose: Purpose,
+) -> Result<v1::Message, Failure> {
+    let Known {
+        interface: id,
+        config,
+        mut message,
+        destinations,
+        ..
+    } = known;
+    let sequence = Sequence(message.sequence);
+    let rows = stored.events;
+    let dead_letter = stored.dead_letter.as_ref();
+    let kept = known.slot.as_ref().map(Kept::Slot);
+    if let Some(kept) = kept.or(stored.record.as_ref().map(Kept::Record)) {
+        let recipients = known.recipients.iter().zip(&stored.replies);
+        let results = recipients
+            .filter_map(|(recipient, reply)| recipient.result(kept, &rows, reply.as_ref()));
+        message.results = results.collect();
+    }
+    let stages_of = |body, details: Option<&_>| {
+        stage_names(&config, known.stage_lists.of(&config, body, details))
+    };
+    let (body, header_rows) = match &known.slot {
+        Some(slot) => {
+            let stages = stages_of(slot.body, slot.details.as_deref());
+            message.events = history(&Past::of_slot(sequence, slot), &stages, rows);
+            (slot.body, slot.header_rows)
+        }
+        None => {
+            let Some(record) = stored.record else {
+                let text = format!(
+                    "sequence {sequence} of interface {:?} (the last one is {}) is done, and its record is no longer kept",
+                    message.interface, known.last
+                );
+                return Err(Failure::new(Reason::UnknownMessage, text));
+            };
+            let was_delivered = was_delivered(&record, destinations);
+            describe_record(&mut message, &record, was_delivered, dead_letter);
+            let mut stages = stages_of(record.body_of(sequence), record.details.as_deref());
+            if record.config_version < known.stages_known_from {
+                stages.clear();
+            }
+            let past = Past::of_record(sequence, &record, was_delivered);
+            message.events = history(&past, &stages, rows);
+            (record.body_of(sequence), record.header_rows)
+        }
+    };
+    let mut body = body;
+    let mut rows = header_rows;
+    if let Some(dead_letter) = dead_letter {
+        describe_dead_letter(&mut message, dead_letter, &config);
+        (body, rows) = (dead_letter.body, dead_letter.header_rows);
+    }
+    let all = match purpose {
+        Purpose::Rows => None,
+        _ => headers(context, id, body, rows).await?,
+    };
+    message.headers = headers_to_proto(&all.unwrap_or(stored.kept_headers));
+    Ok(message)
+}
+
+/// `None` if the body is no longer kept.
+async fn headers(
+    context: &Context,
+    interface: InterfaceId,
+    body: BodyId,
+    header_rows: u64,
+) -> Result<Option<Vec<Header>>, Failure> {
+    if header_rows == 0 {
+        return Ok(Some(Vec::new()));
+    }
+    let place = BodyLocation {
+        interface,
+        body,
+        header_rows,
+    };
+    read_ahead(context, &[place]).await;
+    let body = context
+        .store
+        .body(interface, body, header_rows)
+        .map_err(|error| store_failed(&error))?;
+    Ok(body.map(|body| body.headers))
+}

@@ -1,0 +1,85 @@
+//! Counts the interfaces that are held since a restore, and what a release would do to them.
+
+use super::Reader;
+use crate::calls::scope::Scope;
+use crate::leader::LeaderView;
+use ordo_core::limits::RELEASED_AT_ONCE;
+use ordo_core::{Destination, Interface, ReleaseInterfaces, State};
+use ordo_wire::status::Failure;
+use ordo_wire::v1;
+
+/// The release of some interfaces, and what it does to them.
+pub(crate) struct Batch {
+    pub(crate) command: ReleaseInterfaces,
+    pub(crate) counts: v1::ReleaseInterfacesResponse,
+}
+
+impl Batch {
+    pub(crate) fn new(ingest: bool, delivery: bool) -> Self {
+        Self {
+            command: ReleaseInterfaces {
+                interfaces: Vec::new(),
+                ingest,
+                delivery,
+            },
+            counts: v1::ReleaseInterfacesResponse::default(),
+        }
+    }
+
+    pub(crate) fn add(&mut self, interface: &Interface) {
+        let Self { command, counts } = self;
+        if command.changes(interface) {
+            command.interfaces.push(interface.id);
+        }
+        let ingest = interface.is_ingest_held();
+        let delivery = interface.is_delivery_held();
+        let ahead = interface.destinations.iter().filter_map(Destination::ahead);
+        counts.interfaces += 1;
+        if ingest && command.ingest {
+            counts.ingest_released += 1;
+        }
+        if ingest && !command.ingest {
+            counts.ingest_held += 1;
+        }
+        if delivery && command.delivery {
+            counts.delivery_released += 1;
+        }
+        if delivery && !command.delivery {
+            counts.delivery_held += 1;
+        }
+        counts.receivers_ahead += ahead.count() as u64;
+    }
+
+    /// Adds the next interfaces of a scope, as many as one command may release.
+    pub(crate) fn add_after(&mut self, state: &State, scope: &Scope, after: &str) {
+        let mut found = scope.interfaces_after(state, after);
+        let mut last = "";
+        for interface in found.by_ref().take(RELEASED_AT_ONCE) {
+            self.add(interface);
+            last = &interface.name;
+        }
+        self.counts.next_after = found.next().map_or("", |_| last).to_owned();
+    }
+}
+
+impl Reader {
+    /// Counts the interfaces of a scope whose ingest, and whose delivery, is held.
+    pub(super) async fn count_restore_holds(&self, scope: &Scope) -> Result<(u64, u64), Failure> {
+        if self.context.gate.restores.held_interfaces() == 0 {
+            return Ok((0, 0));
+        }
+        let mut batch = Batch::new(false, false);
+        loop {
+            let scope = scope.clone();
+            let look = move |view: LeaderView<'_>| {
+                let after = std::mem::take(&mut batch.counts.next_after);
+                batch.add_after(view.state, &scope, &after);
+                batch
+            };
+            batch = self.read(true, look).await?;
+            if batch.counts.next_after.is_empty() {
+                return Ok((batch.counts.ingest_held, batch.counts.delivery_held));
+            }
+        }
+    }
+}

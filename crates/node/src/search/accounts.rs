@@ -1,0 +1,249 @@
+//! Accounts for every sequence that is kept, in one interface or in many: what became of it for each destination.
+
+use super::walk::{Visit, Walk};
+use crate::calls::convert::messages::was_delivered_to;
+use crate::calls::response_size::ResponseSize;
+use crate::leader::LeaderView;
+use crate::queries::Reader;
+use ordo_core::{
+    DestinationNumber, DestinationSet, Interface, InterfaceId, Record, Sequence, Slot, Status,
+};
+use ordo_storage::{StateStore, StoreError};
+use ordo_wire::status::Failure;
+use ordo_wire::v1::{self, DestinationAccount};
+
+/// Sequences that one answer accounts for. The machine thread does nothing else while it looks at unfinished ones.
+const ACCOUNTED_AT_ONCE: u64 = 10_000;
+/// Sequences after which a call across interfaces responds.
+const SEQUENCES_PER_CALL: u64 = 50_000;
+/// Work of one destination's account. It also keeps the accounts of a slice under 300 kB.
+const DESTINATION_WORK: usize = 64;
+/// Work of one sequence.
+const SEQUENCE_WORK: usize = 4;
+
+/// What the state says of a part of an interface.
+struct Part {
+    interface: InterfaceId,
+    /// Through this sequence messages are finished, and have records.
+    finished: Sequence,
+    /// The destinations of the account.
+    numbers: DestinationSet,
+    /// The account of those that are not finished.
+    account: v1::AccountForMessagesResponse,
+}
+
+impl Reader {
+    pub(crate) async fn account(
+        &self,
+        request: v1::AccountForMessagesRequest,
+    ) -> Result<v1::AccountForMessagesResponse, Failure> {
+        let after = Sequence(request.after_sequence.min(u64::MAX - 1));
+        loop {
+            let look = move |interface: &Interface, _: &LeaderView<'_>| Part::of(interface, after);
+            let part = self.read_interface(&request.interface, request.stale_ok, look);
+            let part = part.await?;
+            if part.account.from_sequence > part.finished.0 {
+                return Ok(part.account);
+            }
+            let read = move |store: &StateStore| part.with_records(store);
+            let account = self.read_store(read).await?;
+            // What was forgotten meanwhile is not missing.
+            let look = |interface: &Interface, _: &LeaderView<'_>| interface.forgotten_through;
+            let forgotten = self.read_interface(&request.interface, true, look).await?;
+            if forgotten.0 < account.from_sequence {
+                return Ok(account);
+            }
+        }
+    }
+}
+
+/// Accounts for the sequences of a walk's interfaces.
+pub(crate) async fn account(
+    walk: &mut Walk,
+    is_first: bool,
+) -> Result<v1::AccountForInterfacesResponse, Failure> {
+    let mut response = v1::AccountForInterfacesResponse::default();
+    if is_first {
+        walk.count().await?;
+        response.interfaces_total = walk.total;
+    }
+    let mut sequences = 0;
+    let mut size = ResponseSize::page();
+    while walk.goes_on() && sequences < SEQUENCES_PER_CALL && !size.is_full() {
+        let from = walk.next.clone();
+        let parts = walk.slice(Vec::new(), visit).await?;
+        sequences += parts.iter().map(|(_, part)| part.length()).sum::<u64>();
+        let read = move |store: &StateStore| with_records(store, parts);
+        let (accounts, gaps) = walk.reader.read_store(read).await?;
+        if !gaps.is_empty() && is_any_forgotten(walk, gaps).await? {
+            walk.next = from;
+            continue;
+        }
+        accounts.iter().for_each(|account| size.add(account));
+        response.accounts.extend(accounts);
+    }
+    response.next_cursor = walk.cursor();
+    Ok(response)
+}
+
+fn visit(
+    parts: &mut Vec<(String, Part)>,
+    interface: &Interface,
+    visit: &mut Visit,
+) -> Option<Sequence> {
+    let part = Part::of(interface, visit.position.after);
+    let through = Sequence(part.account.through_sequence);
+    visit.spend(
+        DESTINATION_WORK * interface.destinations.len() + SEQUENCE_WORK * part.length() as usize,
+    );
+    parts.push((interface.name.to_string(), part));
+    (through < interface.last_sequence).then_some(through)
+}
+
+/// The first sequence without a record of each part that has one.
+type Gaps = Vec<(InterfaceId, Sequence)>;
+
+fn with_records(
+    store: &StateStore,
+    parts: Vec<(String, Part)>,
+) -> Result<(Vec<v1::InterfaceAccount>, Gaps), StoreError> {
+    let mut accounts = Vec::new();
+    let mut gaps = Vec::new();
+    for (interface, part) in parts {
+        let id = part.interface;
+        let part = part.with_records(store)?;
+        if part.missing_sequence != 0 {
+            gaps.push((id, Sequence(part.missing_sequence)));
+        }
+        accounts.push(v1::InterfaceAccount {
+            interface,
+            part: Some(part),
+        });
+    }
+    Ok((accounts, gaps))
+}
+
+/// A record that was forgotten or deleted since the slice is not missing.
+async fn is_any_forgotten(walk: &Walk, gaps: Gaps) -> Result<bool, Failure> {
+    let look = move |view: LeaderView<'_>| {
+        gaps.iter().any(|(id, sequence)| {
+            let interface = view.state.interface(*id);
+            interface.is_none_or(|interface| *sequence <= interface.forgotten_through)
+        })
+    };
+    walk.reader.read(true, look).await
+}
+
+impl Part {
+    /// Completes the account with the records of the finished messages.
+    fn with_records(
+        self,
+        store: &StateStore,
+    ) -> Result<v1::AccountForMessagesResponse, StoreError> {
+        let mut part = self.account;
+        for sequence in (part.from_sequence..=self.finished.0).map(Sequence) {
+            match store.record(self.interface, sequence)? {
+                Some(record) => {
+                    for (number, account) in self.numbers.numbers().zip(&mut part.destinations) {
+                        count_record(account, (sequence, number), &record);
+                    }
+                }
+                None if part.missing_sequence == 0 => part.missing_sequence = sequence.0,
+                None => {}
+            }
+        }
+        Ok(part)
+    }
+
+    /// Number of its sequences.
+    const fn length(&self) -> u64 {
+        (self.account.through_sequence + 1).saturating_sub(self.account.from_sequence)
+    }
+
+    /// Looks at the sequences after `after`, and accounts for those that are not finished.
+    fn of(interface: &Interface, after: Sequence) -> Self {
+        let last = interface.last_sequence;
+        let from = interface.forgotten_through.max(after).next();
+        let through = Sequence(from.0.saturating_add(ACCOUNTED_AT_ONCE - 1)).min(last);
+        let finished = interface.finished_through().min(through);
+        let mut destinations = Vec::new();
+        for (number, destination) in interface.numbered_destinations() {
+            let mut account = DestinationAccount {
+                destination: interface.destination_name(number).to_owned(),
+                since_sequence: destination.since.0,
+                ..DestinationAccount::default()
+            };
+            for sequence in (from.max(finished.next()).0..=through.0).map(Sequence) {
+                if let Some(slot) = interface.slot(sequence) {
+                    let released = (destination.checkpoint, interface.watermark);
+                    count_slot(&mut account, (sequence, number), slot, released);
+                }
+            }
+            destinations.push(account);
+        }
+        Self {
+            interface: interface.id,
+            finished,
+            numbers: interface.all_destinations(),
+            account: v1::AccountForMessagesResponse {
+                from_sequence: from.0,
+                through_sequence: through.0,
+                last_sequence: last.0,
+                missing_sequence: 0,
+                destinations,
+            },
+        }
+    }
+}
+
+fn count_slot(
+    account: &mut DestinationAccount,
+    (sequence, number): (Sequence, DestinationNumber),
+    slot: &Slot,
+    (checkpoint, watermark): (Sequence, Sequence),
+) {
+    if sequence > watermark {
+        account.unreleased += 1;
+    } else if sequence.0 <= account.since_sequence || !slot.destinations.contains(number) {
+        account.passed += 1;
+    } else if sequence > checkpoint {
+        account.undelivered += 1;
+    } else if slot.rejected.contains(number) {
+        account.refused += 1;
+    } else {
+        count(account, slot.status_for(number));
+    }
+}
+
+fn count_record(
+    account: &mut DestinationAccount,
+    (sequence, number): (Sequence, DestinationNumber),
+    record: &Record,
+) {
+    let details = record.details.as_deref();
+    if sequence.0 <= account.since_sequence || !record.destinations.contains(number) {
+        account.passed += 1;
+    } else if was_delivered_to(record, number) {
+        account.delivered += 1;
+    } else if record.rejected.contains(number) {
+        account.refused += 1;
+    } else if details.is_some_and(|details| details.cancelled_for.contains(number)) {
+        account.cancelled += 1;
+    } else if details.is_some_and(|details| details.parked_for.contains(number)) {
+        account.parked += 1;
+    } else {
+        count(account, record.status);
+    }
+}
+
+fn count(account: &mut DestinationAccount, status: Status) {
+    let count = match status {
+        // Nothing that is acknowledged is PENDING.
+        Status::Ready | Status::Pending => &mut account.delivered,
+        Status::Failed(_) => &mut account.failed,
+        Status::Filtered => &mut account.filtered,
+        Status::Cancelled => &mut account.cancelled,
+        Status::Parked => &mut account.parked,
+    };
+    *count += 1;
+}

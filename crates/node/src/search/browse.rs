@@ -1,0 +1,305 @@
+//! Lists the messages of one interface or of many, newest first, a page at a time in either direction.
+//!
+//! `source` knows an interface's sequences and their times, `scan` finds those that pass the `criteria` and skips
+//! `blocks` that have none, and `merge` puts the interfaces' matches in the order that `place` defines. This file makes
+//! a response of them.
+
+mod blocks;
+mod criteria;
+mod merge;
+mod payload;
+mod place;
+mod scan;
+mod source;
+
+use super::gaps;
+use super::walk::{Position, Visitor, Walk};
+use crate::calls::arguments::page_of;
+use crate::calls::leadership::stopped;
+use crate::calls::response_size::ResponseSize;
+use crate::calls::scope::Scope;
+use crate::queries::Reader;
+use criteria::Criteria;
+use futures_util::future::try_join_all;
+use merge::{BrowseQuery, Merge};
+use ordo_core::Sequence;
+use ordo_wire::request::{no_such_prefix, quoted};
+use ordo_wire::status::Failure;
+use ordo_wire::v1::{self, Reason, SearchGapKind};
+use place::{Direction, Rank, length, overlap, read_cursor};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Calls that run at once, without and with a scan of payloads. Others wait.
+const LISTS_MAX: usize = 8;
+const PAYLOAD_SCANS_MAX: usize = 2;
+const COLUMNS_MAX: usize = 16;
+/// Interfaces whose messages are described at once.
+const DESCRIBED_AT_ONCE: usize = 8;
+
+/// The bounds of one call. Reading the next record counts as a work of 1.
+struct Limits {
+    /// Work for a page, without and with a scan of payloads.
+    work: usize,
+    payload_work: usize,
+    /// Work for the count.
+    count_work: usize,
+    /// Most messages that one step examines, and most blocks whose terms it reads.
+    window: usize,
+    /// Most slots that one question to the machine thread looks at.
+    slots_at_once: u64,
+    /// An interface's slots are looked at without a question if it has no more than these.
+    slots_copied: u64,
+}
+
+#[cfg(not(test))]
+const LIMITS: Limits = Limits {
+    work: 40_000,
+    payload_work: 200_000,
+    count_work: 20_000,
+    window: 4_096,
+    slots_at_once: 4_096,
+    slots_copied: 16,
+};
+
+/// A few messages reach each of them.
+#[cfg(test)]
+const LIMITS: Limits = Limits {
+    work: 12,
+    payload_work: 12,
+    count_work: 400,
+    window: 3,
+    slots_at_once: 3,
+    slots_copied: 2,
+};
+
+/// Serves the calls of a node.
+pub(crate) struct Browser {
+    lists: Arc<Semaphore>,
+    payload_scans: Arc<Semaphore>,
+}
+
+impl Browser {
+    pub(crate) fn new() -> Self {
+        Self {
+            lists: Arc::new(Semaphore::new(LISTS_MAX)),
+            payload_scans: Arc::new(Semaphore::new(PAYLOAD_SCANS_MAX)),
+        }
+    }
+
+    /// Returns a page, with contents only of the interfaces in `shown`. `withhold` removes those of the others.
+    pub(crate) async fn browse(
+        &self,
+        walk: &mut Walk,
+        request: &v1::BrowseMessagesRequest,
+        shown: &Scope,
+        withhold: fn(&mut v1::Message),
+    ) -> Result<v1::BrowseMessagesResponse, Failure> {
+        let reader = &walk.reader.clone();
+        let criteria = Criteria::of(request)?;
+        let (direction, from) = read_cursor(&request.cursor, walk.only.as_deref())?;
+        if walk.only.is_some() && !request.destination.is_empty() {
+            reader
+                .find(&request.interface, &request.destination)
+                .await?;
+        }
+        let permits = match criteria.payload {
+            Some(_) => &self.payload_scans,
+            None => &self.lists,
+        };
+        let permit = Arc::clone(permits).acquire_owned().await;
+        let limit = page_of(request.limit);
+        let query = BrowseQuery {
+            criteria,
+            direction,
+            from,
+            limit,
+            is_single: walk.only.is_some(),
+            _permit: permit.map_err(|_| stopped(&reader.context))?,
+        };
+        let merge = Merge::begin(walk, query).await?.search(reader).await?;
+
+        if merge.found.is_empty() && walk.only.is_none() {
+            check_names(walk, request).await?;
+        }
+
+        let head = merge.head();
+        let known = merge
+            .found
+            .iter()
+            .take_while(|(rank, _)| head.is_none_or(|head| *rank < head));
+        let page: Vec<_> = known.take(limit).map(|(rank, at)| (rank, *at)).collect();
+        let mut rows = describe(reader, &merge, &page).await?;
+        let mut response = v1::BrowseMessagesResponse::default();
+        // Before the size is taken, on which the cursor depends.
+        for (.., message) in rows
+            .iter_mut()
+            .filter(|row| !shown.contains(&row.2.interface))
+        {
+            withhold(message);
+            response.withheld = true;
+        }
+        let fits = ResponseSize::page().count(rows.iter().map(|(.., message)| message));
+        let until = if fits < rows.len() {
+            rows.truncate(fits);
+            response.incomplete = true;
+            rows.last().map(|(rank, ..)| rank.border(true))
+        } else if page.len() == limit {
+            let goes_on = head.is_some() || merge.found.len() > limit;
+            if goes_on {
+                page.last().map(|(rank, _)| rank.border(true))
+            } else {
+                None
+            }
+        } else {
+            response.incomplete = head.is_some();
+            head.map(|head| head.border(false))
+        };
+        let onward = direction.cursor(until.as_ref());
+        let back = direction.opposite().cursor(merge.query.from.as_ref());
+        (response.older_cursor, response.newer_cursor) = match direction {
+            Direction::Older => (onward, back),
+            Direction::Newer => {
+                rows.reverse();
+                (back, onward)
+            }
+        };
+        for (_, at, mut message) in rows {
+            for name in &merge.streams[at].source.config.kept_headers {
+                if response.columns.len() < COLUMNS_MAX && !response.columns.contains(name) {
+                    response.columns.push(name.clone());
+                }
+            }
+            message
+                .headers
+                .retain(|header| response.columns.contains(&header.name));
+            response.messages.push(message);
+        }
+
+        let is_whole = until.is_none() && merge.query.from.is_none();
+        let merge = merge.end_at(reader, until).await?;
+        add_progress(&merge, &mut response);
+        if request.count {
+            let criteria = &merge.query.criteria;
+            let listed = response.messages.len() as u64;
+            let is_ordered = merge
+                .streams
+                .iter()
+                .all(|stream| stream.source.disorder_ms == 0);
+            (response.matches, response.matches_exact) = if criteria.count() == 0 && is_ordered {
+                (response.messages_total, true)
+            } else if is_whole || criteria.payload.is_some() {
+                (listed, is_whole)
+            } else {
+                let (merge, is_exact) = merge.count(reader).await?;
+                (merge.matches.max(listed), is_exact)
+            };
+        }
+        Ok(response)
+    }
+}
+
+/// Refuses a prefix that no interface has, and a destination that none of them has.
+async fn check_names(walk: &mut Walk, request: &v1::BrowseMessagesRequest) -> Result<(), Failure> {
+    let visit: Visitor<(String, bool, bool)> = |(name, has_interface, has_destination),
+                                                interface,
+                                                _| {
+        *has_interface = true;
+        *has_destination |= name.is_empty() || interface.config.destination_number(name).is_some();
+        None
+    };
+    let mut found = (request.destination.clone(), false, false);
+    walk.next = Some(Position::default());
+    while walk.next.is_some() && !found.2 {
+        found = walk.slice(found, visit).await?;
+    }
+    match found {
+        (_, false, _) if !request.prefix.is_empty() => Err(Failure::new(
+            Reason::UnknownInterface,
+            no_such_prefix(&request.prefix),
+        )),
+        (name, _, false) if !name.is_empty() => {
+            let text = format!(
+                "none of these interfaces has a destination {}",
+                quoted(&name)
+            );
+            Err(Failure::new(Reason::UnknownDestination, text))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Reads the messages of a page, each with its place and its stream. Those that are gone by now are left out.
+async fn describe(
+    reader: &Reader,
+    merge: &Merge,
+    page: &[(&Rank, usize)],
+) -> Result<Vec<(Rank, usize, v1::Message)>, Failure> {
+    let mut by_stream = BTreeMap::<usize, Vec<Sequence>>::new();
+    for (rank, at) in page {
+        by_stream
+            .entry(*at)
+            .or_default()
+            .push(Sequence(rank.1.sequence));
+    }
+    let mut messages = BTreeMap::new();
+    for some in by_stream
+        .into_iter()
+        .collect::<Vec<_>>()
+        .chunks(DESCRIBED_AT_ONCE)
+    {
+        let mut reads = Vec::new();
+        for (at, sequences) in some {
+            let id = merge.streams[*at].source.id;
+            let sequences = sequences.clone();
+            reads.push(reader.listed_messages(id, sequences));
+        }
+        for ((at, _), read) in some.iter().zip(try_join_all(reads).await?) {
+            messages.extend(
+                read.into_iter()
+                    .map(|message| ((*at, message.sequence), message)),
+            );
+        }
+    }
+    let mut rows = Vec::new();
+    for (rank, at) in page {
+        let message = messages.remove(&(*at, rank.1.sequence));
+        rows.extend(message.map(|message| ((*rank).clone(), *at, message)));
+    }
+    Ok(rows)
+}
+
+/// Says how far the call has come, and what it could not examine.
+fn add_progress(merge: &Merge, response: &mut v1::BrowseMessagesResponse) {
+    for stream in &merge.streams {
+        let source = &stream.source;
+        let total = source.count(&stream.range);
+        response.messages_total += total;
+        response.messages_passed += source.count(&stream.passed);
+        let mut add = |kind, messages| gaps::add(&mut response.gaps, kind, &source.name, messages);
+        if total > 0 && merge.query.criteria.lacks_index(&source.config) {
+            add(SearchGapKind::HeaderNotIndexed, 0);
+        }
+        if source.expired.is_some() {
+            add(SearchGapKind::RecordsExpired, 0);
+        }
+        for kind in [
+            SearchGapKind::PayloadsNotKept,
+            SearchGapKind::NotHl7,
+            SearchGapKind::UnknownCharset,
+            SearchGapKind::RepliesNotRecorded,
+            SearchGapKind::OriginalsNotKept,
+        ] {
+            let all = stream.scan.iter().flat_map(|scan| &scan.gaps);
+            let ranges = all.filter(|(its, _)| *its == kind);
+            match ranges
+                .map(|(_, range)| length(&overlap(range, &stream.passed)))
+                .sum()
+            {
+                0 => {}
+                messages => add(kind, messages),
+            }
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Finds the dead letters that fit a filter: in one interface, for a list or a bulk action, and across interfaces.
+
+use super::filter::Filter;
+use super::scan::{Candidates, ROWS_PER_CALL, Rows, Scan, check};
+use super::walk::{Position, Visitor, Walk};
+use crate::calls::arguments::limit_of;
+use crate::calls::convert::dead_letters::dead_letter_to_proto;
+use crate::calls::response_size::ResponseSize;
+use crate::leader::LeaderView;
+use crate::queries::Reader;
+use ordo_core::{DeadLetter, DeadLetterKey, Interface, InterfaceId, Sequence};
+use ordo_wire::status::Failure;
+use ordo_wire::v1;
+use std::sync::Arc;
+
+/// Dead letters that one question to the machine thread looks at. It takes less than a millisecond.
+const LOOKED_AT_ONCE: usize = 2_000;
+/// Rows that are read at once, however few dead letters are asked for.
+const READ_AT_LEAST: usize = 100;
+
+/// Converts a dead letter to the form that a caller needs.
+pub(crate) type Convert<T> = fn(&Interface, DeadLetterKey, &DeadLetter) -> T;
+
+/// A search in one interface, and what it has found.
+pub(crate) struct Selection<T> {
+    filter: Filter,
+    /// Most dead letters that are found, but for those of the last one's sequence.
+    limit: usize,
+    convert: Convert<T>,
+    /// Leaves out those that can't be changed now.
+    pub(crate) idle_only: bool,
+    /// Finds exactly the `limit` earliest origins, in that order, rather than the first sequences.
+    pub(crate) by_origin: bool,
+    /// The dead letters found, oldest first.
+    pub(crate) found: Vec<T>,
+    /// There are more.
+    pub(crate) more: bool,
+    /// Left out because they are being redriven.
+    pub(crate) being_redriven: u64,
+    /// Left out because they wait for the decision about their key.
+    pub(crate) key_held: u64,
+    /// The origin and the key of each one found.
+    places: Vec<(Sequence, DeadLetterKey)>,
+}
+
+impl<T> Selection<T> {
+    pub(crate) const fn new(filter: Filter, limit: usize, convert: Convert<T>) -> Self {
+        Self {
+            filter,
+            limit,
+            convert,
+            idle_only: false,
+            by_origin: false,
+            found: Vec::new(),
+            more: false,
+            being_redriven: 0,
+            key_held: 0,
+            places: Vec::new(),
+        }
+    }
+
+    /// The dead letters after a sequence whose rows are to be read next.
+    fn candidates(&self, interface: &Interface, after: Sequence) -> Candidates {
+        let wanted = self.limit.clamp(READ_AT_LEAST, LOOKED_AT_ONCE);
+        let mut filter = self.filter.clone();
+        // Once there are more than enough, only earlier origins can change the result.
+        let latest = if self.more { self.places.last() } else { None };
+        filter.origin_before = latest.map(|(origin, _)| *origin);
+        let is_enough = |examined, candidates| examined >= LOOKED_AT_ONCE || candidates >= wanted;
+        let position = Position::default().after(after);
+        Candidates::collect(interface, position, filter, is_enough)
+    }
+
+    /// Adds the rows that fit the filter to those found. Returns false if the search is over.
+    fn add(&mut self, interface: &Interface, rows: Rows) -> bool {
+        for (key, dead_letter) in rows.all.into_iter().flat_map(|rows| rows.found) {
+            if self.filter.leaves_out(interface, key, &dead_letter) {
+                continue;
+            }
+            if self.idle_only && dead_letter.redriven_as.is_some() {
+                self.being_redriven += 1;
+                continue;
+            }
+            if self.idle_only && interface.held_key_of(key, &dead_letter).is_some() {
+                self.key_held += 1;
+                continue;
+            }
+            // A caller continues after a sequence, so all dead letters of one stay together.
+            let last = self.places.last();
+            let is_next = last.is_none_or(|(_, last)| last.sequence != key.sequence);
+            if !self.by_origin && self.found.len() >= self.limit && is_next {
+                self.more = true;
+                return false;
+            }
+            self.places.push((dead_letter.body.origin(), key));
+            self.found
+                .push((self.convert)(interface, key, &dead_letter));
+        }
+        if self.by_origin {
+            self.keep_earliest();
+        }
+        true
+    }
+
+    /// Keeps those with the earliest origins, in that order.
+    fn keep_earliest(&mut self) {
+        let mut all: Vec<_> = self.places.drain(..).zip(self.found.drain(..)).collect();
+        all.sort_by_key(|(place, _)| *place);
+        self.more |= all.len() > self.limit;
+        (self.places, self.found) = all.into_iter().take(self.limit).unzip();
+    }
+}
+
+impl Reader {
+    pub(crate) async fn dead_letters(
+        &self,
+        request: v1::ListDeadLettersRequest,
+    ) -> Result<v1::ListDeadLettersResponse, Failure> {
+        let name = &request.interface;
+        let (interface, filter) = self.dead_letter_filter(name, request.filter).await?;
+        let selection = Selection::new(filter, limit_of(request.limit), dead_letter_to_proto);
+        let after = Sequence(request.after_sequence);
+        let mut page = self.select(name, interface, after, selection).await?;
+        let fits = ResponseSize::page().count(&page.found);
+        // Those of one sequence stay together.
+        if let Some(last) = page.found[..fits].last().map(|found| found.sequence) {
+            let end = page.found.partition_point(|found| found.sequence <= last);
+            page.more |= end < page.found.len();
+            page.found.truncate(end);
+        }
+        Ok(v1::ListDeadLettersResponse {
+            withheld: false,
+            dead_letters: page.found,
+            more: page.more,
+        })
+    }
+
+    /// Finds an interface, and checks a filter for it.
+    pub(crate) async fn dead_letter_filter(
+        &self,
+        name: &str,
+        filter: Option<v1::DeadLetterFilter>,
+    ) -> Result<(InterfaceId, Filter), Failure> {
+        let look = |interface: &Interface, _: &LeaderView<'_>| {
+            (interface.id, Arc::clone(&interface.config))
+        };
+        let (id, config) = self.read_interface(name, false, look).await?;
+        let filter = Filter::of(name, &config, &filter.unwrap_or_default())?;
+        Ok((id, filter))
+    }
+
+    /// Looks through an interface's dead letters after a sequence. The state may change meanwhile: each is shown as it
+    /// is when it is looked at.
+    pub(crate) async fn select<T: Send + 'static>(
+        &self,
+        name: &str,
+        id: InterfaceId,
+        after: Sequence,
+        mut selection: Selection<T>,
+    ) -> Result<Selection<T>, Failure> {
+        let mut next = Some(after);
+        while let Some(after) = next {
+            let collect =
+                move |interface: &Interface| (selection.candidates(interface, after), selection);
+            let (candidates, goes_on);
+            (candidates, selection) = self.read_again(name, id, collect).await?;
+            next = candidates.through;
+            if candidates.keys.is_empty() {
+                continue;
+            }
+            let rows = self.read_rows(vec![candidates], usize::MAX).await?;
+            let add = move |interface: &Interface| (selection.add(interface, rows), selection);
+            (goes_on, selection) = self.read_again(name, id, add).await?;
+            if !goes_on {
+                next = None;
+            }
+        }
+        Ok(selection)
+    }
+}
+
+/// Lists the dead letters of a walk's interfaces.
+pub(crate) async fn list(
+    walk: &mut Walk,
+    filter: &v1::DeadLetterFilter,
+    limit: usize,
+) -> Result<v1::SearchDeadLettersResponse, Failure> {
+    check(walk, filter).await?;
+    let visitor: Visitor<Scan> = |scan, interface, visit| {
+        let filter = scan.filter_for(interface, visit)?;
+        scan.add(interface, filter, visit)
+    };
+    let mut dead_letters = Vec::new();
+    let mut rows = 0;
+    let mut size = ResponseSize::page();
+    let mut last: Option<Position> = None;
+    'call: while walk.goes_on() && rows < ROWS_PER_CALL {
+        let scan = walk.slice(Scan::new(filter), visitor).await?;
+        let wanted = limit.saturating_sub(dead_letters.len());
+        let all = scan.read(walk, wanted, &mut rows).await?;
+        if all.is_empty() {
+            continue;
+        }
+        for (position, dead_letter) in convert(walk, all).await? {
+            let is_full = dead_letters.len() >= limit || size.is_full();
+            if is_full && last.as_ref() != Some(&position) {
+                walk.next = last;
+                break 'call;
+            }
+            size.add(&dead_letter);
+            dead_letters.push(dead_letter);
+            last = Some(position);
+        }
+    }
+    Ok(v1::SearchDeadLettersResponse {
+        dead_letters,
+        next_cursor: walk.cursor(),
+        withheld: false,
+    })
+}
+
+/// Converts the dead letters that were found, each with the position after it. Those that are gone by now are left out.
+async fn convert(
+    walk: &Walk,
+    all: Vec<Candidates>,
+) -> Result<Vec<(Position, v1::DeadLetter)>, Failure> {
+    let convert = move |view: LeaderView<'_>| {
+        let mut converted = Vec::new();
+        for candidates in &all {
+            let Some(interface) = view.state.interface(candidates.interface) else {
+                continue;
+            };
+            let found = candidates
+                .found
+                .iter()
+                .filter(|(at, _)| interface.dead_letters.get(*at).is_some());
+            converted.extend(found.map(|(at, dead_letter)| {
+                (
+                    candidates.position.after(at.sequence),
+                    dead_letter_to_proto(interface, *at, dead_letter),
+                )
+            }));
+        }
+        converted
+    };
+    walk.reader.read(true, convert).await
+}
+
+#[cfg(test)]
+mod tests;

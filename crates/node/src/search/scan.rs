@@ -1,0 +1,230 @@
+//! The scan behind every search for dead letters. Their summaries are in memory, and are compared with the filter on the
+//! machine thread, some at a time. Only the rows of the candidates that remain are read, on another thread.
+
+use super::filter::Filter;
+use super::walk::{Position, Visit, Walk};
+use crate::leader::LeaderView;
+use crate::queries::Reader;
+use ordo_core::{
+    DeadLetter, DeadLetterKey, Incarnation, Interface, InterfaceConfig, InterfaceId, Sequence,
+};
+use ordo_storage::{StateStore, StoreError};
+use ordo_wire::status::Failure;
+use ordo_wire::v1;
+use std::sync::Arc;
+
+/// Rows after which a call responds.
+pub(super) const ROWS_PER_CALL: usize = 20_000;
+/// Work that a row counts as, so that those of one slice can be converted in another.
+pub(super) const ROW_WORK: usize = 32;
+/// Work of resolving a filter's names for an interface.
+const FILTER_WORK: usize = 24;
+
+/// Dead letters of one interface whose summaries fit the filter.
+pub(super) struct Candidates {
+    pub(super) interface: InterfaceId,
+    pub(super) incarnation: Incarnation,
+    pub(super) config: Arc<InterfaceConfig>,
+    pub(super) position: Position,
+    /// The last sequence that was examined, if later ones are left.
+    pub(super) through: Option<Sequence>,
+    filter: Filter,
+    /// Number of summaries that were examined.
+    examined: usize,
+    pub(super) keys: Vec<DeadLetterKey>,
+    /// Those whose rows fit, too.
+    pub(super) found: Vec<(DeadLetterKey, DeadLetter)>,
+}
+
+impl Candidates {
+    /// Examines the summaries after a position, until `is_enough` says so of the numbers of summaries and of candidates.
+    pub(super) fn collect(
+        interface: &Interface,
+        position: Position,
+        filter: Filter,
+        is_enough: impl Fn(usize, usize) -> bool,
+    ) -> Self {
+        let mut keys = Vec::new();
+        let mut examined = 0;
+        let mut last = position.after;
+        let mut through = None;
+        let summaries = interface
+            .dead_letters
+            .iter_from(Sequence(last.0.saturating_add(1)));
+        for summary in summaries.take_while(|summary| filter.reaches(summary.sequence)) {
+            // A caller continues after a sequence, so all dead letters of one stay together.
+            if examined > 0 && summary.sequence != last && is_enough(examined, keys.len()) {
+                through = Some(last);
+                break;
+            }
+            last = summary.sequence;
+            examined += 1;
+            if filter.may_fit(summary) {
+                keys.push(summary.at());
+            }
+        }
+        Self {
+            interface: interface.id,
+            incarnation: interface.incarnation,
+            config: Arc::clone(&interface.config),
+            position,
+            through,
+            filter,
+            examined,
+            keys,
+            found: Vec::new(),
+        }
+    }
+}
+
+/// Candidates whose rows have been read.
+pub(super) struct Rows {
+    pub(super) all: Vec<Candidates>,
+    /// Number of rows that were read.
+    count: usize,
+    /// The position before the first row that was not read.
+    rest: Option<Position>,
+}
+
+impl Rows {
+    /// Reads the candidates' rows with `row`, until more than `wanted` fit.
+    pub(super) fn read(
+        mut all: Vec<Candidates>,
+        wanted: usize,
+        row: impl Fn(InterfaceId, DeadLetterKey) -> Result<Option<DeadLetter>, StoreError>,
+    ) -> Result<Self, StoreError> {
+        let mut count = 0;
+        let mut found = 0;
+        let mut rest = None;
+        'all: for candidates in &mut all {
+            for of_sequence in candidates.keys.chunk_by(|a, b| a.sequence == b.sequence) {
+                if found > wanted {
+                    let before = Sequence(of_sequence[0].sequence.0 - 1);
+                    rest = Some(candidates.position.after(before));
+                    break 'all;
+                }
+                for at in of_sequence {
+                    count += 1;
+                    let dead_letter = row(candidates.interface, *at)?;
+                    if let Some(dead_letter) =
+                        dead_letter.filter(|dead_letter| candidates.filter.fits(dead_letter))
+                    {
+                        candidates.found.push((*at, dead_letter));
+                        found += 1;
+                    }
+                }
+            }
+        }
+        Ok(Self { all, count, rest })
+    }
+}
+
+impl Reader {
+    /// Runs [`Rows::read`] on the store.
+    pub(super) async fn read_rows(
+        &self,
+        all: Vec<Candidates>,
+        wanted: usize,
+    ) -> Result<Rows, Failure> {
+        let read = move |store: &StateStore| {
+            Rows::read(all, wanted, |id, at| store.stored_dead_letter(id, at))
+        };
+        self.read_store(read).await
+    }
+}
+
+/// What one slice of a walk collects.
+pub(super) struct Scan {
+    filter: v1::DeadLetterFilter,
+    candidates: Vec<Candidates>,
+}
+
+impl Scan {
+    pub(super) fn new(filter: &v1::DeadLetterFilter) -> Self {
+        Self {
+            filter: filter.clone(),
+            candidates: Vec::new(),
+        }
+    }
+
+    /// The filter for an interface; `None` if none of its dead letters can fit.
+    pub(super) fn filter_for(&self, interface: &Interface, visit: &mut Visit) -> Option<Filter> {
+        if interface.dead_letters.is_empty() {
+            return None;
+        }
+        visit.spend(FILTER_WORK);
+        // What is wrong with a checked filter is a stage or destination that this interface does not have.
+        let filter = Filter::of(&interface.name, &interface.config, &self.filter).ok()?;
+        filter.has_group_in(interface).then_some(filter)
+    }
+
+    /// Collects an interface's candidates. Returns the last sequence that is done, if the slice ends within it.
+    pub(super) fn add(
+        &mut self,
+        interface: &Interface,
+        filter: Filter,
+        visit: &mut Visit,
+    ) -> Option<Sequence> {
+        let position = visit.position.clone();
+        let left = visit.work;
+        let work = |examined: usize, candidates: usize| examined + ROW_WORK * candidates;
+        let is_enough = |examined, candidates| work(examined, candidates) >= left;
+        let candidates = Candidates::collect(interface, position, filter, is_enough);
+        visit.spend(work(candidates.examined, candidates.keys.len()));
+        let through = candidates.through;
+        if !candidates.keys.is_empty() {
+            self.candidates.push(candidates);
+        }
+        through
+    }
+
+    /// Reads the candidates' rows, and adds their number to `rows`. Once more than `wanted` fit it stops, and moves the
+    /// walk back to the first row that it has not read.
+    pub(super) async fn read(
+        self,
+        walk: &mut Walk,
+        wanted: usize,
+        rows: &mut usize,
+    ) -> Result<Vec<Candidates>, Failure> {
+        if self.candidates.is_empty() {
+            return Ok(Vec::new());
+        }
+        let Rows { all, count, rest } = walk.reader.read_rows(self.candidates, wanted).await?;
+        walk.next = rest.or(walk.next.take());
+        *rows += count;
+        if !self.filter.as_counted {
+            return Ok(all);
+        }
+        walk.reader
+            .read(true, move |view| without_held(all, &view))
+            .await
+    }
+}
+
+/// Removes the dead letters that a filter leaves out because their key is held, which their rows do not say.
+fn without_held(mut all: Vec<Candidates>, view: &LeaderView<'_>) -> Vec<Candidates> {
+    for candidates in &mut all {
+        if let Some(interface) = view.state.interface(candidates.interface) {
+            let Candidates { filter, found, .. } = candidates;
+            found.retain(|(at, dead_letter)| !filter.leaves_out(interface, *at, dead_letter));
+        }
+    }
+    all
+}
+
+/// Refuses a filter that nothing can fit. Only a single interface has to have its stage and destination.
+pub(super) async fn check(walk: &Walk, filter: &v1::DeadLetterFilter) -> Result<(), Failure> {
+    let Some(name) = &walk.only else {
+        let anywhere = v1::DeadLetterFilter {
+            stage: String::new(),
+            destination: String::new(),
+            ..filter.clone()
+        };
+        return Filter::of("", &InterfaceConfig::default(), &anywhere).map(drop);
+    };
+    let config = walk
+        .reader
+        .read_interface(name, true, |interface, _| Arc::clone(&interface.config));
+    let config = config.await?;
+    Filter::of(name, &config, filter).map(drop)
+}
