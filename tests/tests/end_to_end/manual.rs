@@ -1,5 +1,7 @@
 //! The manual's shell examples run, its code is that of the example programs, and its links lead somewhere.
 
+mod tutorial;
+
 use crate::support::shell::with_ordo;
 use ordo_tests::{Nodes, PATIENCE, ordo};
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
@@ -170,11 +172,16 @@ async fn run_examples(page: Page) {
     assert!(script.contains("ordo "), "the page has no examples");
     let nodes = Nodes::three().await.unwrap();
     let directory = tempfile::tempdir().unwrap();
+    run_script(&script, &nodes, directory.path()).await;
+}
+
+/// Runs a script that must succeed, and kills the jobs that it leaves behind.
+async fn run_script(script: &str, nodes: &Nodes, directory: &Path) {
     let log = nodes.directory().join("log");
     let output = File::create(&log).unwrap();
-    let mut bash = with_ordo("bash", &nodes)
-        .args(["-e", "-x", "-o", "pipefail", "-c", &script])
-        .current_dir(directory.path())
+    let mut bash = with_ordo("bash", nodes)
+        .args(["-e", "-x", "-o", "pipefail", "-c", script])
+        .current_dir(directory)
         .stdout(output.try_clone().unwrap())
         .stderr(output)
         .process_group(0)
