@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules, lowest first. Outside its tests, a module may only use those before it.
-const LAYERS: [&str; 30] = [
+const LAYERS: [&str; 31] = [
     "limits",
     "fixed_map",
     "log_throttle",
@@ -32,6 +32,7 @@ const LAYERS: [&str; 30] = [
     "calls",
     "queries",
     "search",
+    "repairs",
     "services",
     "serve",
     "restore",

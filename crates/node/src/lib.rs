@@ -33,6 +33,7 @@ pub mod proposer;
 mod queries;
 pub mod raft;
 pub mod recovery;
+mod repairs;
 pub mod resources;
 pub mod restore;
 mod search;

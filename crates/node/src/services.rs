@@ -16,7 +16,6 @@ mod views;
 mod watch;
 mod work;
 
-pub(crate) use admin::check_repairs;
 pub(crate) use authorize::{Authorize, first_admins};
 pub(crate) use fence::Fence;
 

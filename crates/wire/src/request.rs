@@ -10,9 +10,9 @@ use ordo_core::limits::{
     PAYLOAD_BYTES_MAX, POSTPONE_MS_MAX, REASON_BYTES_MAX, STAGES_MAX,
 };
 use ordo_core::{
-    AnswerKind, ChainedOutcome, ConsumerId, DestinationNumber, Digest, Edit, Incarnation, Ingest,
-    InterfaceConfig, InterfaceId, MessageId, MessageKey, Outcome, ProducerSession, Report,
-    ReportSource, Sequence, StageNumber, Turn,
+    AnswerKind, ChainedOutcome, ConsumerId, DestinationNumber, Digest, Edit, FeatureLevel,
+    Incarnation, Ingest, InterfaceConfig, InterfaceId, MessageId, MessageKey, Outcome,
+    ProducerSession, Refusal, Report, ReportSource, Sequence, StageNumber, Turn,
 };
 use std::mem::take;
 use std::num::NonZeroU64;
@@ -584,4 +584,38 @@ fn pause_of(after_ms: u64) -> Result<u64, Failure> {
         "after_ms",
         format!("after_ms is {after_ms}; at most {POSTPONE_MS_MAX} is allowed"),
     ))
+}
+
+/// Reads a sequence.
+///
+/// # Errors
+/// When it is 0.
+pub fn sequence_of(field: &str, given: u64) -> Result<Sequence, Failure> {
+    match given {
+        0 => {
+            let text = format!("{field} is 0; sequences begin at 1");
+            Err(Failure::field(field, text))
+        }
+        given => Ok(Sequence(given)),
+    }
+}
+
+/// Refuses a feature if the cluster's `level` is below the one that it needs.
+///
+/// # Errors
+/// When it is.
+pub fn check_level(
+    level: FeatureLevel,
+    needed: FeatureLevel,
+    feature: &str,
+) -> Result<(), Failure> {
+    if level >= needed {
+        Ok(())
+    } else {
+        Err(Failure::from(&Refusal::FeatureLevel {
+            feature: feature.to_owned(),
+            needed,
+            level,
+        }))
+    }
 }

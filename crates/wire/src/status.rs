@@ -277,6 +277,15 @@ impl From<Failure> for Status {
     }
 }
 
+/// The failure of a change whose reply is of another kind than its command.
+#[must_use]
+pub fn unexpected(reply: &ordo_core::Reply) -> Failure {
+    Failure::new(
+        Reason::Unspecified,
+        format!("unexpected reply from the state machine: {reply:?}"),
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

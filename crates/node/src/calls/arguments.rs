@@ -1,6 +1,7 @@
 //! Reads the fields that many requests have.
 
-use ordo_core::{FeatureLevel, MessageId, Refusal, Sequence, Turn};
+use ordo_core::{MessageId, Sequence, Turn};
+pub(crate) use ordo_wire::request::{check_level, sequence_of};
 use ordo_wire::request::{quoted, uuid_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
@@ -36,17 +37,6 @@ pub(crate) fn turn_of(given: u32) -> Option<Turn> {
     (given != 0).then_some(Turn(given))
 }
 
-/// Reads a sequence.
-pub(crate) fn sequence_of(field: &str, given: u64) -> Result<Sequence, Failure> {
-    match given {
-        0 => {
-            let text = format!("{field} is 0; sequences begin at 1");
-            Err(Failure::field(field, text))
-        }
-        given => Ok(Sequence(given)),
-    }
-}
-
 /// Reads the field `sequences`: at least `least` of them. They are returned in ascending order, each once.
 pub(crate) fn sequences_of(given: &[u64], least: usize) -> Result<Vec<Sequence>, Failure> {
     if !(least..=LIST_MAX as usize).contains(&given.len()) {
@@ -63,23 +53,6 @@ pub(crate) fn sequences_of(given: &[u64], least: usize) -> Result<Vec<Sequence>,
     all.sort_unstable();
     all.dedup();
     Ok(all)
-}
-
-/// Refuses a feature if the cluster's `level` is below the one that it needs.
-pub(crate) fn check_level(
-    level: FeatureLevel,
-    needed: FeatureLevel,
-    feature: &str,
-) -> Result<(), Failure> {
-    if level >= needed {
-        Ok(())
-    } else {
-        Err(Failure::from(&Refusal::FeatureLevel {
-            feature: feature.to_owned(),
-            needed,
-            level,
-        }))
-    }
 }
 
 pub(crate) fn order_of(id: &[u8]) -> Result<MessageId, Failure> {

@@ -6,6 +6,7 @@ use crate::context::Context;
 use crate::resources::admission::AdmissionPermit;
 use ordo_core::{Command, Reply};
 use ordo_wire::status::Failure;
+pub(crate) use ordo_wire::status::unexpected;
 use ordo_wire::v1::Reason;
 use std::time::Duration;
 
@@ -67,12 +68,4 @@ fn operation_of(command: &Command) -> Option<(&'static str, usize)> {
         Command::MarkReceived(_) => ("mark_received", 1),
         _ => return None,
     })
-}
-
-/// The failure of a change whose reply is of another kind than its command.
-pub(crate) fn unexpected(reply: &Reply) -> Failure {
-    Failure::new(
-        Reason::Unspecified,
-        format!("unexpected reply from the state machine: {reply:?}"),
-    )
 }

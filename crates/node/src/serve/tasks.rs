@@ -59,7 +59,7 @@ pub(super) fn spawn(
         tasks.spawn(scrub::run(Arc::clone(context), closing.clone()).map(Ok));
     }
     tasks.spawn(activity::run(Arc::clone(context), closing.clone()).map(Ok));
-    tasks.spawn(crate::services::check_repairs(Arc::clone(context), closing.clone()).map(Ok));
+    tasks.spawn(crate::repairs::check_repairs(Arc::clone(context), closing.clone()).map(Ok));
     tasks.spawn(liveness::run(Arc::clone(context), closing.clone()).map(Ok));
     tasks.spawn(histories::run(Arc::clone(context), closing.clone()));
     tasks.spawn(histories::meet_strangers(Arc::clone(context), closing.clone()).map(Ok));

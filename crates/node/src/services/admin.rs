@@ -14,7 +14,6 @@ mod search;
 mod status;
 
 pub(super) use actions::Operator;
-pub(crate) use actions::check_repairs;
 pub(super) use actions::producer::Producer;
 pub(super) use backup::Backups;
 pub(super) use contents::Answer;

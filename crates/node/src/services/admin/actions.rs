@@ -21,8 +21,6 @@ mod reprocess;
 mod resend;
 mod update;
 
-pub(crate) use repair::check_repairs;
-
 use crate::access::Caller;
 use crate::calls::arguments::check_level;
 use crate::calls::audit::Actor;

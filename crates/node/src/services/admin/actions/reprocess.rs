@@ -11,7 +11,8 @@ use ordo_core::{
     Command, DeadLetterKey, DestinationSet, Edit, Interface, InterfaceId, Refusal, Reply,
     Reprocess, ResendMessage, Sequence,
 };
-use ordo_storage::{Body, StateStore, StoreError};
+use ordo_repair::originals::{BYTES_AT_ONCE, MESSAGES_AT_ONCE, bytes_of, edit_of_original};
+use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::destination_or_default;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, MessageEventKind, MessageStatus, Reason};
@@ -19,9 +20,6 @@ use std::collections::BTreeMap;
 
 /// Most bytes of the originals of one call.
 const BYTES_MAX: usize = 256 << 20;
-/// Messages, and bytes of originals, at which one command or one read ends.
-pub(super) const MESSAGES_AT_ONCE: usize = 500;
-pub(super) const BYTES_AT_ONCE: usize = 1 << 20;
 
 /// The named sequences of one origin.
 #[derive(Default)]
@@ -363,20 +361,4 @@ fn is_withdrawn(message: &v1::Message, destinations: &[&str]) -> bool {
     };
     outcomes.any(|outcome| outcome.corrected || outcome.status() == MessageStatus::Cancelled)
         || message.events.iter().any(withdraws)
-}
-
-pub(super) fn edit_of_original(original: Body) -> Edit {
-    Edit {
-        payload: original.payload,
-        headers: original.headers,
-        is_original: true,
-    }
-}
-
-pub(super) fn bytes_of(body: &Body) -> usize {
-    let headers = body
-        .headers
-        .iter()
-        .map(|header| header.name.len() + header.value.len());
-    body.payload.len() + headers.sum::<usize>()
 }

@@ -2,9 +2,8 @@
 //! copies of both.
 
 use super::request::restarts;
-use crate::leader::{DestinationKey, LeaderView};
-use crate::queries::Reader;
-use crate::services::admin::actions::reprocess::bytes_of;
+use crate::Source;
+use crate::originals::bytes_of;
 use ordo_core::limits::{DESTINATIONS_MAX, EDITS_MAX};
 use ordo_core::{
     BodyId, DeadLetterKey, Destination, DestinationNumber, DestinationSet, Details, EventRow,
@@ -24,7 +23,7 @@ pub(super) const EXAMINED_MAX: usize = 1_000_000;
 const AT_ONCE: usize = 500;
 
 /// An interface at the moment when planning began.
-pub(super) struct Snapshot {
+pub struct Snapshot {
     pub(super) name: Arc<str>,
     pub(super) id: InterfaceId,
     pub(super) config: Arc<InterfaceConfig>,
@@ -87,19 +86,25 @@ pub(super) struct Families {
     examined: BTreeSet<Sequence>,
 }
 
+/// What the leader knows of the deliveries to one destination.
+pub struct Sent {
+    /// The last sequence that may have been sent there.
+    pub through: Sequence,
+    /// True if a delivery is not answered yet.
+    pub is_in_flight: bool,
+}
+
 impl Snapshot {
-    pub(super) fn of(interface: &Interface, view: &LeaderView<'_>) -> Self {
+    /// Copies what a plan needs of an interface.
+    pub fn of(interface: &Interface, sent_to: impl Fn(DestinationNumber) -> Sent) -> Self {
         let targets = interface.numbered_destinations().map(|(number, state)| {
-            let key = DestinationKey {
-                interface: interface.id,
-                destination: number,
-            };
+            let sent = sent_to(number);
             Target {
                 number,
                 name: interface.destination_name(number).to_owned(),
                 state: state.clone(),
-                sent_through: view.sent_through(key),
-                has_deliveries_in_flight: view.in_flight(key) > 0,
+                sent_through: sent.through,
+                has_deliveries_in_flight: sent.is_in_flight,
                 all_dismissed_at: interface
                     .repairs
                     .all_dismissed_at
@@ -211,7 +216,7 @@ impl Family {
 
 impl Families {
     pub(super) async fn read(
-        reader: &Reader,
+        reader: &impl Source,
         snapshot: &Snapshot,
         request: &v1::RepairMessagesRequest,
     ) -> Result<Self, Failure> {
@@ -278,7 +283,7 @@ impl Families {
     /// after `all_after` are candidates too.
     async fn later_sequences(
         &self,
-        reader: &Reader,
+        reader: &impl Source,
         snapshot: &Snapshot,
         request: &v1::RepairMessagesRequest,
     ) -> Result<BTreeSet<Sequence>, Failure> {
@@ -339,7 +344,7 @@ impl Families {
     /// Adds sequences, their origins, and the copies that their histories name.
     async fn add(
         &mut self,
-        reader: &Reader,
+        reader: &impl Source,
         snapshot: &Snapshot,
         mut open: BTreeSet<Sequence>,
         mut are_selected: bool,
@@ -422,7 +427,7 @@ const fn examined_max(snapshot: &Snapshot) -> usize {
 /// The state is read before the histories, because apply validates a plan only against the state. In the opposite
 /// order, an edit between the two reads would be missing from the history, and apply would still accept the plan.
 async fn members(
-    reader: &Reader,
+    reader: &impl Source,
     snapshot: &Snapshot,
     sequences: Vec<Sequence>,
 ) -> Result<Vec<Option<Member>>, Failure> {

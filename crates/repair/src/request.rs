@@ -1,15 +1,15 @@
 //! What the request of a repair means, and whether it is valid.
 
-use crate::calls::arguments::sequence_of;
 use bytes::Bytes;
 use ordo_core::limits::{DESTINATIONS_MAX, REPAIR_ID_BYTES_MAX, REPAIR_SEQUENCES_MAX};
-use ordo_wire::request::{check_bytes, message_key_of};
+use ordo_wire::request::{check_bytes, message_key_of, sequence_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason, RepairKind, RepairSelection};
 use prost::Message;
 
 /// True if it brings an operator's contents.
-pub(super) fn has_contents(request: &v1::RepairMessagesRequest) -> bool {
+#[must_use]
+pub fn has_contents(request: &v1::RepairMessagesRequest) -> bool {
     request.kind() == RepairKind::Edit || request.has_contents
 }
 
@@ -41,7 +41,11 @@ pub(super) fn decode(id: &str, bytes: &[u8]) -> Result<v1::RepairMessagesRequest
     Err(Failure::new(Reason::Held, text))
 }
 
-pub(super) fn check(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
+/// Checks the fields of a request.
+///
+/// # Errors
+/// When one is invalid, or does not fit the others.
+pub fn check(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
     let invalid = |field, text: String| Err(Failure::field(field, format!("{field} {text}")));
     check_bytes("id", &request.id, REPAIR_ID_BYTES_MAX)?;
     check_bytes("preview", &request.preview, REPAIR_ID_BYTES_MAX)?;

@@ -1,7 +1,7 @@
 //! The differences that follow from histories.
 
 use super::*;
-use crate::services::admin::actions::repair::differences::Differences;
+use crate::differences::Differences;
 use ordo_core::{
     DeadLetterKey, FailCause, NEEDLESS_REPEAT, RepairCheck, WaitingCopy, WaitingPlace,
 };

@@ -1,14 +1,15 @@
-//! The leader's task that compares the results of repairs with their previews, and proposes its verdicts.
+//! Connects the crate `ordo-repair` to this node: it lets repairs read, and runs the leader's task that checks their
+//! results.
 
-use super::differences::Differences;
-use super::families::{EXAMINED_MAX, Families, Snapshot};
 use crate::calls::change::propose;
 use crate::context::Context;
+use crate::leader::{DestinationKey, LeaderView};
 use crate::queries::Reader;
 use futures_util::{StreamExt, stream};
-use ordo_core::{InterfaceId, RepairStep};
+use ordo_core::{FeatureLevel, Interface, InterfaceId};
+use ordo_repair::{Sent, Snapshot, Source};
+use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
-use ordo_wire::v1;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -17,6 +18,47 @@ use tokio_util::sync::CancellationToken;
 const EVERY: Duration = Duration::from_millis(250);
 /// Interfaces that are checked at once.
 const AT_ONCE: usize = 64;
+
+impl Source for Reader {
+    fn snapshot(
+        &self,
+        name: &str,
+        stale_ok: bool,
+    ) -> impl Future<Output = Result<(Snapshot, FeatureLevel), Failure>> + Send {
+        self.read_interface(name, stale_ok, |interface, view| {
+            (snapshot_of(interface, view), view.state.level())
+        })
+    }
+
+    fn read_again<T: Send + 'static>(
+        &self,
+        name: &str,
+        id: InterfaceId,
+        question: impl FnOnce(&Interface) -> T + Send + 'static,
+    ) -> impl Future<Output = Result<T, Failure>> + Send {
+        Self::read_again(self, name, id, question)
+    }
+
+    fn read_store<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&StateStore) -> Result<T, StoreError> + Send + 'static,
+    ) -> impl Future<Output = Result<T, Failure>> + Send {
+        Self::read_store(self, read)
+    }
+}
+
+fn snapshot_of(interface: &Interface, view: &LeaderView<'_>) -> Snapshot {
+    Snapshot::of(interface, |destination| {
+        let key = DestinationKey {
+            interface: interface.id,
+            destination,
+        };
+        Sent {
+            through: view.sent_through(key),
+            is_in_flight: view.in_flight(key) > 0,
+        }
+    })
+}
 
 /// Runs until `closing` is canceled. A check that fails stays due, and the status shows it.
 pub(crate) async fn check_repairs(context: Arc<Context>, closing: CancellationToken) {
@@ -51,32 +93,14 @@ async fn check(reader: &Reader, id: InterfaceId) -> Result<(), Failure> {
             .interface(id)
             .filter(|interface| interface.is_repair_check_due())?;
         Some((
-            Snapshot::of(interface, &view),
+            snapshot_of(interface, &view),
             interface.repairs.open.check.clone()?,
         ))
     });
     let Some((snapshot, check)) = read.await? else {
         return Ok(());
     };
-    // A resend of the copies reads all that the comparison needs: their families, and the later messages of their keys.
-    let sequences = check.runs.iter().flat_map(|(first, last)| first.0..=last.0);
-    let sequences: std::collections::BTreeSet<u64> = sequences.take(EXAMINED_MAX + 1).collect();
-    let is_whole = check
-        .runs
-        .iter()
-        .all(|(_, last)| sequences.contains(&last.0));
-    let request = v1::RepairMessagesRequest {
-        kind: v1::RepairKind::Resend.into(),
-        sequences: sequences.into_iter().collect(),
-        ..Default::default()
-    };
-    let families = match Families::read(reader, &snapshot, &request).await {
-        // They are too many.
-        Err(failure) if failure.field.is_some() => None,
-        families => is_whole.then_some(families?),
-    };
-    let verdict = Differences::find(&snapshot, &check, families.as_ref()).await;
-    let command = super::manage(id, RepairStep::Checked(check.revision, verdict));
+    let command = ordo_repair::check(reader, &snapshot, &check).await?;
     propose(&reader.context, None, command, Vec::new())
         .await
         .map(drop)

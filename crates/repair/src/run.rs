@@ -1,0 +1,484 @@
+//! One call of `RepairMessages`: plans what is left of a repair, and proposes it in parts.
+
+use crate::families::{self, Families, Snapshot};
+use crate::originals::{BYTES_AT_ONCE, MESSAGES_AT_ONCE, edit_of_original};
+use crate::plan::{InterfaceRepairPlan, OriginPlan};
+use crate::{Proposer, Source, missing, request};
+use ordo_core::{
+    BodyId, Command, DestinationNumber, Edit, FeatureLevel, ManageRepair, MessageKey, Refusal,
+    RepairChange, RepairMessages, RepairPart, RepairProgress, RepairStep, Reply, Sequence,
+};
+use ordo_wire::request::{check_level, edit_of};
+use ordo_wire::status::{Failure, unexpected};
+use ordo_wire::v1::{self, Reason, RepairKind};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Time after its plan at which a call stops proposing, and lets the client call again.
+const PROPOSES_FOR: Duration = Duration::from_secs(15);
+/// Plans that one call makes.
+const PLANS_MAX: usize = 8;
+/// Time that deliveries in flight have to be answered before they are withdrawn, and the pause between two looks.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+const ANSWERS_POLL: Duration = Duration::from_millis(20);
+
+/// One call.
+struct RepairCall<'a, S, P> {
+    reader: &'a S,
+    operator: &'a P,
+    /// Without payload and headers.
+    request: v1::RepairMessagesRequest,
+    edit: Option<Edit>,
+    snapshot: Snapshot,
+    progress: RepairProgress,
+    /// The destination whose receiver is behind, and gets all that it lacks by the current plan.
+    mends: Option<DestinationNumber>,
+    /// True if the repair has other interfaces too, and the cluster stores such repairs in advance.
+    is_stored_part: bool,
+}
+
+/// Previews, starts or continues the repair that a request asks for. The request must have passed [`request::check`].
+///
+/// # Errors
+/// When the repair is refused, or the node cannot read or propose. The state has how far it has come.
+pub async fn run(
+    reader: &impl Source,
+    operator: &impl Proposer,
+    mut request: v1::RepairMessagesRequest,
+) -> Result<v1::RepairMessagesResponse, Failure> {
+    let has_contents = request::has_contents(&request) && !request.finish;
+    let (snapshot, level) = reader.snapshot(&request.interface, false).await?;
+    if !request.dry_run {
+        check_level(level, FeatureLevel::V6, "a repair with an id")?;
+        if request.store
+            || request.has_contents
+            || !request.key.is_empty()
+            || request.kind() == RepairKind::Redrive
+        {
+            check_level(level, FeatureLevel::V7, "this kind of repair")?;
+        }
+    }
+    if snapshot.repairs.open.abandoned.as_ref() == Some(&request.id) {
+        return Err(Failure::from(&Refusal::RepairAbandoned));
+    }
+    if request.store && !request.finish {
+        operator.change(store(snapshot.id, &request)).await?;
+        return Ok(v1::RepairMessagesResponse::default());
+    }
+    let contents = v1::MessageEdit {
+        payload: std::mem::take(&mut request.payload),
+        headers: std::mem::take(&mut request.headers),
+        from_original: false,
+    };
+    let edit = has_contents
+        .then(|| edit_of(&snapshot.config, contents))
+        .transpose()?;
+    let unfinished = snapshot.repairs.unfinished.as_deref();
+    let continued = snapshot
+        .repairs
+        .current()
+        .filter(|(id, _)| request.finish || unfinished.is_some() && *id == request.id);
+    let was_known = continued.is_some() || snapshot.repairs.finished(&request.id).is_some();
+    if let Some((id, stored)) = continued {
+        request = v1::RepairMessagesRequest {
+            id: id.to_owned(),
+            dry_run: request.dry_run,
+            key: request.key,
+            // Giving up would release what it is to replace.
+            only_as_previewed: false,
+            ..request::decode(id, stored)?
+        };
+        if request::has_contents(&request)
+            && edit.is_none()
+            && unfinished.is_some_and(|own| own.progress.messages == 0)
+        {
+            // Only the interrupted command has the contents.
+            request.sequences.clear();
+        }
+    } else if request.finish {
+        request.sequences.clear();
+    }
+    let mut repair = RepairCall {
+        reader,
+        operator,
+        is_stored_part: level >= FeatureLevel::V7 && request.interfaces > 1,
+        request,
+        edit,
+        snapshot,
+        progress: RepairProgress::default(),
+        mends: None,
+    };
+    let response = repair.run().await?;
+    Ok(v1::RepairMessagesResponse {
+        was_known,
+        ..repair.with_progress(response)
+    })
+}
+
+/// The command for a step of a repair that changes no message.
+#[must_use]
+pub fn manage(interface: ordo_core::InterfaceId, step: RepairStep) -> Command {
+    Command::ManageRepair(Box::new(ManageRepair { interface, step }))
+}
+
+fn store(interface: ordo_core::InterfaceId, request: &v1::RepairMessagesRequest) -> Command {
+    let step = RepairStep::Store {
+        request: request::encode(request),
+        id: request.id.clone(),
+    };
+    manage(interface, step)
+}
+
+impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
+    async fn run(&mut self) -> Result<v1::RepairMessagesResponse, Failure> {
+        let mut response = v1::RepairMessagesResponse::default();
+        let mut planned_after = None;
+        let mut unmended = None;
+        for round in 0..PLANS_MAX {
+            if let Some(finished) = self.snapshot.repairs.finished(&self.request.id) {
+                self.progress = finished.clone();
+                return Ok(v1::RepairMessagesResponse {
+                    is_finished: true,
+                    ..response
+                });
+            }
+            let has_begun = match self.snapshot.repairs.unfinished.as_deref() {
+                Some(own) if own.progress.id == self.request.id => {
+                    self.progress = own.progress.clone();
+                    true
+                }
+                _ if self.request.sequences.is_empty() => {
+                    return Ok(v1::RepairMessagesResponse {
+                        is_finished: true,
+                        ..response
+                    });
+                }
+                _ if self
+                    .snapshot
+                    .repairs
+                    .current()
+                    .is_some_and(|(id, _)| id != self.request.id) =>
+                {
+                    return Err(Failure::from(&Refusal::RepairUnfinished));
+                }
+                _ => false,
+            };
+            let mut plan = self.plan().await?;
+            self.mends = match missing::mended(&self.snapshot, &self.request, &plan) {
+                // The repair must be finished, but the destination stays held.
+                Err(failure) if has_begun => {
+                    unmended = Some(failure.reason);
+                    None
+                }
+                mended => mended?,
+            };
+            let is_stale = self.request.only_as_previewed
+                && self.progress.messages == 0
+                && plan.response.preview != self.request.preview;
+            if *planned_after.get_or_insert(self.progress.messages) == self.progress.messages {
+                response = std::mem::take(&mut plan.response);
+            }
+            if !has_begun {
+                self.check_start(&plan)?;
+            }
+            if is_stale && !self.request.dry_run {
+                let text = self.give_up_stale(has_begun).await?;
+                return Err(Failure::new(Reason::Stale, text));
+            }
+            response.is_finished = plan.origins.is_empty()
+                && self.snapshot.repairs.current().is_none()
+                && self.mends.is_none();
+            if self.request.dry_run || response.is_finished {
+                break;
+            }
+            let deadline = Instant::now() + PROPOSES_FOR;
+            response.is_finished = if has_begun {
+                self.proceed(plan, deadline).await?
+            } else {
+                self.start(plan, round > 0).await?
+            };
+            if response.is_finished || Instant::now() >= deadline {
+                break;
+            }
+            self.refresh().await?;
+        }
+        if unmended == Some(Reason::Trimmed) && response.is_finished {
+            let text = "payloads expired during the repair (setting: keep_payload), so the receiver still lacks messages and stays held; see `ordo held`";
+            return Err(Failure::new(Reason::Trimmed, text));
+        }
+        Ok(response)
+    }
+
+    /// Lets the interface go on after its messages have changed since the preview, and says what the operator can do.
+    async fn give_up_stale(&mut self, has_begun: bool) -> Result<&'static str, Failure> {
+        if !self.is_stored_part {
+            if has_begun {
+                self.mends = None;
+                let end = RepairPart::End {
+                    moves_arrivals: false,
+                };
+                self.propose(end, Vec::new()).await?;
+            }
+            return Ok(
+                "the messages have changed since the dry run, so nothing was appended; repeat the dry run",
+            );
+        }
+        // Other interfaces may be repaired already, so the status has to show this one even if the caller is gone.
+        let command = if has_begun {
+            manage(
+                self.snapshot.id,
+                RepairStep::Postpone(self.request.id.clone()),
+            )
+        } else {
+            store(self.snapshot.id, &self.request)
+        };
+        self.operator.change(command).await?;
+        Ok(
+            "the messages have changed since the dry run, so nothing was appended here and the repair stays unfinished; \
+            `ordo resend --finish --dry-run` shows what it would do now",
+        )
+    }
+
+    async fn plan(&self) -> Result<InterfaceRepairPlan, Failure> {
+        let families = Families::read(self.reader, &self.snapshot, &self.request).await?;
+        Ok(InterfaceRepairPlan::new(&self.snapshot, &self.request, &families).await)
+    }
+
+    async fn refresh(&mut self) -> Result<(), Failure> {
+        let (snapshot, _) = self.reader.snapshot(&self.snapshot.name, true).await?;
+        if snapshot.id != self.snapshot.id {
+            return Err(Failure::from(&Refusal::UnknownInterface(self.snapshot.id)));
+        }
+        self.snapshot = snapshot;
+        Ok(())
+    }
+
+    /// Refuses a repair that could not be finished, or would withdraw what a receiver is known to have.
+    fn check_start(&self, plan: &InterfaceRepairPlan) -> Result<(), Failure> {
+        if self.request.kind() == RepairKind::HandBack || plan.origins.is_empty() {
+            return Ok(());
+        }
+        // Clients retry the refusal of apply, which is meant for producers.
+        if self.snapshot.is_switched_back {
+            let text = format!(
+                "interface {:?} is switched back, and takes no copies",
+                self.snapshot.name
+            );
+            return Err(Failure::field("interface", text));
+        }
+        let count = plan
+            .origins
+            .iter()
+            .map(|origin| origin.changes.len() as u64)
+            .sum();
+        let backlog = self.snapshot.config.backlog;
+        if self.snapshot.backlog + count > backlog && self.mends.is_none() {
+            return Err(Failure::from(&Refusal::BlockTooLarge { count, backlog }));
+        }
+        let is_ahead = |target: &&families::Target| {
+            target.state.ahead().is_some() || target.state.received_through().is_some()
+        };
+        if let Some(target) = self.snapshot.targets.iter().find(is_ahead)
+            && plan.moves_arrivals
+        {
+            let text = format!(
+                "the receiver of {:?} has messages beyond its checkpoint; end its position hold, and let the stages finish them first",
+                target.name
+            );
+            Err(Failure::new(Reason::Held, text))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Does all in one command if nothing can interfere, or else stops the interface. Returns true if it is finished.
+    async fn start(&mut self, plan: InterfaceRepairPlan, is_busy: bool) -> Result<bool, Failure> {
+        let losing = plan.withdraws_from;
+        let is_sending = |snapshot: &Snapshot| {
+            snapshot.targets.iter().any(|target| {
+                losing.contains(target.number)
+                    && (target.has_deliveries_in_flight || target.state.operator_hold().is_none())
+            })
+        };
+        if !is_busy
+            && !is_sending(&self.snapshot)
+            && block_length(&plan.origins) == plan.origins.len()
+        {
+            return self.propose(RepairPart::Whole, plan.origins).await;
+        }
+        self.propose(
+            RepairPart::Begin(request::encode(&self.request)),
+            Vec::new(),
+        )
+        .await?;
+        let deadline = Instant::now() + ANSWERED_WITHIN;
+        loop {
+            self.refresh().await?;
+            let is_in_flight = self
+                .snapshot
+                .targets
+                .iter()
+                .any(|target| target.has_deliveries_in_flight);
+            if !plan.moves_arrivals || !is_in_flight || Instant::now() >= deadline {
+                return Ok(false);
+            }
+            sleep(ANSWERS_POLL).await;
+        }
+    }
+
+    /// Proposes the next parts of a repair that has begun. Returns true if it is finished.
+    async fn proceed(
+        &mut self,
+        plan: InterfaceRepairPlan,
+        deadline: Instant,
+    ) -> Result<bool, Failure> {
+        let mut left = plan.origins.into_iter();
+        loop {
+            let length = block_length(left.as_slice());
+            let block = left.by_ref().take(length).collect();
+            if left.as_slice().is_empty() {
+                return self
+                    .propose(
+                        RepairPart::End {
+                            moves_arrivals: plan.moves_arrivals,
+                        },
+                        block,
+                    )
+                    .await;
+            }
+            if !self.propose(RepairPart::Middle, block).await? || Instant::now() >= deadline {
+                return Ok(false);
+            }
+        }
+    }
+
+    /// Returns false if the plan is out of date.
+    async fn propose(&mut self, part: RepairPart, block: Vec<OriginPlan>) -> Result<bool, Failure> {
+        let possibly_sent = block
+            .iter()
+            .flat_map(|planned| &planned.possibly_sent)
+            .copied()
+            .collect();
+        let Some(changes) = self.with_contents(block).await? else {
+            return Ok(false);
+        };
+        let command = RepairMessages {
+            interface: self.snapshot.id,
+            id: self.request.id.clone(),
+            preview: self.request.preview.clone(),
+            basis: self.snapshot.basis,
+            part,
+            changes,
+            possibly_sent,
+            mends: self.mends,
+            key: MessageKey::new(&self.request.key),
+        };
+        match self
+            .operator
+            .change(Command::RepairMessages(Box::new(command)))
+            .await
+        {
+            Ok(Reply::Repaired {
+                progress,
+                derived_ids,
+            }) => {
+                self.progress = *progress;
+                self.snapshot.basis.derived_ids = derived_ids;
+                Ok(true)
+            }
+            Ok(other) => Err(unexpected(&other)),
+            // The refusal of another instance names a field.
+            Err(failure) if failure.reason == Reason::Stale && failure.field.is_none() => Ok(false),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Gives the selected copies their new contents. Returns `None` if an original has expired since the plan.
+    async fn with_contents(
+        &self,
+        block: Vec<OriginPlan>,
+    ) -> Result<Option<Vec<(Sequence, RepairChange)>>, Failure> {
+        let id = self.snapshot.id;
+        let restarts = request::restarts(&self.request);
+        let given = self.edit.clone().map(|edit| Edit {
+            is_original: restarts,
+            ..edit
+        });
+        let mut changes: Vec<_> = block
+            .into_iter()
+            .flat_map(|planned| {
+                planned
+                    .changes
+                    .into_iter()
+                    .map(move |change| (planned.origin, change))
+            })
+            .collect();
+        self.reader
+            .read_store(move |store| {
+                for (origin, change) in &mut changes {
+                    let (edit, number) = match change {
+                        RepairChange::Append(copy) if !copy.is_repeat => {
+                            let written = copy
+                                .source
+                                .lineage
+                                .as_ref()
+                                .and_then(|lineage| lineage.edit.as_ref());
+                            (&mut copy.edit, written.map_or(0, |edit| edit.number))
+                        }
+                        RepairChange::Redrive(redrive) => (&mut redrive.edit, 0),
+                        _ => continue,
+                    };
+                    edit.clone_from(&given);
+                    if restarts && edit.is_none() {
+                        let Some(original) =
+                            store.body_before_stages(id, BodyId::of(*origin).edited(number))?
+                        else {
+                            return Ok(None);
+                        };
+                        *edit = Some(edit_of_original(original));
+                    }
+                }
+                Ok(Some(changes))
+            })
+            .await
+    }
+
+    fn with_progress(
+        &self,
+        mut response: v1::RepairMessagesResponse,
+    ) -> v1::RepairMessagesResponse {
+        let mut planned = std::mem::take(&mut response.destinations).into_iter();
+        for target in &self.snapshot.targets {
+            let (first, appended) = self
+                .progress
+                .destinations
+                .get(&target.number)
+                .copied()
+                .unwrap_or_default();
+            response.destinations.push(v1::DestinationRepair {
+                name: target.name.clone(),
+                appended,
+                first_sequence: first.0,
+                ..planned.next().unwrap_or_default()
+            });
+        }
+        if !self.progress.preview.is_empty() {
+            response.preview.clone_from(&self.progress.preview);
+        }
+        response.appended = self.progress.messages;
+        response.stages_set_keys = self.snapshot.stages_set_keys;
+        response
+    }
+}
+
+/// Number of the first origins that fit one command; at least one, if there is any.
+fn block_length(origins: &[OriginPlan]) -> usize {
+    let mut changes = 0;
+    let mut bytes = 0;
+    let fitting = origins.iter().take_while(|planned| {
+        changes += planned.changes.len();
+        bytes += planned.original_bytes;
+        changes <= MESSAGES_AT_ONCE && bytes <= BYTES_AT_ONCE
+    });
+    fitting.count().max(origins.len().min(1))
+}
