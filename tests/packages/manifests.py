@@ -18,15 +18,15 @@ class Debian(Case):
         for name in "ordo.service", "ordo-gateway.service", "ordo-web.service":
             unit = self.work / name
             # systemd-analyze looks for the program.
-            unit.write_text((CLUSTER / "debian" / name).read_text().replace("/usr/bin/ordo", ORDO))
+            unit.write_text((CLUSTER / "packaging/debian" / name).read_text().replace("/usr/bin/ordo", ORDO))
             # With --recursive-errors=no, a warning about this unit is an error.
             run("systemd-analyze", "verify", "--man=no", "--recursive-errors=no", unit)
             run("systemd-analyze", "security", "--offline=yes", "--threshold=20", unit)
 
     def test_the_configurations_are_valid(self):
-        self.assertEqual(node_settings(CLUSTER / "debian/node.toml", {})["data_dir"], "/var/lib/ordo")
-        run(ORDO, "gateway", "check", "--config", CLUSTER / "debian/gateway.toml", env={})
-        for file in "debian/web.toml", "web.toml":
+        self.assertEqual(node_settings(CLUSTER / "packaging/debian/node.toml", {})["data_dir"], "/var/lib/ordo")
+        run(ORDO, "gateway", "check", "--config", CLUSTER / "packaging/debian/gateway.toml", env={})
+        for file in "packaging/debian/web.toml", "web.toml":
             run(ORDO, "web", "--check", "--config", CLUSTER / file, env={})
 
 

@@ -67,14 +67,15 @@ package_kubernetes() {
 }
 
 package_systemd() {
-    local root=$work/files-$2 architecture
+    local root=$work/files-$2 architecture debian
+    debian=$(find "$3" -type d -name debian) # its place differs between versions
     architecture=$(dpkg --print-architecture)
     install -D --strip "$1" "$root/usr/bin/ordo"
     # The units hide the home directories, where a shared RocksDB usually is.
     ldd "$1" | awk '$3 ~ /^\// && $3 !~ /^\/(usr\/)?lib/ {print $3}' | xargs -r install -D --strip -t "$root/usr/local/lib"
-    install -D -m 644 -t "$root/usr/lib/systemd/system" "$3"/debian/*.service
-    install -D -m 644 -t "$root/etc/ordo" "$3"/debian/*.toml
-    install -D -t "$root/DEBIAN" "$3"/debian/{postinst,prerm,postrm}
+    install -D -m 644 -t "$root/usr/lib/systemd/system" "$debian"/*.service
+    install -D -m 644 -t "$root/etc/ordo" "$debian"/*.toml
+    install -D -t "$root/DEBIAN" "$debian"/{postinst,prerm,postrm}
     printf '/etc/ordo/%s.toml\n' node gateway web >"$root/DEBIAN/conffiles"
     echo 'activate-noawait ldconfig' >"$root/DEBIAN/triggers"
     printf '%s\n' 'Package: ordo' "Version: $2-1" "Architecture: $architecture" 'Maintainer: Test <test@example.invalid>' \

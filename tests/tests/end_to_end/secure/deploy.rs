@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/deploy.md");
-const UNITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster/debian");
+const UNITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster/packaging/debian");
 const PORTS: [u16; 6] = [7400, 7401, 7402, 2575, 2576, 9120];
 const WORKSTATION: u8 = 0;
 const GATEWAY: u8 = 4;
