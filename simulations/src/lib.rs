@@ -14,6 +14,7 @@ pub mod bugs;
 mod canary;
 pub mod checker;
 mod clinics;
+mod clock;
 mod commands;
 mod disk;
 mod drill;

@@ -39,7 +39,7 @@ struct Args {
     /// Print the product's own log lines of the seed, with a filter like RUST_LOG.
     #[arg(long, value_name = "FILTER", requires = "seed")]
     log: Option<String>,
-    /// Run this many seeds twice each and compare their traces byte for byte.
+    /// Run this many seeds twice each, the second time with pauses of the process, and compare their traces.
     #[arg(long, value_name = "N")]
     replay: Option<u64>,
     /// Plant every bug, one at a time, and find each within this many seeds.

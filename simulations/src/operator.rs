@@ -209,8 +209,7 @@ impl Operator {
                     problem.kind == "history_conflict" && problem.severity == Severity::Critical
                 });
                 self.saw_two_histories.store(has_two, Ordering::Release);
-                // That notice depends on the real time.
-                for problem in problems.filter(|it| it.kind != "own_clock") {
+                for problem in problems {
                     self.notes.line(format_args!("status: {}", problem.kind));
                 }
                 // The access actor uses tokens that expire within seconds, so that warning is true of a healthy cluster.

@@ -8,13 +8,14 @@ use crate::world::{
     PROGRESS_COVERAGE, RunOutcome, Scenario, Variant,
 };
 use anyhow::{Context, Result, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Totals of a sweep over many seeds.
 #[derive(Default)]
@@ -68,14 +69,21 @@ impl Variant {
 /// # Errors
 /// When the process can't be run, or ends without an outcome.
 pub fn run_apart(seed: u64, variant: Variant) -> Result<RunOutcome> {
+    outcome_of(seed, start(seed, variant)?)
+}
+
+fn start(seed: u64, variant: Variant) -> Result<Child> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--seed", &seed.to_string(), "--json"]);
     command.args(variant.arguments());
-    let child: Child = command
+    Ok(command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
-        .spawn()?;
+        .spawn()?)
+}
+
+fn outcome_of(seed: u64, child: Child) -> Result<RunOutcome> {
     let output = child.wait_with_output()?;
     if output.status.signal().is_some() {
         return Ok(RunOutcome::died(
@@ -259,13 +267,35 @@ fn check_fault_coverage(total: &SweepTotal, scenario: Scenario) -> Result<()> {
     Ok(())
 }
 
-/// Runs `seed` twice and compares the traces.
+/// How often the second run of a replay is stopped, how long it runs before each stop, and how long a stop lasts. That is
+/// longer than the timers of a second that libraries have.
+const STOPS: u32 = 8;
+const RUNS_FOR: Duration = Duration::from_millis(250);
+const STOPPED_FOR: Duration = Duration::from_millis(1_100);
+
+/// Runs one seed in a process that is stopped now and then, as on a starved machine.
+#[allow(clippy::disallowed_methods, reason = "this process simulates nothing")]
+fn run_starved(seed: u64, variant: Variant) -> Result<RunOutcome> {
+    let mut child = start(seed, variant)?;
+    for _ in 0..STOPS {
+        thread::sleep(RUNS_FOR);
+        if child.try_wait()?.is_some() {
+            break;
+        }
+        kill_process(Pid::from_child(&child), Signal::STOP)?;
+        thread::sleep(STOPPED_FOR);
+        kill_process(Pid::from_child(&child), Signal::CONT)?;
+    }
+    outcome_of(seed, child)
+}
+
+/// Runs `seed` twice, the second time as on a starved machine, and compares the traces.
 ///
 /// # Errors
 /// When they differ.
 pub fn replay(seed: u64, variant: Variant) -> Result<()> {
     let first = run_apart(seed, variant)?;
-    let second = run_apart(seed, variant)?;
+    let second = run_starved(seed, variant)?;
     ensure!(
         first.trace == second.trace,
         "seed {seed} does not repeat: {} and {}",

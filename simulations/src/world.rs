@@ -212,6 +212,7 @@ pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
     };
     let root = root.expect("a temporary directory can be made");
     let root = root.path();
+    crate::clock::set(0);
     let interfaces = variant.interfaces;
     let (healed_ms, simulated_ms) = match variant.scenario {
         Scenario::Faults | Scenario::Partial | Scenario::Progress => {
@@ -594,6 +595,7 @@ impl<'a, C: Clients> World<'a, C> {
     /// Runs one tick; returns `None` once a guarantee is broken, which ends the run.
     fn step(&mut self) -> Option<()> {
         let now = self.now_ms();
+        crate::clock::set(now);
         self.notes.set_now(now * 1_000);
         while let Some(entry) = self.actions.first_entry() {
             if entry.key().0 > now {
