@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ordo_backup::object_store::memory::InMemory;
@@ -36,35 +37,51 @@ async fn a_repeated_restore_supersedes_the_earlier_successors_whatever_the_clock
     assert!(repository.clusters().await.unwrap().is_empty());
 }
 
+const OLD: Uuid = Uuid::from_u128(1);
+const NEW: Uuid = Uuid::from_u128(2);
+
+/// Returns a repository in `root`, the directory of the old cluster's backups, and the file for its mark.
+fn with_old_cluster(root: &Path) -> (Repository, PathBuf, PathBuf) {
+    let location = Location::Directory(root.to_owned());
+    let repository =
+        Repository::open(&location, &S3Settings::default()).expect("the directory exists");
+    let backups = root.join(OLD.to_string());
+    fs::create_dir(&backups).expect("the directory is empty");
+    (
+        repository,
+        backups,
+        root.join(format!("superseded/{OLD}.json")),
+    )
+}
+
 #[tokio::test]
-async fn a_mark_belongs_to_the_nodes_user_and_outlasts_damage_and_the_clusters_directory() {
+#[ignore = "needs root"]
+async fn a_mark_belongs_to_the_nodes_user() {
     let root = tempfile::tempdir().unwrap();
-    let location = Location::Directory(root.path().to_owned());
-    let repository = Repository::open(&location, &S3Settings::default()).unwrap();
-    let [old, new] = [1, 2].map(Uuid::from_u128);
-    let backups = root.path().join(old.to_string());
-    fs::create_dir(&backups).unwrap();
-    // Only root can do this.
-    let _ = chown(&backups, Some(4711), None);
-    repository.supersede(old, new, 1).await.unwrap();
-    let file = root.path().join(format!("superseded/{old}.json"));
+    let (repository, backups, file) = with_old_cluster(root.path());
+    chown(&backups, Some(4711), None).unwrap();
+    repository.supersede(OLD, NEW, 1).await.unwrap();
     for path in [&file, file.parent().unwrap()] {
-        assert_eq!(
-            path.metadata().unwrap().uid(),
-            backups.metadata().unwrap().uid()
-        );
+        assert_eq!(path.metadata().unwrap().uid(), 4711);
     }
+}
+
+#[tokio::test]
+async fn a_mark_outlasts_damage_and_the_clusters_directory() {
+    let root = tempfile::tempdir().unwrap();
+    let (repository, backups, file) = with_old_cluster(root.path());
+    repository.supersede(OLD, NEW, 1).await.unwrap();
 
     fs::remove_dir(backups).unwrap();
     fs::write(file, "{").unwrap();
-    assert!(repository.knows(old).await.unwrap());
+    assert!(repository.knows(OLD).await.unwrap());
     assert!(
         repository
-            .cluster(old)
+            .cluster(OLD)
             .remove_mark(2)
             .await
             .unwrap()
             .is_some()
     );
-    assert_eq!(repository.cluster(old).remove_mark(3).await.unwrap(), None);
+    assert_eq!(repository.cluster(OLD).remove_mark(3).await.unwrap(), None);
 }
