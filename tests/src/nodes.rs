@@ -88,6 +88,16 @@ pub fn use_ports(ports: Range<u32>) {
     PORTS.set(ports).expect("no port was taken yet");
 }
 
+/// Nextest runs each test in a process of its own, and numbers those that run at once. Each number has its own ports.
+/// `.config/nextest.toml` allows eight.
+fn ports_of_tests() -> Range<u32> {
+    let slot = std::env::var("NEXTEST_TEST_GROUP_SLOT").ok();
+    match slot.and_then(|slot| slot.parse::<u32>().ok()) {
+        Some(slot) => 10_000 + slot * 1_000..11_000 + slot * 1_000,
+        None => 10_000..18_000,
+    }
+}
+
 /// Finds loopback addresses that nobody listens on, all different, and none twice in one process.
 ///
 /// # Panics
@@ -97,7 +107,7 @@ pub fn free_addresses(count: usize) -> Vec<SocketAddr> {
     static DRAWN: AtomicU32 = AtomicU32::new(0);
     // Another process begins elsewhere.
     let begin = std::process::id().wrapping_mul(997);
-    let range = PORTS.get_or_init(|| 10_000..18_000);
+    let range = PORTS.get_or_init(ports_of_tests);
     let ports = range.clone().filter_map(|_| {
         let next = begin.wrapping_add(DRAWN.fetch_add(1, Ordering::Relaxed));
         u16::try_from(range.start + next % (range.end - range.start)).ok()

@@ -17,6 +17,7 @@ use anyhow::{Result, bail};
 use clap::Parser;
 use clap::builder::PossibleValuesParser;
 use driver::Break;
+use std::path::PathBuf;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::LocalSet;
 
@@ -28,6 +29,9 @@ enum Command {
         /// Run only this case. Can be repeated.
         #[arg(long, value_name = "CASE", value_parser = case_names())]
         only: Vec<String>,
+        /// Also write the results to this file, as JUnit XML.
+        #[arg(long, value_name = "FILE")]
+        junit: Option<PathBuf>,
         /// The driver's command line. Default: the Rust driver.
         #[arg(last = true)]
         driver: Vec<String>,
@@ -50,10 +54,16 @@ fn case_names() -> PossibleValuesParser {
 
 async fn run(command: Command) -> Result<()> {
     match command {
-        Command::Run { only, driver } if driver.is_empty() => {
-            suite::run(&only, driver::command_line(None)?).await
+        Command::Run {
+            only,
+            junit,
+            mut driver,
+        } => {
+            if driver.is_empty() {
+                driver = driver::command_line(None)?;
+            }
+            suite::run(&only, driver, junit.as_deref()).await
         }
-        Command::Run { only, driver } => suite::run(&only, driver).await,
         Command::Driver { broken } => {
             let logs = tracing_subscriber::fmt().with_writer(std::io::stderr);
             logs.with_env_filter("error").init();

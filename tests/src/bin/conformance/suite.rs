@@ -9,6 +9,8 @@ use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use futures_util::{StreamExt, stream};
 use ordo_tests::STABLE_LEADER;
+use std::cell::Cell;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -25,10 +27,11 @@ struct Job {
     command_line: Rc<[String]>,
     /// The check that must fail. Without it, none may.
     expected: Option<&'static str>,
+    has_passed: Cell<bool>,
 }
 
 /// Runs the cases in `only`, or all if it is empty.
-pub async fn run(only: &[String], command_line: Vec<String>) -> Result<()> {
+pub async fn run(only: &[String], command_line: Vec<String>, junit: Option<&Path>) -> Result<()> {
     let command_line: Rc<[String]> = command_line.into();
     let driver = Driver::start(&command_line)?;
     let is_selected = |case: &&Definition| only.is_empty() || only.iter().any(|it| it == case.name);
@@ -38,12 +41,34 @@ pub async fn run(only: &[String], command_line: Vec<String>) -> Result<()> {
         driver: Rc::clone(&driver),
         command_line: Rc::clone(&command_line),
         expected: None,
+        has_passed: Cell::new(false),
     });
-    let result = run_all(&jobs.collect::<Vec<_>>()).await;
+    let jobs: Vec<Job> = jobs.collect();
+    let result = run_all(&jobs).await;
+    if let Some(path) = junit {
+        std::fs::write(path, junit_report(&jobs))
+            .with_context(|| format!("writing {}", path.display()))?;
+    }
     if result.is_err() {
         print!("{}", driver.log_excerpt());
     }
     result
+}
+
+/// A case that did not run counts as failed. The names need no escaping.
+fn junit_report(jobs: &[Job]) -> String {
+    let cases = jobs.iter().map(|job| {
+        let failure = if job.has_passed.get() {
+            ""
+        } else {
+            "<failure/>"
+        };
+        format!("<testcase name=\"{}\">{failure}</testcase>\n", job.name)
+    });
+    format!(
+        "<testsuite name=\"conformance\">\n{}</testsuite>\n",
+        cases.collect::<String>()
+    )
 }
 
 /// Runs one case for each rule that the Rust driver can break.
@@ -59,6 +84,7 @@ pub async fn self_test() -> Result<()> {
             driver: Driver::start(&command_line)?,
             command_line,
             expected: Some(check),
+            has_passed: Cell::new(false),
         });
     }
     run_all(&jobs).await
@@ -132,6 +158,7 @@ impl Job {
         )
         .await;
         let (passed, note) = self.verdict(&failures);
+        self.has_passed.set(passed);
         let word = if passed { "ok" } else { "FAILED" };
         let seconds = started.elapsed().as_secs_f64();
         println!("{word:<7}{name:<22}{seconds:>5.1} s{note}");

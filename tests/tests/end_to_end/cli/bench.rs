@@ -1,11 +1,11 @@
 //! `ordo bench` as a program that compares two builds uses it: small runs, whose figures are only looked at for being there.
 
-use crate::support::own_nodes::{DEMONSTRATION, bench, nothing_is_left};
+use crate::support::own_nodes::{alone, bench, nothing_is_left};
 use ordo_tests::Nodes;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_delivery_is_checked_and_everything_is_measured() {
-    let _alone = DEMONSTRATION.lock().await;
+    let _alone = alone().await;
     let directory = tempfile::tempdir().unwrap();
     let args = [
         "--messages",
@@ -66,7 +66,7 @@ async fn every_delivery_is_checked_and_everything_is_measured() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ingest_alone_is_measured_without_deliveries() {
-    let _alone = DEMONSTRATION.lock().await;
+    let _alone = alone().await;
     let directory = tempfile::tempdir().unwrap();
     let args = ["--mode", "ingest", "--messages", "2000", "--rate", "4000"];
     let report = bench(
@@ -87,7 +87,7 @@ async fn ingest_alone_is_measured_without_deliveries() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_killed_leader_is_measured_and_costs_no_message() {
-    let _alone = DEMONSTRATION.lock().await;
+    let _alone = alone().await;
     let directory = tempfile::tempdir().unwrap();
     let args = [
         ["--interfaces", "50"],

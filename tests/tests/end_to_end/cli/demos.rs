@@ -1,7 +1,7 @@
 //! `ordo demo`, and `ordo demo shipping` with a mail server and a browser written by others: `aiosmtpd` from PyPI, and
 //! Chromium. `tests/run` installs them; the scripts that use them are in `tests/peers`.
 
-use crate::support::own_nodes::{DEMONSTRATION, in_directory, nothing_is_left, succeeds};
+use crate::support::own_nodes::{alone, in_directory, nothing_is_left, succeeds};
 use crate::support::python::{PEERS, python, start};
 use ordo_tests::{PATIENCE, eventually, free_addresses, get, listening, signal};
 use serde_json::Value;
@@ -19,7 +19,7 @@ fn shipping(directory: &Path, args: &[&str]) -> Command {
 #[ignore = "needs ORDO_TEST_PYTHON"]
 async fn every_order_is_shipped_once_and_every_customer_gets_one_mail() {
     let python = python();
-    let _alone = DEMONSTRATION.lock().await;
+    let _alone = alone().await;
     let directory = tempfile::tempdir().unwrap();
     let temporary = tempfile::tempdir().unwrap();
     let address = free_addresses(1)[0];
@@ -62,7 +62,7 @@ async fn every_order_is_shipped_once_and_every_customer_gets_one_mail() {
 #[ignore = "needs ORDO_TEST_PYTHON and Chromium"]
 async fn an_admin_whose_browser_is_reloaded_goes_on_and_sees_what_becomes_of_the_order() {
     let python = python();
-    let _alone = DEMONSTRATION.lock().await;
+    let _alone = alone().await;
     let temporary = tempfile::tempdir().unwrap();
     let address = free_addresses(1)[0];
     let page = address.to_string();
@@ -86,7 +86,7 @@ async fn an_admin_whose_browser_is_reloaded_goes_on_and_sees_what_becomes_of_the
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_demonstration_ends_well_and_leaves_nothing_behind() {
-    let _alone = DEMONSTRATION.lock().await;
+    let _alone = alone().await;
     let directory = tempfile::tempdir().unwrap();
     let args = ["demo", "--messages", "60", "--rate", "20"];
     let mut demo = in_directory(directory.path(), &args);

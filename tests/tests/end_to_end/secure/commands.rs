@@ -1,7 +1,7 @@
 //! The commands for certificates, tokens, grants, contexts and the audit trail, as scripts use them.
 
 use super::{DENIED, items, json_lines};
-use crate::support::own_nodes::{DEMONSTRATION, bench, in_directory, nothing_is_left, succeeds};
+use crate::support::own_nodes::{alone, bench, in_directory, nothing_is_left, succeeds};
 use crate::support::shell::Shell;
 use ordo_tests::{PATIENCE, eventually};
 
@@ -258,7 +258,7 @@ async fn a_followed_export_has_every_row_once_across_restarts_of_the_node_and_of
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_secure_demo_ends_well_and_leaves_nothing_behind() {
-    let _alone = DEMONSTRATION.lock().await;
+    let _alone = alone().await;
     let directory = tempfile::tempdir().unwrap();
     let args = ["demo", "--secure", "--messages", "60", "--rate", "20"];
     let mut demo = in_directory(directory.path(), &args);
@@ -278,7 +278,7 @@ async fn the_secure_demo_ends_well_and_leaves_nothing_behind() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_benchmark_verifies_its_deliveries_over_tls() {
-    let _alone = DEMONSTRATION.lock().await;
+    let _alone = alone().await;
     let directory = tempfile::tempdir().unwrap();
     let args = [
         "--tls",

@@ -2,15 +2,20 @@
 
 use ordo_tests::{PATIENCE, eventually, ordo};
 use serde_json::Value;
+use std::fs::File;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::Command;
-use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-/// Held by whoever runs a demonstration or a measurement: each one draws its ports from the same range.
-pub static DEMONSTRATION: Mutex<()> = Mutex::const_new(());
+/// Waits until no other test runs a demonstration or a measurement: each one draws its ports from the same range. The
+/// lock is on a file, because the other tests may be in other processes.
+pub async fn alone() -> File {
+    let file = File::create(concat!(env!("CARGO_TARGET_TMPDIR"), "/demonstration.lock")).unwrap();
+    let locked = tokio::task::spawn_blocking(|| file.lock().map(|()| file));
+    locked.await.unwrap().unwrap()
+}
 
 /// `ordo` with these arguments, and its temporary files in this directory.
 pub fn in_directory(directory: &Path, args: &[&str]) -> Command {
