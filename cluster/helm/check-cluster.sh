@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Refuses values that are valid by themselves, but not for the running cluster. templates/check.yaml runs it with bash in
 # the new image, and sets its variables.
 

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Replaces the pods that differ from the StatefulSet's template, each only while `ordo cluster can-stop` allows it.
 # templates/restart.yaml runs it with bash and sets its variables. It keeps no state, so it can be run again at any time.
 # With ONLY_IDLE=true it replaces only the pods that run no node, and waits for none of them.

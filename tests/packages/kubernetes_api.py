@@ -121,7 +121,9 @@ class Handler(BaseHTTPRequestHandler):
         if not self.is_allowed() or uid != self.server.pods[node].revision:
             self.send_error(403)
             return
-        if not all(pod.works() for id, pod in self.server.pods.items() if id != node and pod.member and not pod.learner):
+        if not all(
+            pod.works() for id, pod in self.server.pods.items() if id != node and pod.member and not pod.learner
+        ):
             self.server.deleted_beside_another.append(node)
         self.server.pods[node].stopping = True
         self.server.deleted.append(node)

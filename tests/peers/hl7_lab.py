@@ -1,7 +1,7 @@
 """A laboratory on the asyncio server of the package hl7: PORT RECORD REFUSED [HOST CERTIFICATE KEY CA].
 
-Each order is written to the file RECORD, a line of hexadecimal digits, before it is answered: AA, or AR for the control id REFUSED.
-With a certificate it serves TLS, and requires a client certificate that the file CA verifies.
+Each order is written to the file RECORD, a line of hexadecimal digits, before it is answered: AA, or AR for the control
+id REFUSED. With a certificate it serves TLS, and requires a client certificate that the file CA verifies.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ async def connected(reader, writer):
     try:
         while True:
             block = await reader.readblock()
-            with open(RECORD, "a") as record:  # noqa: ASYNC230 (written before the reply)
+            with open(RECORD, "a") as record:
                 record.write(block.hex() + "\n")
             order = hl7.parse(block.decode("utf-8"))
             if str(order.segment("MSH")(10)) == REFUSED:

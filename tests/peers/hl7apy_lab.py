@@ -1,6 +1,8 @@
-"""A laboratory on the MLLPServer of the package hl7apy, which closes the connection after each order: PORT RECORD REFUSED.
+"""A laboratory on the MLLPServer of the package hl7apy, which closes the connection after each order: PORT RECORD
+REFUSED.
 
-Each order is written to the file RECORD, a line of hexadecimal digits, before it is answered: AA, or AR for the control id REFUSED.
+Each order is written to the file RECORD, a line of hexadecimal digits, before it is answered: AA, or AR for the control
+id REFUSED.
 """
 
 import sys
@@ -30,5 +32,5 @@ class Order(AbstractHandler):
         return ack.to_mllp()
 
 
-HANDLERS = {kind: (Order,) for kind in ("ORM^O01", "OML^O21^OML_O21")}
+HANDLERS = dict.fromkeys(("ORM^O01", "OML^O21^OML_O21"), (Order,))
 MLLPServer("127.0.0.1", PORT, HANDLERS).serve_forever()

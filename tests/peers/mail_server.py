@@ -15,7 +15,7 @@ PORT, RECORD = int(sys.argv[1]), sys.argv[2]
 class Mailbox:
     async def handle_DATA(self, server, session, envelope):
         mail = email.message_from_bytes(envelope.content)
-        with open(RECORD, "a") as record:  # noqa: ASYNC230 (written before the reply)
+        with open(RECORD, "a") as record:
             print(mail["Message-ID"], *envelope.rcpt_tos, file=record)
         return "250 taken"
 

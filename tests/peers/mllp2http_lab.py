@@ -1,6 +1,7 @@
 """A laboratory that speaks HTTP, behind mllp2http of the package mllp-https: PORT RECORD REFUSED.
 
-Each order is written to the file RECORD, a line of hexadecimal digits, before it is answered: AA, or AR for the control id REFUSED.
+Each order is written to the file RECORD, a line of hexadecimal digits, before it is answered: AA, or AR for the control
+id REFUSED.
 """
 
 import sys

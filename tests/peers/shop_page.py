@@ -1,4 +1,5 @@
-"""Places an order on the page of `ordo demo shipping` in a real Chromium, as an admin whose browser is reloaded in the middle: URL.
+"""Places an order on the page of `ordo demo shipping` in a real Chromium, as an admin whose browser is reloaded in the
+middle: URL.
 
 Speaks WebDriver to chromedriver. Ends with an error where the page does not show what it has to.
 """
@@ -73,11 +74,11 @@ def place_an_order(page):
     page.wait("!document.querySelector('#item').hidden")
     page.type("#article", "l")  # chooses what begins so; a pause between two letters would begin another word
     page.click("#add")
-    page.wait("document.querySelector('#items').innerText === '1 × lamp'")
+    page.wait("document.querySelector('#items').innerText === '1 \N{MULTIPLICATION SIGN} lamp'")
     order = page.ask("location.hash.slice(1)")
 
     page.call("POST", "/refresh", {})
-    page.wait("document.querySelector('#items').innerText === '1 × lamp'")
+    page.wait("document.querySelector('#items').innerText === '1 \N{MULTIPLICATION SIGN} lamp'")
     assert page.ask("document.querySelector('#name').value") == "Grace Hopper"
     page.type("#article", "t")
     page.click("#add")

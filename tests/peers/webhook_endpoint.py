@@ -2,8 +2,8 @@
 
 Each request is written to the file RECORD as a line of JSON, with the secrets (OLD, NEW) that verify it. Its body is a
 JSON list of responses: the first for the first request with that webhook-id, and so on, and the last from then on.
-A response has a "status", "headers" and a "body", and perhaps "no_length", or is "hang" or "close". With a certificate it
-serves TLS, and requires a client certificate that the file CA verifies.
+A response has a "status", "headers" and a "body", and perhaps "no_length", or is "hang" or "close". With a certificate
+it serves TLS, and requires a client certificate that the file CA verifies.
 """
 
 import json
