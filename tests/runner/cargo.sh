@@ -5,21 +5,39 @@
 built=
 build_lints=
 build() {
-    if [[ -z $built ]]; then cargo build --locked --workspace --bins --tests "$@"; fi
+    if [[ -z $built ]]; then
+        RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/tests/rustc-wrapper} cargo build --locked --workspace --bins --tests "$@"
+    fi
     built=yes
 }
 
-# With tests named on the command line, it runs those instead of the ones that the options select.
-rust_tests() { # CARGO-OPTION... -- [TEST-OPTION]...
-    local options=()
-    while [[ $1 != -- ]]; do options+=("$1") && shift; done
-    shift
-    if ((${#only[@]})); then set -- --include-ignored --exact "${only[@]}"; fi
-    cargo test --locked --workspace --no-fail-fast "${options[@]}" -- "$@"
+named() { # TEST...: prints the filterset that selects them
+    printf 'none()'
+    if (($#)); then printf ' | test(=%s)' "$@"; fi
 }
 
-test_names() { # CARGO-OPTION... -- [TEST-OPTION]...
-    cargo test --quiet --locked --workspace "$@" --list | sed -n 's/: test$//p'
+# Runs the tests that a filterset of nextest selects. With tests named on the command line, it runs only those among them.
+rust_tests() { # FILTERSET [NEXTEST-OPTION]...
+    local filter=$1 options=("${@:2}") settings
+    build --quiet
+    nextest_tool
+    if ((${#only[@]})); then
+        filter="($filter) & ($(named "${only[@]}"))"
+        options=(--run-ignored all --no-tests pass)
+    fi
+    settings=$(mktemp --suffix .toml)
+    echo "profile.default.junit.path = '$reports/$section/${settings##*/}.xml'" >"$settings"
+    cargo nextest run --locked --workspace --tests --tool-config-file "ordo:$settings" --filterset "$filter" "${options[@]}"
+}
+
+# Prints a line for each ignored test that a filterset selects: its name and its reason. Nextest does not know the
+# reasons; a test program prints them where it passes over a test.
+ignored_with_reasons() { # FILTERSET
+    local names
+    names=$(cargo nextest list --locked --workspace --tests --cargo-quiet --run-ignored only --message-format oneline --filterset "$1")
+    # shellcheck disable=SC2046 # one name on each line
+    cargo test --quiet --locked --workspace --tests -- --format pretty --exact '' $(cut -d' ' -f2 <<<"$names") |
+        sed -n 's/^test \([^ ]*\) \.\.\. ignored,/\1/p'
 }
 
 # Whether this machine has all that the reason of an ignored test names. Root in a container may lack the capabilities.
@@ -30,44 +48,32 @@ can_run() { # REASON
 }
 
 # Runs the selected tests, and of the ignored ones among them those whose reason matches and that can run here.
-tests_that_can_run() { # REASON-PATTERN CARGO-OPTION... -- [TEST-OPTION]...
-    local pattern=$1 options=() names ignored reasons name reason
-    shift
-    while [[ $1 != -- ]]; do options+=("$1") && shift; done
+tests_that_can_run() { # REASON-PATTERN FILTERSET [NEXTEST-OPTION]...
+    local pattern=$1 filter=$2 reasons name reason left_out=()
     build --quiet
-    names=$(test_names "${options[@]}" "$@")
-    if [[ -z $names ]]; then
-        echo "tests/run: no test matches ${options[*]} $*" >&2
-        return 1
-    fi
-    if ((${#only[@]})); then
-        names=$(grep -Fx -f <(printf '%s\n' "${only[@]}") <<<"$names") || return 0
-        pattern=.
-    fi
-    # A test program prints the reason only where it passes over the test.
-    mapfile -t ignored < <(test_names "${options[@]}" -- --ignored | grep -Fx "$names")
-    reasons=$(cargo test --quiet --locked --workspace "${options[@]}" -- --format pretty --exact '' "${ignored[@]}")
-    for name in "${ignored[@]}"; do
-        reason=$(sed -n "s/^test $name \.\.\. ignored, //p" <<<"$reasons")
-        if [[ ${reason:?is missing for the ignored test $name} =~ $pattern ]]; then
+    nextest_tool
+    if ((${#only[@]})); then pattern=. filter="($filter) & ($(named "${only[@]}"))"; fi
+    reasons=$(ignored_with_reasons "$filter")
+    while read -r name reason; do
+        if [[ -z $name ]]; then continue; fi
+        if [[ $reason =~ $pattern ]]; then
             if can_run "$reason"; then continue; fi
             skip "$name ($reason)"
+            local -x NEXTEST_NO_TESTS=pass
         fi
-        names=$(grep -Fxv "$name" <<<"$names") || return 0
-    done
-    # shellcheck disable=SC2086 # one name on each line
-    cargo test --locked --workspace --no-fail-fast "${options[@]}" -- --include-ignored --exact $names
+        left_out+=("$name")
+    done <<<"$reasons"
+    if [[ " ${*:3} " != *' --run-ignored '* ]]; then set -- "$@" --run-ignored all; fi
+    rust_tests "($filter) - ($(named "${left_out[@]}"))" "${@:3}"
 }
 
 # Includes the tests that are ignored only because they need root or a tool.
-process_tests() { # CARGO-OPTION... -- [TEST-OPTION]...
-    tests_that_can_run '^needs (root|ORDO_TEST_)' "$@"
+regular_tests() { # FILTERSET
+    tests_that_can_run '^needs (root|ORDO_TEST_)' "$1"
 }
 
-ignored_tests() { # TARGET [FILTER]: runs the ignored tests of a test target, or of `all`
-    local targets=(--test "$1")
-    if [[ $1 == all ]]; then targets=(--tests); fi
-    RUST_TEST_NOCAPTURE=1 RUST_TEST_THREADS=1 tests_that_can_run . "${targets[@]}" -- --ignored "${@:2}"
+ignored_tests() { # FILTERSET: one at a time, with their output
+    tests_that_can_run . "$1" --run-ignored only --no-capture
 }
 
 fuzz_targets() {
@@ -130,21 +136,25 @@ plain_cargo() { # ARGUMENT...: as in a new terminal
     env -u ROCKSDB_LIB_DIR -u ROCKSDB_STATIC -u LD_LIBRARY_PATH cargo --locked --quiet "$@"
 }
 
+features() { # CARGO-OPTION...: prints each package of that build with its features
+    cargo tree --locked --prefix none --format '{p} {f}' "$@" | sed 's| (\*)$||' | sort -u
+}
+
 section_cargo() {
-    local built_units tested_units programs report
-    build --quiet --examples
-    built_units=$(plain_cargo build --message-format json)
-    tested_units=$(plain_cargo test --no-run --message-format json)
-    if grep -F '"fresh":false' <<<"$built_units"$'\n'"$tested_units" | grep -o '"package_id":"[^"]*"'; then
-        echo "tests/run: plain cargo rebuilt these; see the default features in crates/test-support/Cargo.toml" >&2
+    local own report
+    build --quiet
+    # Cargo unifies the features of all packages that it builds. Those of the tests must not reach `ordo`.
+    own=$(features --package ordo-cli --edges normal | grep '^ordo-')
+    if grep -Fxv -f <(features --workspace --all-features) <<<"$own" ||
+        grep -E '^ordo-(test-support|oracle|tests) ' <<<"$own" ||
+        features --edges no-dev | grep '^tokio .*test-util' ||
+        grep --text --only-matching 'ORDO_TEST_[A-Z_]*' "$target/debug/ordo"; then
+        echo "tests/run: the lines above show code for tests that a build puts into ordo" >&2
         return 1
     fi
-    programs=$(sed -n 's|.*"executable":"[^"]*/\([^"]*\)".*|\1|p' <<<"$built_units")
-    diff <(echo ordo) <(echo "$programs")
-    # The end-to-end tests bring the program with them, and a test program finds the shared library.
-    plain_cargo test --test end_to_end --no-run --message-format json | grep -o '"executable":"[^"]*/ordo"'
-    plain_cargo test --test storage -- --list >/dev/null
+    # A test program finds the shared library.
+    plain_cargo test --workspace --test storage -- --list >/dev/null
     # A test that lacks its tool is named, and is not run.
-    report=$(CI='' ORDO_TEST_WEED='' temporary=$(mktemp -d) process_tests --test end_to_end -- a_bucket_that_refuses)
+    report=$(CI='' ORDO_TEST_WEED='' temporary=$(mktemp -d) regular_tests 'test(a_bucket_that_refuses)')
     [[ $report == 'Not run: disaster::'*' (needs ORDO_TEST_WEED)' ]]
 }

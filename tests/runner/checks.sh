@@ -29,8 +29,10 @@ section_advisories() {
 
 # Clippy has no lints for these. The options of grep let a pattern span lines.
 forbid_in_rust() { # ADVICE PATTERN
-    local files
-    if files=$(grep --recursive --include '*.rs' --files-with-matches --null-data --perl-regexp "$2" crates simulations tests); then
+    local files sources
+    mapfile -t sources < <(git ls-files '*.rs')
+    : "${sources:?git lists no Rust files}"
+    if files=$(grep --files-with-matches --null-data --perl-regexp "$2" "${sources[@]}"); then
         printf 'tests/run: %s, in:\n%s\n' "$1" "$files" >&2
         return 1
     elif (($? > 1)); then
@@ -52,7 +54,7 @@ section_lints() {
 
 section_scripts() {
     node_tools
-    tests/web/node_modules/.bin/eslint --config tests/web/eslint.config.js crates/web/assets tests/web
+    git ls-files '*.js' | xargs tests/web/node_modules/.bin/eslint --config tests/web/eslint.config.js
     tests/web/node_modules/.bin/tsc --project tests/web
 }
 
@@ -71,6 +73,13 @@ section_references() {
     "$target/debug/surface" check-docs docs/reference --ordo "$target/debug/ordo"
 }
 
+shell_scripts() { # those that git knows, by their names or their first lines
+    {
+        git ls-files '*.sh'
+        git grep --line-number -I -E '^(#!.*[/ ](ba)?sh$|# shellcheck shell=)' | sed -n 's/^\([^:]*\):1:.*/\1/p'
+    } | sort -u
+}
+
 section_manifests() {
     manifest_tools
     if ! { command -v helm && command -v docker-compose && command -v actionlint && command -v shellcheck; } >/dev/null; then
@@ -78,9 +87,8 @@ section_manifests() {
         return
     fi
     actionlint .github/workflows/*.yml
-    shellcheck --external-sources cluster/{env,package,release,build,demo,packaging/{image,rpm}} tests/{packages/release,compare/{handlers,figures}} tests/platforms/*.sh
-    shellcheck --external-sources --check-sourced tests/run .ci/run
-    shellcheck --shell bash cluster/helm/check-cluster.sh
+    # The scripts that tests/run sources are checked as a part of it.
+    shell_scripts | grep -v '^tests/runner/' | xargs shellcheck --external-sources --check-sourced
     sdk/python/check scripts
     build --quiet
     "$ORDO_TEST_PYTHON" -B tests/packages/manifests.py "$target/debug/ordo"

@@ -55,7 +55,10 @@ not_run() { # WHAT-AND-WHY: for the last lines of the run
 
 timed_section() {
     local TIMEFORMAT=$'\n'"-- $1: %0R s (CPU: %0U s user, %0S s system)"
+    local section=$1
     printf '\n== %s\n' "$1"
+    rm -rf "${reports:?}/$1"
+    mkdir -p "$reports/$1"
     if [[ " ${in_memory[*]} " == *" $1 "* ]]; then export TMPDIR=$memory; fi
     time "section_$1"
 }
@@ -73,13 +76,37 @@ check_selection() { # LOG
     done
 }
 
+# The lines in which nextest, Maven, pytest, Node.js and the conformance suite announce a failed test.
+failure_line='^ +(FAIL|SIG[A-Z]+) \[|<<< (FAILURE|ERROR)!$|^tests/.* (FAILED|ERROR)|^ *✖ |^FAILED '
+
+# Reads a section's output. It passes on a failed test at once, and the latest line once a minute.
+show_progress() { # SECTION
+    local began=$SECONDS shown=$SECONDS part line='' latest=''
+    while true; do
+        if IFS= read -r -t 5 part; then
+            line+=$part
+            if [[ $line =~ $failure_line ]]; then echo "$1: $line"; fi
+            latest=${line:-$latest} line=''
+        elif (($? > 128)); then
+            line+=$part
+        else
+            return 0
+        fi
+        if ((SECONDS - shown >= 60)); then
+            shown=$SECONDS
+            echo "$1 ($((SECONDS - began)) s): ${latest:0:140}"
+        fi
+    done
+}
+
 # Runs a section, and adds it to the report if it fails. It is a background job, because `set -e` would not apply to it
-# inside a condition. Its output is shown as it comes, or with `later` when it has ended.
+# inside a condition. Its output is shown as it comes, or with `later` when it has ended, and its progress until then.
 run_section() { # SECTION [later]
     local log=$temporary/$1.log status=0
     if (($# > 1)); then
+        touch "$log"
         timed_section "$1" >>"$log" 2>&1 &
-        if ! timeout --foreground 45m tail --pid $! --sleep-interval 0.2 --follow /dev/null; then
+        if ! timeout --foreground 45m tail --pid $! --sleep-interval 0.2 --lines +1 --follow "$log" | show_progress "$1"; then
             echo "tests/run: the section '$1' did not end within 45 minutes" >>"$log"
             kill $!
         fi
@@ -89,7 +116,7 @@ run_section() { # SECTION [later]
     wait $! || status=$?
     if (($# > 1)); then flock "$temporary" cat "$log"; fi
     if ((status != 0)) || ! check_selection "$log"; then
-        flock "$temporary" tests/failures "$1" "$log" >>"$temporary/failed"
+        flock "$temporary" tests/failures.py "$1" "$reports/$1" "$log" >>"$temporary/failed"
     fi
 }
 

@@ -1,15 +1,23 @@
 # shellcheck shell=bash
 # The sections that take too long for a default run.
 
+# Built alone, a package gets only the features that it asks for itself.
+section_crates() {
+    local package
+    for package in $(cargo tree --locked --workspace --depth 0 --prefix none | cut -d' ' -f1); do
+        cargo check --locked --package "$package" --all-targets
+    done
+}
+
 section_upgrade() {
-    ignored_tests end_to_end manual::
+    ignored_tests 'test(manual::) - test(manual::tutorial::)'
     earlier_releases
-    ignored_tests end_to_end operations::upgrade::
+    ignored_tests 'test(operations::upgrade::)'
 }
 
 section_operate() {
     earlier_releases
-    ignored_tests end_to_end operations::operate::
+    ignored_tests 'test(operations::operate::)'
 }
 
 section_deb() {
@@ -77,9 +85,9 @@ section_first-build() {
 section_drill() {
     s3_server
     earlier_releases
-    ignored_tests end_to_end disaster:: --skip disaster::measurements::
+    ignored_tests 'test(disaster::) - test(disaster::measurements::)'
     release_program
-    ignored_tests end_to_end disaster::measurements::
+    ignored_tests 'test(disaster::measurements::)'
 }
 
 section_console() {
@@ -108,11 +116,8 @@ section_day() {
 }
 
 section_python-long() {
-    postgres_server
-    ordo_python_venv
-    build --quiet
-    ORDO_TEST_PROGRAM=${ORDO_TEST_PROGRAM:-$target/debug/ordo} sdk/python/check test -m long ${only:+-v -v "${only[@]}"}
-    ORDO_TEST_PROGRAM=${ORDO_TEST_PROGRAM:-$target/debug/ordo} sdk/python/check oldest
+    python_check test -m long "${only[@]}"
+    python_check oldest
 }
 
 section_java-long() {
@@ -143,8 +148,9 @@ section_planted() {
 
 section_slow() {
     end_to_end_tools
-    tests_that_can_run '^slow' --test end_to_end -- --ignored
-    conformance self-test self-test
+    sdk/python/check setup
+    tests_that_can_run '^slow' 'package(ordo-tests)' --run-ignored only
+    if ((${#only[@]} == 0)); then "$target/debug/conformance" self-test; fi
 }
 
 section_full() {
@@ -152,22 +158,22 @@ section_full() {
     build --quiet
     PROPTEST_CASES=400 ORDO_LOG_SEEDS=400 section_unit
     ORDO_TEST_FULL=1 ORDO_KILL_CYCLES=30 ORDO_POWER_IMAGES=200 ORDO_OPERATE_ROUNDS=3 \
-        process_tests --test end_to_end -- faults:: operations::operate::
-    ORDO_ADVICE_SEEDS=40 rust_tests --test end_to_end -- cli::repairs::advice::
-    ORDO_REPAIR_SEEDS=0..200 rust_tests --test end_to_end -- cli::repairs::property::
-    ignored_tests end_to_end operations::reclaim::
+        regular_tests 'package(ordo-tests) & (test(faults::) | test(operations::operate::))'
+    ORDO_ADVICE_SEEDS=40 rust_tests 'test(cli::repairs::advice::)'
+    ORDO_REPAIR_SEEDS=0..200 rust_tests 'test(cli::repairs::property::)'
+    ignored_tests 'test(operations::reclaim::)'
     ORDO_TEST_FULL=1 section_web tests/web/api.test.js
 }
 
 section_large() {
-    ignored_tests end_to_end operations::large_state::
-    ORDO_TEST_BACKLOG=10000000 rust_tests --test bounded_work --
+    ignored_tests 'test(operations::large_state::)'
+    ORDO_TEST_BACKLOG=10000000 rust_tests 'binary(bounded_work)'
     release_program
-    ORDO_LARGE_INTERFACES=25000 rust_tests --test end_to_end -- cli::repairs::procedure:: cli::live_stages::
+    ORDO_LARGE_INTERFACES=25000 rust_tests 'test(cli::repairs::procedure::) | test(cli::live_stages::)'
 }
 
 section_hl7() {
-    ignored_tests end_to_end hl7::cross_product::
+    ignored_tests 'test(hl7::cross_product::)'
 }
 
 # New inputs stay in the temporary directory.

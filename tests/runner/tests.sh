@@ -14,10 +14,11 @@ section_corpus() {
 section_unit() {
     local status=0
     local -x PROPTEST_CASES=${PROPTEST_CASES:-128} ORDO_LOG_SEEDS=${ORDO_LOG_SEEDS:-100}
-    local -x RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((2 * $(nproc)))}
-    # The other test targets of ordo-cli are the end-to-end tests. It enables the feature.
-    rust_tests --exclude ordo-cli --features ordo-node/jemalloc -- || status=$?
-    rust_tests --bin ordo --
+    local -x NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))}
+    regular_tests 'not package(ordo-tests)' &
+    wait $! || status=$?
+    # Nextest runs no examples of the documentation.
+    if ((${#only[@]} == 0)); then cargo test --locked --workspace --doc; fi
     return "$status"
 }
 
@@ -31,6 +32,8 @@ section_simulations() {
     nice -n 5 "$target/debug/simulations" --scenario disaster --from 5 --replay 1 --seeds 4 --jobs "$(nproc)"
     nice -n 5 "$target/debug/simulations" --scenario partial --seeds 2 --jobs "$(nproc)"
     nice -n 5 "$target/debug/simulations" --scenario progress --seeds 3 --jobs "$(nproc)"
+    # With real clocks, this seed's trace depends on the pauses of its process.
+    nice -n 5 "$target/debug/simulations" --scenario progress --from 3 --replay 1
     nice -n 5 "$target/debug/simulations" --scenario members --replay 1 --seeds 6 --jobs "$(nproc)"
     # A leader of the other history announces a commit beyond a follower's log.
     nice -n 5 "$target/debug/simulations" --scenario members --seed 1155
@@ -44,14 +47,8 @@ section_simulations() {
 }
 
 section_processes() {
-    local path tests=()
     end_to_end_tools
-    build --quiet
-    for path in tests/tests/*.rs tests/tests/*/main.rs; do
-        path=${path%/main.rs}
-        tests+=(--test "$(basename "$path" .rs)")
-    done
-    process_tests "${tests[@]}" --
+    regular_tests 'package(ordo-tests)'
 }
 
 # The samples are not part of the project, so continuous integration may lack them too.
@@ -61,7 +58,7 @@ section_public-data() {
         return
     fi
     end_to_end_tools
-    ORDO_TEST_DATA=$(realpath "$ORDO_TEST_DATA") ignored_tests all public_data::
+    ORDO_TEST_DATA=$(realpath "$ORDO_TEST_DATA") ignored_tests 'test(public_data::)'
 }
 
 section_web() { # [FILE]...
@@ -74,19 +71,27 @@ section_web() { # [FILE]...
     fi
     web_tools
     build --quiet
-    ORDO_TEST_PROGRAM=${ORDO_TEST_PROGRAM:-$target/debug/ordo} \
-        node --test --test-concurrency 2 --test-reporter spec "$@"
+    # A report does not name the files of its tests, so each file gets its own.
+    basename --multiple "$@" | ORDO_TEST_PROGRAM=${ORDO_TEST_PROGRAM:-$target/debug/ordo} xargs --max-procs 2 --replace \
+        node --test --test-reporter spec --test-reporter-destination stdout \
+        --test-reporter junit --test-reporter-destination "$reports/$section/{}.xml" 'tests/web/{}'
 }
 
-section_python() {
+python_check() { # COMMAND [PYTEST-ARGUMENT]...
     postgres_server
     ordo_python_venv
     build --quiet
-    ORDO_TEST_PROGRAM=${ORDO_TEST_PROGRAM:-$target/debug/ordo} sdk/python/check ${only:+test -v -v "${only[@]}"}
+    # This family of reports names the file of each test.
+    ORDO_TEST_PROGRAM=${ORDO_TEST_PROGRAM:-$target/debug/ordo} sdk/python/check "$@" -v -v \
+        --junit-xml "$reports/$section/$1.xml" --override-ini junit_family=xunit1
+}
+
+section_python() {
+    if ((${#only[@]})); then python_check test "${only[@]}"; else python_check all; fi
 }
 
 section_java() { # [MAVEN-ARGUMENT]...
-    local names
+    local names status=0
     postgres_server
     build --quiet
     if ((${#only[@]})); then
@@ -94,26 +99,29 @@ section_java() { # [MAVEN-ARGUMENT]...
         names=$(IFS=, && echo "${only[*]}")
         set -- "$@" -Dquick "-Dtest=$names,!*IT" "-Dit.test=$names,!*Test" -D{surefire,failsafe}.failIfNoSpecifiedTests=false
     fi
-    ORDO_TEST_PROGRAM=${ORDO_TEST_PROGRAM:-$target/debug/ordo} maven "$@" verify
+    ORDO_TEST_PROGRAM=${ORDO_TEST_PROGRAM:-$target/debug/ordo} maven "$@" verify || status=$?
+    # The modules also have reports of earlier runs.
+    find sdk/java/*/target/*-reports -name 'TEST-*.xml' -newer "$reports/$section" -exec cp -t "$reports/$section" {} +
+    return "$status"
 }
 
-# A test is named DRIVER:CASE, or `self-test`.
-conformance() { # DRIVER ARGUMENT...
+# A test is named DRIVER:CASE.
+conformance() { # DRIVER [-- COMMAND-LINE]
     local name cases=()
     for name in "${only[@]}"; do
         if [[ $name == "$1":* ]]; then cases+=(--only "${name#*:}"); fi
     done
     if ((${#only[@]})) && [[ -z ${cases[*]} && " ${only[*]} " != *" $1 "* ]]; then return; fi
     echo "Driver: $1"
-    "$target/debug/conformance" "$2" "${cases[@]}" "${@:3}"
+    "$target/debug/conformance" run --junit "$reports/$section/$1.xml" "${cases[@]}" "${@:2}"
 }
 
 section_conformance() {
     local status=0
     build --quiet
     drivers
-    conformance rust run || status=$?
-    conformance python run -- "${python_driver[@]}" || status=$?
-    conformance java run -- "${java_driver[@]}" || status=$?
+    conformance rust || status=$?
+    conformance python -- "${python_driver[@]}" || status=$?
+    conformance java -- "${java_driver[@]}" || status=$?
     return "$status"
 }

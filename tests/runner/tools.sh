@@ -2,6 +2,7 @@
 # Installs the tools that sections need, into the cache outside the checkout.
 
 cargo_deny=0.19.0
+cargo_nextest=0.9.132
 cargo_fuzz=0.13.2
 actionlint=1.7.12
 shellcheck=0.11.0
@@ -23,6 +24,10 @@ rust_components() {
     if ! { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1; then
         rustup component add rustfmt clippy
     fi
+}
+
+nextest_tool() {
+    ordo_cargo_tool cargo-nextest "$cargo_nextest"
 }
 
 python_tools() {
@@ -118,6 +123,7 @@ web_tools() {
 
 # Installs all tools at once, so that sections that run side by side do not install the same one.
 section_tools() {
+    nextest_tool
     end_to_end_tools
     manifest_tools
     web_tools
