@@ -185,7 +185,7 @@ async fn the_deploy_page_leads_to_a_message_delivered_over_tls() {
     let python = python();
     let page = fs::read_to_string(PAGE).unwrap();
     let mut site = Site::new();
-    for (language, block) in blocks(page.split_once("\n## Sizing").unwrap().0) {
+    for (language, block) in blocks(&page) {
         for machine in machines(&block) {
             site.follow(*machine, &language, &block).await;
         }
