@@ -218,6 +218,44 @@ async fn a_corrected_order_is_followed_by_its_cancellation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restored_receiver_gets_what_it_has_lost_before_what_waits() {
+    let shell = Shell::new().await;
+    let [hold, preview, confirm, resume] = commands("A receiver was restored")[..] else {
+        panic!("the page has changed")
+    };
+    let consume = "ordo consume lab/1 --destination lis";
+    shell
+        .ok(&format!(
+            "set -e
+        ordo interface create lab/1 --destination lis --destination archive --safe
+        echo backed-up | ordo produce lab/1 --key P1
+        {consume} --count 1
+        echo order | ordo produce lab/1 --key P1
+        date -u +%FT%T.%3NZ >backup
+        echo other | ordo produce lab/1 --key P2
+        {consume} --count 2
+        {hold}
+        echo cancel | ordo produce lab/1 --key P1"
+        ))
+        .await;
+    let plan = shell
+        .json(&format!("BACKUP=$(cat backup); {preview}"))
+        .await;
+    shell
+        .ok(&format!(
+            "set -e; BACKUP=$(cat backup) PLAN={}
+        {confirm}
+        {resume}
+        echo end | ordo produce lab/1 --key P1",
+            plan["plan_id"]
+        ))
+        .await;
+    let _receiver = shell.start(&format!("{consume} --exec 'xargs >>got'"));
+    shell.until("grep end got").await;
+    assert_eq!(shell.read("got"), "order\nother\ncancel\nend\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn dismissed_rejections_are_not_resent_even_if_they_were_too_many_to_list() {
     let shell = Shell::new().await;
     shell.ok("ordo interface create lab --keep-payload 1h && seq 2010 | ordo produce lab && ordo consume lab --count 2010").await;
