@@ -305,7 +305,7 @@ async fn the_procedure_for_a_wrong_interface_erases_its_messages_and_ends_no_oth
     let page = include_str!("../../../../docs/operating/erasure.md");
     let section = page
         .split("\n##")
-        .find(|it| it.contains("the wrong interface\n"))
+        .find(|it| it.starts_with(" Erase messages now"))
         .unwrap();
     let nodes = Nodes::running(1, ERASE).await.unwrap();
     let mut shell = Shell { nodes };
