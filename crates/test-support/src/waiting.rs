@@ -23,9 +23,9 @@ pub async fn retry<T, E>(
     loop {
         let started = Instant::now();
         match attempt().await {
-            // Slow attempts without a pause would take the CPU from what they wait for.
+            // Slow attempts get a fifth of the time, or they would take the CPU from what they wait for.
             Err(_) if started < deadline => {
-                sleep(pause.max(started.elapsed().min(SLOW_PAUSE_MAX))).await
+                sleep(pause.max((started.elapsed() * 4).min(SLOW_PAUSE_MAX))).await
             }
             result => return result,
         }
