@@ -358,7 +358,7 @@ impl RepairPlan {
                 |name, count, which| {
                     format!(
                         "{name} still lacks {} of the same keys{which}; redrive those afterward. If one holds its \
-                         key (see `ordo held`), resolve that first, or the copies are parked behind it.",
+                         key (see `ordo held`), resolve that first, or the copies may be parked behind it.",
                         counted(count, "later dead letter")
                     )
                 },
