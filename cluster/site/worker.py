@@ -6,6 +6,7 @@ breaker lets messages wait while all of them fail.
 
 import argparse
 import random
+import re
 import time
 
 import ordo
@@ -13,7 +14,7 @@ import ordo
 
 def field(work: ordo.Assignment, segment: str, number: int) -> str:
     """Returns a field of the first segment of that name, or an empty string if there is none."""
-    for line in work.hl7_text().split("\r"):
+    for line in re.split("[\r\n]", work.hl7_text()):
         fields = line.split("|")
         if fields[0] == segment:
             # MSH-1 is the separator itself.
