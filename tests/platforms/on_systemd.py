@@ -103,7 +103,7 @@ def reboot():
 def lose_disk():
     step("a lost data directory")
     run(on(3, "systemctl stop ordo; mv /var/lib/ordo{,.old}; systemctl start ordo"))
-    add, promote = blocks("replace-node", "Replace a node")[0].splitlines()
+    add, _, promote = blocks("replace-node", "Replace a node")[0].splitlines()
     run(add)
     eventually(promote)
 
