@@ -272,6 +272,10 @@ async fn stored_ids_go_when_their_time_is_over_and_no_sooner() {
 
 /// Runs in a process of its own, since it measures the memory of the process.
 #[test]
+#[cfg_attr(
+    not(feature = "jemalloc"),
+    ignore = "needs the feature jemalloc, which returns freed memory to the system"
+)]
 fn many_interfaces_remember_little_and_forget_in_time() {
     let (_, module) = module_path!().split_once("::").unwrap();
     let test = format!("{module}::two_hundred_interfaces");
