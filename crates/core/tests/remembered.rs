@@ -27,6 +27,8 @@ const HOUR_MS: u64 = 3_600_000;
 const INTERFACE_BYTES: u64 = 4_000;
 /// Most memory that a remembered message may take, in bytes.
 const MESSAGE_BYTES: u64 = 45;
+/// Least memory that forgetting a message must free, in bytes.
+const FREED_BYTES: u64 = 25;
 
 struct Run {
     state: State,
@@ -179,7 +181,12 @@ fn run(interfaces: u64) {
     // Time alone makes idle interfaces forget, even if they remember fewer messages than they may.
     run.time += 25 * HOUR_MS;
     run.longest_us = 0;
-    let commands = run.sweep();
+    let mut commands = 0;
+    let change = allocation_counter::measure(|| commands = run.sweep()).bytes_current;
+    assert!(
+        -change >= (kept * FREED_BYTES).cast_signed(),
+        "forgetting {kept} messages changed the allocated memory by {change} bytes"
+    );
     assert_eq!((run.remembered(), run.records), (0, interfaces * MESSAGES));
     run.time += (6 * 24 + 1) * HOUR_MS;
     let more = run.sweep();

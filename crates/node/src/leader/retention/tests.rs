@@ -1,7 +1,7 @@
 //! A node with many interfaces, at default limits: what it remembers leaves capacity for ingest, and is forgotten in
 //! time.
 //!
-//!     cargo test --release -p ordo-node many_interfaces -- --ignored --nocapture
+//!     cargo test --release -p ordo-node --features jemalloc many_interfaces -- --ignored --nocapture
 //!
 //! runs it with 25,000 interfaces, each of which remembers as much as it may.
 
@@ -150,7 +150,8 @@ async fn started() -> (tempfile::TempDir, ServeHandle) {
     (directory, node)
 }
 
-async fn run(interfaces: u64, messages: u64) {
+/// Returns the resident memory that forgetting the messages freed, in bytes.
+async fn run(interfaces: u64, messages: u64) -> u64 {
     let (directory, node) = started().await;
     let context = std::sync::Arc::clone(node.context());
     let limit = Config::local(1, directory.path().to_owned())
@@ -210,13 +211,9 @@ async fn run(interfaces: u64, messages: u64) {
         after_a_day >> 20,
         limit >> 20,
     );
-    // A remembered message takes some 40 bytes.
-    let freed = interfaces * messages.min(1_000) * 25;
-    assert!(
-        most < limit && after_a_day + freed < kept,
-        "{after_a_day} of {kept} bytes"
-    );
+    assert!(most < limit, "{most} of {limit} bytes");
     node.shutdown().await.unwrap();
+    kept.saturating_sub(after_a_day)
 }
 
 #[tokio::test]
@@ -270,35 +267,17 @@ async fn stored_ids_go_when_their_time_is_over_and_no_sooner() {
     node.shutdown().await.unwrap();
 }
 
-/// Runs in a process of its own, since it measures the memory of the process.
-#[test]
-#[cfg_attr(
-    not(feature = "jemalloc"),
-    ignore = "needs the feature jemalloc, which returns freed memory to the system"
-)]
-fn many_interfaces_remember_little_and_forget_in_time() {
-    let (_, module) = module_path!().split_once("::").unwrap();
-    let test = format!("{module}::two_hundred_interfaces");
-    let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
-    let output = alone
-        .args(["--exact", &test, "--ignored"])
-        .output()
-        .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success() && said.contains("1 passed"),
-        "{said}"
-    );
-}
-
+/// At this size, what is freed is less than the program code that a periodic task pages in when it first runs. The test
+/// `remembered` of ordo-core counts the freed bytes exactly.
 #[tokio::test]
-#[ignore = "the test above runs it in a process of its own"]
-async fn two_hundred_interfaces() {
+async fn many_interfaces_remember_little_and_forget_in_time() {
     run(200, 300).await;
 }
 
 #[tokio::test]
-#[ignore = "takes gigabytes of disk and many minutes"]
+#[ignore = "takes gigabytes of disk and many minutes, and needs the feature jemalloc"]
 async fn many_interfaces_that_remember_all_they_may_leave_capacity_for_ingest() {
-    run(25_000, 1_100).await;
+    let freed = run(25_000, 1_100).await;
+    // A remembered message takes some 40 bytes.
+    assert!(freed > 25_000 * 1_000 * 25, "{freed} bytes");
 }
