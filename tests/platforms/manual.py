@@ -20,6 +20,11 @@ def blocks(page, heading):
     return [textwrap.dedent(it) for it in re.findall(r"```\w+\n(.*?) *```", section, re.DOTALL)]
 
 
+def for_previous(script):
+    """The manual's commands as version 0.6.0 takes them: it lacks the safe preset."""
+    return script.replace(VERSION, "0.6.0").replace(" --safe", "")
+
+
 def attempt(script):
     command = ["bash", "-e", "-o", "pipefail", "-c", script]
     return subprocess.run(command, input="", capture_output=True, text=True, timeout=PATIENCE, check=False)

@@ -46,7 +46,7 @@ def install_previous():
     values, commands = blocks("kubernetes", "Add the gateway and the console")
     Path("hospital.yaml").write_text(values)
     run("ordo cert client his --dir pki; ordo cert server lab --dir pki --host lab.example.org")
-    run("cp pki/ca.crt lab-ca.crt\n" + commands.replace(VERSION, "0.6.0"))
+    run("cp pki/ca.crt lab-ca.crt\n" + manual.for_previous(commands))
     return Traffic(run("kubectl get service ordo-gateway -o jsonpath={.spec.clusterIP}"), "hl7.example.org")
 
 
@@ -60,6 +60,7 @@ def upgrade():
         run("kubectl uncordon box")
         helm.result()
     run(f"{ORDO} cluster level raise; kubectl rollout status deploy/ordo-console")
+    run(f"{ORDO} interface update RAD --safe")
 
 
 def mistype():

@@ -53,7 +53,7 @@ def deploy():
         configure(node)
         run(on(node, chown + enable))
     certificates, settings, chown, enable = blocks("deploy", "Add a gateway")
-    run(SCP + form + blocks("deploy", "Grant access")[0] + certificates)
+    run(SCP + form + manual.for_previous(blocks("deploy", "Grant access")[0]) + certificates)
     write(GATEWAY, "/etc/ordo/gateway.toml", settings)
     run(on(GATEWAY, chown + enable))
     return Traffic("10.0.0.4", "10.0.0.4")
@@ -69,6 +69,7 @@ def upgrade():
     run(on(GATEWAY, "systemctl restart ordo-gateway"))
     await_healthy("ordo")
     run(blocks("upgrade", "Raise the level")[0])
+    run("ordo interface update RAD --safe")
 
 
 def first_install():
