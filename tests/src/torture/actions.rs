@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Write as _};
 
 /// The stage in which the operators' messages fail.
-const STAGE: &str = "desk";
+pub(super) const STAGE: &str = "desk";
 
 /// Something that an operator does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

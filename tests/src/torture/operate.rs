@@ -5,7 +5,7 @@
 //! restore, and a restart. No problem may be shown that the round has not caused. The oracle judges the clients'
 //! history as in the other tests.
 
-use super::actions::Action;
+use super::actions::{Action, STAGE};
 use super::harms::{Harm, Notice, revert_machines, write_and_archive};
 use super::hl7::Orders;
 use super::site::Site;
@@ -207,7 +207,10 @@ impl Run<'_> {
         Status::green(self.site, 0).await?;
         let noticed = harm.notice(self.site).map_or(&[][..], |it| it.kinds);
         let causes = [noticed, harm.side_effects(), &self.site.lasting, OF_ACTIONS];
-        for alarm in self.site.alarms.other_than(&causes.concat()) {
+        let mut alarms = self.site.alarms.other_than(&causes.concat());
+        // Nothing passes the operator's stage, and that is an outage.
+        alarms.retain(|alarm| !alarm.contains(&format!("stage {STAGE}")));
+        for alarm in alarms {
             self.site
                 .step(format!("  an alarm without a cause: {alarm}"));
             self.false_alarms += 1;
