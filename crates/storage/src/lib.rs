@@ -48,7 +48,7 @@ pub use store::keys::{KeyError, decode as decode_key, encode as encode_key};
 pub use store::lineage::{Lineage, exclude_each_other};
 pub use store::meta::Applied;
 pub use store::queries::TermLookup;
-pub use store::rocks::wait_until_closed;
+pub use store::rocks::open::{wait_before_exit, wait_until_closed};
 pub use store::rows::RowError;
 pub use store::space::{StoreUsage, TableFile};
 pub use store::warm::BodyLocation;

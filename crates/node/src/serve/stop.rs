@@ -5,7 +5,7 @@ use super::storage::Threads;
 use super::{ServeHandle, storage_failed};
 use crate::error::ServeError;
 use openraft::async_runtime::WatchReceiver;
-use ordo_storage::wait_until_closed;
+use ordo_storage::wait_before_exit;
 use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
@@ -22,14 +22,12 @@ const RAFT_WITHIN: Duration = Duration::from_secs(5);
 const CUT_WITHIN: Duration = Duration::from_secs(1);
 /// Time that blocking work has to end, after everything else has.
 const RUNTIME_WITHIN: Duration = Duration::from_secs(5);
-/// Time that threads that read or send the state have to notice that nobody waits for them.
-const CLOSED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Shuts `runtime` down after [`serve`](super::serve), whatever its result, and waits until the state is closed: to be
-/// called before `main` returns (see [`wait_until_closed`]).
+/// called before `main` returns (see [`wait_before_exit`]).
 pub fn leave(runtime: Runtime) {
     runtime.shutdown_timeout(RUNTIME_WITHIN);
-    if !wait_until_closed(CLOSED_WITHIN) {
+    if !wait_before_exit() {
         tracing::warn!("the state is still being read; the process ends without closing it");
     }
 }

@@ -6,11 +6,13 @@
 
 mod compaction;
 mod estimate;
+pub(crate) mod open;
 
 use super::directory::{remove_file, rename};
 use super::engine::{Batch, CompactionPause, Cursor, Engine, RangeEstimate, ReadJob, Sizes};
 use crate::error::StoreError;
 use crate::lock::lock;
+use open::{Open, delay_exit};
 use rocksdb::statistics::{StatsLevel, Ticker};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, CStrLike, Cache, DB, DBCompressionType, DBRawIterator,
@@ -21,7 +23,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -76,38 +78,6 @@ impl Drop for Directory {
             tracing::warn!(folder = %self.path.display(), %error, "cannot remove a replaced state directory yet");
         }
     }
-}
-
-/// Number of RocksDB directories that this process has open, and the signal for those who wait until there are none.
-static OPEN: (Mutex<usize>, Condvar) = (Mutex::new(0), Condvar::new());
-
-/// Counts in [`OPEN`] as long as it exists.
-struct Open;
-
-impl Open {
-    fn new() -> Self {
-        *lock(&OPEN.0) += 1;
-        Self
-    }
-}
-
-impl Drop for Open {
-    fn drop(&mut self) {
-        *lock(&OPEN.0) -= 1;
-        OPEN.1.notify_all();
-    }
-}
-
-/// Waits until this process has no store open any more, for at most `within`. Returns false if it still has one then.
-///
-/// Call this before `main` returns, after everything that holds a store was asked to stop. RocksDB's shared data is
-/// destroyed when the process exits, and a thread that is still closing a store would then crash it with `SIGABRT`.
-#[must_use]
-pub fn wait_until_closed(within: Duration) -> bool {
-    let open = lock(&OPEN.0);
-    let waited = OPEN.1.wait_timeout_while(open, within, |open| *open > 0);
-    let (open, _) = waited.unwrap_or_else(PoisonError::into_inner);
-    *open == 0
 }
 
 /// Resources shared by all RocksDB directories that a process opens.
@@ -213,6 +183,7 @@ impl RocksEngine {
     }
 
     fn new(shared: &RocksShared, db: DB, directory: &Path) -> Self {
+        delay_exit();
         let mut options = Options::default();
         options.set_block_based_table_factory(&shared.tables());
         // Recent data is mostly deleted soon, so compressing it would be wasted work.

@@ -1,5 +1,6 @@
 //! Tests of the RocksDB engine, on real files.
 
+use super::open::wait_until_closed;
 use super::*;
 use crate::driver::Driver;
 use crate::store::write_buffer::WriteBuffer;
@@ -377,4 +378,30 @@ fn a_process_waits_for_whoever_still_reads_its_state() {
     assert!(!wait_until_closed(Duration::ZERO), "it is being read");
     go.send(()).unwrap();
     assert!(wait_until_closed(Duration::from_secs(60)));
+}
+
+/// Starts itself as a process whose test ends while another thread still has a store open.
+#[test]
+fn a_process_does_not_exit_before_its_stores_are_closed() {
+    const DIRECTORY: &str = "ORDO_TEST_STORE_LEFT_OPEN";
+    if let Some(state) = std::env::var_os(DIRECTORY) {
+        let engine = RocksEngine::create(&RocksShared::new(0), Path::new(&state)).unwrap();
+        engine.retire();
+        thread::spawn(move || {
+            thread::park_timeout(Duration::from_millis(200));
+            drop(engine);
+        });
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let state = directory.path().join("state");
+    let ended = std::process::Command::new(std::env::current_exe().unwrap())
+        .arg("a_process_does_not_exit_before_its_stores_are_closed")
+        .env(DIRECTORY, &state)
+        .output()
+        .unwrap();
+    let report = String::from_utf8_lossy(&ended.stdout);
+    assert!(ended.status.success(), "{ended:?}");
+    assert!(report.contains(" 1 passed"), "{report}");
+    assert!(!state.exists(), "closing a retired store removes it");
 }
