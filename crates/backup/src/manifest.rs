@@ -30,6 +30,10 @@ pub struct SnapshotInfo {
     pub term: u64,
     /// Milliseconds since 1970. No entry in the state has a later wall time.
     pub wall_time_ms: u64,
+    /// The state's wall time when the snapshot began; later entries may be missing. `None` if no entry had a time yet,
+    /// and before version 0.7.
+    #[serde(default)]
+    pub complete_through_ms: Option<u64>,
     /// The cluster's incarnation.
     pub incarnation: u64,
     /// The cluster's feature level.
@@ -123,7 +127,8 @@ impl Manifest {
             .iter()
             .filter(|segment| segment.last > self.snapshot.index);
         let times = later.flat_map(|segment| [segment.earliest_ms, segment.latest_ms]);
-        let backup_ms = Some(self.time_ms()).filter(is_past);
+        let complete_ms = self.snapshot.complete_through_ms.unwrap_or(u64::MAX);
+        let backup_ms = Some(self.time_ms().min(complete_ms)).filter(is_past);
         // The backup's time may be that of its creation, which is later than the entries after it.
         times.rev().find(is_past).or(backup_ms)
     }

@@ -44,6 +44,9 @@ impl BackupSnapshot {
                 free: space.free,
             });
         }
+        // Entries are applied while the snapshot is taken, so no time that is read afterward is sure to be in it.
+        let began = context.machine.query(|view| view.state.wall_time().0);
+        let began_ms = began.await.map_err(|_| StoreError::Stopped)?;
         context.machine.save().await?;
         let pinned = context.store.pin_snapshot().await?;
         let about = context.machine.query(|view| {
@@ -70,6 +73,7 @@ impl BackupSnapshot {
             term: last.map_or(0, |id| id.leader_id.term),
             // A restore up to some time must not choose a backup with later entries, whatever this node's clock says.
             taken_at_ms: (context.wall)().max(entries_at_ms),
+            complete_through_ms: (began_ms > 0).then_some(began_ms),
             incarnation,
             feature_level,
             files: files.collect(),
@@ -90,6 +94,7 @@ impl BackupSnapshot {
             index: description.index,
             term: description.term,
             wall_time_ms: description.taken_at_ms,
+            complete_through_ms: description.complete_through_ms,
             incarnation: description.incarnation,
             level: description.feature_level,
             node_id: description.node_id,

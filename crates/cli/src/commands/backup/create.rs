@@ -141,6 +141,7 @@ async fn upload(writer: &Writer, reader: BackupReader, options: &BackupOptions) 
         index: snapshot.index,
         term: snapshot.term,
         wall_time_ms: snapshot.taken_at_ms,
+        complete_through_ms: snapshot.complete_through_ms,
         incarnation: snapshot.incarnation,
         level: snapshot.feature_level,
         node_id: snapshot.node_id,

@@ -74,6 +74,7 @@ impl Site {
             index: 3,
             term: 2,
             wall_time_ms: (0..=3).map(&clock).max().unwrap(),
+            complete_through_ms: None,
             incarnation: 1,
             level: 2,
             node_id: 1,

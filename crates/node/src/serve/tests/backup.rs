@@ -249,13 +249,23 @@ async fn backups_are_encrypted_repeated_and_pruned() {
     config.recipients = vec![key.recipient];
     let cluster = Cluster::backed_up(1, config, None).await;
     let metrics = &cluster.context(1).metrics.backup;
+    cluster.write_many(1).await;
+    let before = metrics.backups.get();
     // Each is pruned before the next one begins.
-    until("there were three backups", || metrics.backups.get() >= 3).await;
+    until("three more follow", || metrics.backups.get() >= before + 3).await;
     assert_eq!(metrics.backup_failures.get(), 0);
     let directory = cluster.repository_directory();
     let backups = directory.backups().await.unwrap().readable;
     assert!(backups.len() <= 2, "{backups:?}");
     assert!(backups.iter().all(|backup| backup.is_encrypted()));
+    // A backup claims no time after its last entry, although it was taken later.
+    let machine = &cluster.context(1).machine;
+    let last_ms = machine.query(|view| view.state.wall_time().0).await;
+    let last_ms = last_ms.unwrap();
+    for backup in &backups {
+        let reached_ms = backup.reached_ms(&[], u64::MAX).unwrap();
+        assert!(reached_ms <= last_ms, "{backup:?} is after {last_ms}");
+    }
     cluster.shutdown().await;
 }
 
