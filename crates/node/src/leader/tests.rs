@@ -32,9 +32,10 @@ use ordo_core::{
     InterfaceConfig, InterfaceId, MessageId, Outcome, Production, RaiseLevel, Reply, Report,
     RunPosition, Sequence, Slot, StageConfig, State, UpdateInterface, WallTime,
 };
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -154,9 +155,22 @@ fn sequences_of(given: &[Assignment]) -> Vec<u64> {
     given.iter().map(|it| it.message.sequence.0).collect()
 }
 
+/// Pauses tokio's clock for the rest of a test that has no runtime. [`LastSeen`] reads that clock, so a consumer would
+/// otherwise fall silent later on a slower machine.
+fn pause_clock() {
+    static PAUSED: LazyLock<Runtime> = LazyLock::new(|| {
+        let mut builder = Builder::new_current_thread();
+        builder.enable_time().start_paused(true).build().unwrap()
+    });
+    if Handle::try_current().is_err() {
+        std::mem::forget(PAUSED.enter());
+    }
+}
+
 impl World {
     /// Creates interfaces `a`, `b`, … with these configurations; the leader's grace is over.
     fn new(configs: &[InterfaceConfig]) -> Self {
+        pause_clock();
         let state = State::default();
         let now = Now {
             instant: Instant::now(),
