@@ -7,7 +7,7 @@ use crate::identity::IdentityError;
 use crate::serve::{Seams, ServeHandle, start};
 use crate::transport::net::Listening;
 use openraft::async_runtime::WatchReceiver;
-use ordo_test_support::waiting::{PATIENCE, eventually, until};
+use ordo_test_support::waiting::{PATIENCE, eventually};
 use ordo_wire::v1::GetClusterStatusResponse;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -177,22 +177,20 @@ impl Cluster {
 
     /// The node that leads, once all that run agree.
     pub(crate) async fn leader(&self) -> u64 {
-        let leaders = || {
-            let metrics = self
-                .nodes
-                .values()
-                .map(|node| node.context().raft.metrics());
-            metrics
-                .map(|metrics| metrics.borrow_watched().current_leader)
-                .collect::<Vec<_>>()
+        let leader_of = |node: &ServeHandle| {
+            let metrics = node.context().raft.metrics();
+            let metrics = metrics.borrow_watched();
+            // A heartbeat may name the leader before the entry with the members has arrived.
+            metrics.membership_config.nodes().next()?;
+            metrics.current_leader
         };
-        until("all nodes follow one leader", || {
-            let leaders = leaders();
-            leaders.iter().all(|leader| *leader == leaders[0])
-                && leaders[0].is_some_and(|id| self.nodes.contains_key(&id))
+        eventually("all nodes follow one leader", async || {
+            let mut leaders = self.nodes.values().map(leader_of);
+            let first = leaders.next()??;
+            let is_agreed = leaders.all(|leader| leader == Some(first));
+            (is_agreed && self.nodes.contains_key(&first)).then_some(first)
         })
-        .await;
-        leaders()[0].unwrap()
+        .await
     }
 
     /// The node that commits an entry. A leader that was without a quorum may be about to be replaced.
