@@ -50,6 +50,7 @@ table! {
 
     Restore => NoActor("disasters apply it offline, without a leader"),
     DismissUnmatched | DismissOverdue => NoActor("the checks of the gateway need the problems that they would end"),
+    DismissFinalRejections => NoActor("the checks of outages need the rejections that it would unlist"),
     HashState => NoActor("the checker compares the replicas itself"),
     ForgetIds => NoActor("no message id expires within a run"),
     QuarantineInterface | LiftQuarantine => NoActor("they follow a broken invariant, which fails a run"),

@@ -131,6 +131,7 @@ impl Shape {
 fn interface(rng: &mut StdRng, lease: Duration, rush: bool, is_latest: bool) -> InterfaceConfig {
     let lease_ms = u32::try_from(lease.as_millis()).expect("a few seconds");
     let stages = (0..rng.random_range(0..=3)).map(|at| StageConfig {
+        on_reject: None,
         name: format!("stage{at}"),
         max_attempts: rng.random_range(1..=4),
         max_losses: rng.random_range(2..=4),
@@ -193,6 +194,7 @@ fn destination(rng: &mut StdRng, at: u32, is_latest: bool) -> DestinationConfig 
     let counts_losses = sometimes(4);
     let halts = sometimes(5);
     DestinationConfig {
+        on_reject: None,
         name: format!("out{at}"),
         max_attempts: rng.random_range(1..=4),
         max_in_flight: rng.random_range(1..200),

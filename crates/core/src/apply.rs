@@ -21,6 +21,7 @@ mod delivery;
 mod destination_keys;
 mod discard;
 mod entry;
+mod final_rejection;
 mod forget;
 mod grant;
 mod ingest;
@@ -89,6 +90,7 @@ impl CommandContext<'_> {
             Command::DismissUnmatched(command) => self.dismiss_unmatched(command),
             Command::TrackReplies(command) => self.track_replies(command),
             Command::DismissOverdue(command) => self.dismiss_overdue(command),
+            Command::DismissFinalRejections(command) => self.dismiss_final_rejections(command),
             Command::Restore(command) => self.restore(command),
             Command::ReleaseInterfaces(command) => self.release_interfaces(command),
             Command::MarkReceived(command) => self.mark_received(*command),

@@ -7,14 +7,21 @@
 //! A dependency has no breaker until something fails there, or it sends a reply that it owes.
 //! The leader decides when waiting messages are tried again.
 
+mod doubt;
 mod evidence;
 mod failures;
+mod first_tries;
+mod rejections;
 
 use crate::ids::{ClusterTime, ConsumerId, DeadLetterKey, InterfaceId};
-use crate::interface::Pace;
-use crate::limits::{BREAKER_KEPT_MS, BREAKERS_MAX};
+use crate::interface::{Pace, RejectionAlarm};
+use crate::limits::{BREAKER_FAILURES_MAX, BREAKER_KEPT_MS, BREAKERS_MAX};
+use doubt::Doubt;
+pub(crate) use doubt::EarlierTries;
 use evidence::Evidence;
 use failures::Failures;
+use first_tries::FirstTries;
+use rejections::RecentRejections;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -71,13 +78,40 @@ pub struct Breaker {
     pub(crate) pace: Pace,
     /// The time of the last try that failed, or of the last such reply.
     troubled_at: ClusterTime,
+    /// Since feature level 9, and stored as the row's extension.
+    #[serde(skip)]
+    pub extension: BreakerExtension,
+}
+
+/// What a breaker keeps to tell bad messages from an outage.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BreakerExtension {
+    pub(crate) doubt: Doubt,
+    pub(crate) first_tries: FirstTries,
+    pub(crate) rejections: RecentRejections,
+    /// The casualties that were listed because the breaker opened, until it is known whether there was an outage.
+    pub(crate) presumed_casualties: Vec<TriedMessage>,
+    /// True if an excused message has failed again with the breaker closed, since the last of those was listed.
+    pub(crate) has_bad_waiter: bool,
 }
 
 impl Breaker {
-    /// True if at least ten of the recent messages, and a quarter of them, have failed for good.
+    /// True if at least ten of the recent messages, and a quarter of them, have failed for good or were finally
+    /// rejected, unless that is [one interface's burst](Self::is_confined).
     #[must_use]
     pub fn is_failing(&self, now: ClusterTime) -> bool {
-        self.failures.are_many(now)
+        self.fails_many(now) && !self.is_confined()
+    }
+
+    pub(crate) fn fails_many(&self, now: ClusterTime) -> bool {
+        self.failures.are_many(now) && !self.extension.first_tries.mostly_pass(now)
+    }
+
+    /// True if the recent failures come from one interface, and another interface has had a message pass since, or at
+    /// most 15 s before the last failure.
+    #[must_use]
+    pub fn is_confined(&self) -> bool {
+        self.extension.first_tries.are_confined(self.troubled_at)
     }
 
     /// The last 40 messages that failed for good, newest first.
@@ -90,10 +124,47 @@ impl Breaker {
         self.failures.casualties.iter().copied()
     }
 
-    /// Lists the failures that have led up to this moment as casualties of an outage.
-    pub(crate) fn note_outage(&mut self, reason_hash: u64) {
+    /// Lists the failures that have led up to this moment as casualties of an outage, and returns them.
+    pub(crate) fn note_outage(&mut self, reason_hash: u64) -> Vec<TriedMessage> {
         self.failures
-            .list_casualties(reason_hash, |message| self.evidence.has(message));
+            .list_casualties(reason_hash, |message| self.evidence.has(message))
+    }
+
+    /// Notes that a failure is excused, which may mean that the last messages have failed in an outage.
+    pub(crate) fn presume_outage(&mut self, reason_hash: u64) {
+        self.extension.doubt.note_excuse();
+        if self.is_confined() {
+            return;
+        }
+        let listed = self.note_outage(reason_hash);
+        let extension = &mut self.extension;
+        extension.has_bad_waiter &= listed.is_empty();
+        let room = BREAKER_FAILURES_MAX as usize - extension.presumed_casualties.len();
+        extension
+            .presumed_casualties
+            .extend(listed.into_iter().take(room));
+    }
+
+    /// Takes the presumed casualties off the list if the messages that opened the breaker were bad: other messages have
+    /// cleared their failures, none of them has passed, and one has failed again.
+    pub(crate) fn review_casualties(&mut self) {
+        let extension = &mut self.extension;
+        if extension.has_bad_waiter
+            && extension.doubt.is_cleared()
+            && !extension.presumed_casualties.is_empty()
+        {
+            let bad = std::mem::take(&mut extension.presumed_casualties);
+            self.failures
+                .casualties
+                .retain(|message| !bad.contains(message));
+        }
+    }
+
+    /// Counts messages as successes in the alarm for a failing dependency.
+    pub(crate) fn count_successes(&mut self, messages: u64, now: ClusterTime) {
+        if self.failures.pass(messages, now) {
+            self.extension.rejections.end_run();
+        }
     }
 }
 
@@ -105,6 +176,17 @@ pub struct Breakers {
     pub(crate) dirty: BTreeSet<DependencyId>,
     /// A breaker whose resolved casualties are dropped at the end of the entry, when other interfaces can be read.
     pub(crate) to_tidy: Option<DependencyId>,
+    /// Changes to the final rejections that interfaces list. They are made at the end of the entry, for the same reason.
+    pub(crate) listings: Vec<Listing>,
+}
+
+/// A change to the final rejections that are listed for an operator.
+#[derive(Clone, Debug)]
+pub(crate) enum Listing {
+    /// The rejections belong to an alarm of a dependency.
+    Add(DependencyId, RejectionAlarm, Vec<TriedMessage>),
+    /// The rejections were ordinary after all.
+    Remove(Vec<TriedMessage>),
 }
 
 impl Breakers {

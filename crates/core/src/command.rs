@@ -22,9 +22,9 @@ pub use decision::{
     RedriveDeadLetters, Reprocess, Resend, ResendMessage, Resolve, ResolveKey,
 };
 pub use delivery::{
-    Answer, AnswerKind, CountUnmatched, DismissOverdue, DismissRejections, DismissUnmatched, Grant,
-    GrantEnd, GrantPrefix, NoteDelivery, PresentPosition, ReceiverReply, ReplyChanges,
-    ReplyChangesExtension, ResumeDelivery, SkipDelivery, TrackReplies,
+    Answer, AnswerKind, CountUnmatched, DismissFinalRejections, DismissOverdue, DismissRejections,
+    DismissUnmatched, Grant, GrantEnd, GrantPrefix, NoteDelivery, PresentPosition, ReceiverReply,
+    ReplyChanges, ReplyChangesExtension, ResumeDelivery, SkipDelivery, TrackReplies,
 };
 pub use interface::{
     Continue, CreateInterface, DeleteInterface, ForgetFinished, LiftQuarantine,
@@ -143,6 +143,7 @@ pub enum Command {
     RepairMessages(Box<RepairMessages>),
     ManageRepair(Box<ManageRepair>),
     DismissRejections(DismissRejections),
+    DismissFinalRejections(DismissFinalRejections),
     BeginOrder(BeginOrder),
     AddItems(AddItems),
     FinishOrder(FinishOrder),
@@ -209,6 +210,7 @@ impl Command {
             Self::RepairMessages(command) => command.interface,
             Self::ManageRepair(command) => command.interface,
             Self::DismissRejections(command) => command.interface,
+            Self::DismissFinalRejections(command) => command.interface,
             Self::BeginOrder(command) => command.interface,
             Self::AddItems(command) => command.interface,
             Self::FinishOrder(command) => command.interface,

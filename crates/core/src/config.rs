@@ -121,6 +121,25 @@ impl fmt::Display for OnFailure {
     }
 }
 
+/// What an explicit rejection in a stage or at a destination leads to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnReject {
+    /// The message fails, like one that has run out of attempts.
+    #[default]
+    Fail,
+    /// The message is skipped without a dead letter or a hold. Since feature level 9.
+    Final,
+}
+
+impl fmt::Display for OnReject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Fail => "fail",
+            Self::Final => "final",
+        })
+    }
+}
+
 /// One processing step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StageConfig {
@@ -148,6 +167,9 @@ pub struct StageConfig {
     /// True if a worker may run it on the uncommitted result of the stage before it. Since feature level 4.
     #[serde(skip)]
     pub chained: bool,
+    /// What a worker's `reject` leads to.
+    #[serde(skip)]
+    pub on_reject: OnReject,
 }
 
 /// One named receiver.
@@ -168,6 +190,9 @@ pub struct DestinationConfig {
     /// Number of refusals in a row at which the destination halts; 0 for never.
     #[serde(skip)]
     pub halt_after_failures: u32,
+    /// What the receiver's rejection leads to.
+    #[serde(skip)]
+    pub on_reject: OnReject,
 }
 
 // Values for configurations that were stored before these fields existed.
@@ -233,6 +258,7 @@ impl StageConfig {
             deadline_ms: DEADLINE_MS_DEFAULT,
             pause_ms_max: PAUSE_MS_MAX_DEFAULT,
             chained: false,
+            on_reject: OnReject::Fail,
         }
     }
 }
@@ -248,6 +274,7 @@ impl DestinationConfig {
             max_losses: 0,
             halt_after_failures: 0,
             on_failure: OnFailure::Skip,
+            on_reject: OnReject::Fail,
         }
     }
 }
@@ -424,13 +451,13 @@ impl InterfaceConfig {
             let of = format!("{}: ", new.name);
             if let Some(old) = old.stages.iter().find(|old| old.name == new.name) {
                 compare!(changes, of, old, new: max_attempts max_losses lease_ms backoff_ms backoff_ms_max work_ms_max
-                    deadline_ms pause_ms_max chained);
+                    deadline_ms pause_ms_max chained on_reject);
             }
         }
         for new in &new.destinations {
             let of = format!("{}: ", new.name);
             if let Some(old) = old.destinations.iter().find(|old| old.name == new.name) {
-                compare!(changes, of, old, new: max_attempts max_in_flight on_failure max_losses halt_after_failures);
+                compare!(changes, of, old, new: max_attempts max_in_flight on_failure max_losses halt_after_failures on_reject);
             }
         }
         changes
@@ -506,6 +533,13 @@ impl InterfaceConfig {
                 BREAKER_FAILURES_MAX
             )?;
         }
+        if let Some(field) = self.final_rejection_field()
+            && (self.keep_payload_hours == 0 || !self.keep_original)
+        {
+            let allowed =
+                "fail, unless the interface keeps payloads and originals, as with the safe preset";
+            return Err(ConfigError::new(field, OnReject::Final, allowed));
+        }
         if self.silence_ms > 0 {
             check_range!("", self.silence_ms, SILENCE_MS_MIN, SILENCE_MS_MAX)?;
         }
@@ -518,6 +552,20 @@ impl InterfaceConfig {
             validate_name("managed_by", &self.managed_by, NAME_BYTES_MAX)?;
         }
         validate_headers("kept_headers", &self.kept_headers, KEPT_HEADERS_MAX)
+    }
+
+    /// The name of the first field `on_reject` that is `final`.
+    fn final_rejection_field(&self) -> Option<String> {
+        let stage = self
+            .stages
+            .iter()
+            .position(|stage| stage.on_reject == OnReject::Final);
+        let destination = self
+            .destinations
+            .iter()
+            .position(|destination| destination.on_reject == OnReject::Final);
+        let stage = stage.map(|i| format!("stages[{i}].on_reject"));
+        stage.or(destination.map(|i| format!("destinations[{i}].on_reject")))
     }
 
     /// The settings in use that need a feature level above 2, each with that level, lowest first.
@@ -535,6 +583,7 @@ impl InterfaceConfig {
             (5, "keep_original", self.keep_original),
             (7, "keep_id_hours", self.keep_id_hours != id_hours()),
             (8, "breaker_failures, which the safe preset sets,", self.breaker_failures > 0),
+            (FeatureLevel::FINAL_REJECTIONS.0, "on_reject = final", self.final_rejection_field().is_some()),
         ];
         FeatureLevel::needed_by(settings)
     }

@@ -16,6 +16,7 @@ mod destination;
 mod details;
 mod dirty;
 mod extras;
+mod final_rejections;
 mod held_keys;
 mod kept_bodies;
 mod known;
@@ -54,6 +55,7 @@ pub use destination::{
 };
 pub use details::{Details, GivenUp};
 pub use extras::InterfaceExtras;
+pub use final_rejections::{FinalRejections, RejectionAlarm, RejectionPlace};
 pub use held_keys::HeldKey;
 pub use kept_bodies::KeptBody;
 pub use lineage::{EditStart, Lineage, OperatorEdit};

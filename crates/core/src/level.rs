@@ -28,10 +28,18 @@ impl FeatureLevel {
     pub const V7: Self = Self(7);
     /// Version 0.7.
     pub const V8: Self = Self(8);
+    /// Version 0.8.
+    pub const V9: Self = Self(9);
     /// The level of a cluster that has never been raised.
     pub const BASE: Self = Self::V2;
     /// The highest level that this version supports.
-    pub const LATEST: Self = Self::V8;
+    pub const LATEST: Self = Self::V9;
+
+    /// Below this level, a circuit breaker counts every retry of a bad message as a sign of an outage, and the alarm for
+    /// a failing dependency does not ask whether first tries fail, or on which interfaces.
+    pub const CLEARED_FAILURES: Self = Self::V9;
+    /// Below this level, no stage or destination can have `on_reject = final`.
+    pub const FINAL_REJECTIONS: Self = Self::V9;
 
     /// Selects from a table of levels, settings and whether they are in use.
     pub(crate) fn needed_by(

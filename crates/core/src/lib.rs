@@ -45,23 +45,24 @@ mod watch;
 
 pub use apply::{GIVEN_UP, note_text, split_note};
 pub use audit::{AuditChain, AuditHash, AuditHead, AuditRow};
-pub use breaker::{Breaker, Breakers, DependencyId, TriedMessage};
+pub use breaker::{Breaker, BreakerExtension, Breakers, DependencyId, TriedMessage};
 pub use command::{
     AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, Cancel, ChainedOutcome,
     ChangeAccess, Command, Continue, CountUnmatched, CreateInterface, Decision, DeleteInterface,
-    DiscardDeadLetter, DiscardDeadLetters, DismissOverdue, DismissRejections, DismissUnmatched,
-    Edit, EndDeliveryHold, Entry, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished,
-    ForgetIds, Grant, GrantEnd, GrantPrefix, HashState, Header, HoldDelivery, Ingest,
-    InterfaceStart, LiftQuarantine, Loss, ManageRepair, MarkReceived, NewItem, NoteDelivery,
-    Operate, Outcome, PresentPosition, ProbeStage, QuarantineInterface, RaiseLevel, ReceiverReply,
-    RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces,
-    RepairBasis, RepairChange, RepairCopy, RepairMessages, RepairPart, RepairRedrive, RepairStep,
-    ReplyChanges, ReplyChangesExtension, Report, ReportSource, Reprocess, Resend, ResendMessage,
-    Resolve, ResolveKey, Restore, ResumeDelivery, RunPosition, SetFirstSequence, SetForwarding,
-    SetProducerSequence, SkipDelivery, TrackReplies, UpdateInterface,
+    DiscardDeadLetter, DiscardDeadLetters, DismissFinalRejections, DismissOverdue,
+    DismissRejections, DismissUnmatched, Edit, EndDeliveryHold, Entry, ExpireDeadline, ExpireOrder,
+    FinishOrder, ForgetFinished, ForgetIds, Grant, GrantEnd, GrantPrefix, HashState, Header,
+    HoldDelivery, Ingest, InterfaceStart, LiftQuarantine, Loss, ManageRepair, MarkReceived,
+    NewItem, NoteDelivery, Operate, Outcome, PresentPosition, ProbeStage, QuarantineInterface,
+    RaiseLevel, ReceiverReply, RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest,
+    ReleaseInterfaces, RepairBasis, RepairChange, RepairCopy, RepairMessages, RepairPart,
+    RepairRedrive, RepairStep, ReplyChanges, ReplyChangesExtension, Report, ReportSource,
+    Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, RunPosition,
+    SetFirstSequence, SetForwarding, SetProducerSequence, SkipDelivery, TrackReplies,
+    UpdateInterface,
 };
 pub use config::{
-    ConfigError, DestinationConfig, InterfaceConfig, OnFailure, StageConfig,
+    ConfigError, DestinationConfig, InterfaceConfig, OnFailure, OnReject, StageConfig,
     validate_interface_name, validate_name,
 };
 pub use dead_letter_store::{DeadLetterStore, NoStore};
@@ -77,15 +78,15 @@ pub use incarnation::RestorePoint;
 pub use interface::{
     Activity, Attempts, AwaitedExtension, AwaitedReplies, AwaitedReply, Branch, ConfigHistory,
     Contents, DeadLetter, DeadLetterSummary, DeadLetters, Decider, Destination, DestinationDetails,
-    DestinationExtension, DestinationReplies, Details, EditStart, FailCause, Gap, GapPhase,
-    GivenUp, Habits, HeldKey, Holder, Interface, InterfaceExtras, KeptBody, Lineage,
+    DestinationExtension, DestinationReplies, Details, EditStart, FailCause, FinalRejections, Gap,
+    GapPhase, GivenUp, Habits, HeldKey, Holder, Interface, InterfaceExtras, KeptBody, Lineage,
     NEEDLESS_REPEAT, OpenRepairs, OperatorEdit, OperatorHold, Order, OrderItem, OrderRow, Outage,
     Pace, Producer, Quarantine, REPAIR_HOLD_REASON, Receiver, ReceiverAhead, Refused,
-    RejectedMessages, Renumbered, RepairCheck, RepairHold, RepairProgress, RepairVerdict, Repairs,
-    ReplyClock, ReplyKey, ReplyKind, Restored, Setbacks, Settlement, Slot, StageLists, StageState,
-    StageUse, Standing, Status, Stopwatch, StoredRepair, SuspectMessage, TimeOrder, Trouble, Try,
-    TryKind, Undelivered, UnfinishedRepair, Unlisted, UnmatchedRejections, Wait, Waiter,
-    WaitingCopy, WaitingPlace,
+    RejectedMessages, RejectionAlarm, RejectionPlace, Renumbered, RepairCheck, RepairHold,
+    RepairProgress, RepairVerdict, Repairs, ReplyClock, ReplyKey, ReplyKind, Restored, Setbacks,
+    Settlement, Slot, StageLists, StageState, StageUse, Standing, Status, Stopwatch, StoredRepair,
+    SuspectMessage, TimeOrder, Trouble, Try, TryKind, Undelivered, UnfinishedRepair, Unlisted,
+    UnmatchedRejections, Wait, Waiter, WaitingCopy, WaitingPlace,
 };
 pub use interface::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace, normalize_reason,

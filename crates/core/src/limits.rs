@@ -127,6 +127,8 @@ pub const BREAKERS_MAX: usize = 100_000;
 pub const BREAKER_KEPT_MS: u64 = 7 * 24 * 3_600_000;
 /// Most failed messages that are listed with a dependency's outages. The status shows the others by their reasons only.
 pub const CASUALTIES_MAX: usize = 10_000;
+/// Listed final rejections, in all interfaces together, from which on rejections are not final and leave dead letters.
+pub const LISTED_REJECTIONS_MAX: u64 = 1_000_000;
 /// Time between two probes of a dependency, in milliseconds.
 pub const PROBE_MS: u64 = 15_000;
 /// Bytes of the name that an operator gives.

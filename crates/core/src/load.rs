@@ -151,6 +151,13 @@ impl Loader {
                 }
                 self.get(id)?.rare.variants.insert(sequence, *row);
             }
+            (Key::FinalRejections(id), Row::FinalRejections(row)) => {
+                self.get(id)?.rare.final_rejections = *row;
+            }
+            (Key::ListedRejection(id, key), Row::ListedRejection(dependency)) => {
+                self.state.totals.listed_rejections += 1;
+                self.get(id)?.rare.listed_rejections.insert(key, dependency);
+            }
             (Key::Quarantine(id), Row::Quarantine(row)) => {
                 self.get(id)?.rare.quarantine = Some(Box::new(row));
             }

@@ -15,9 +15,10 @@ use crate::ids::{
 };
 use crate::incarnation::RestorePoint;
 use crate::interface::{
-    Activity, ConfigHistory, DeadLetter, Decider, Destination, Details, HeldKey, Holder, KeptBody,
-    OrderItem, OrderRow, Producer, Quarantine, Repairs, ReplyKind, Restored, Settlement, Slot,
-    StageLists, StageState, Status, Stopwatch, TimeOrder, Undelivered, Unlisted,
+    Activity, ConfigHistory, DeadLetter, Decider, Destination, Details, FinalRejections, GivenUp,
+    HeldKey, Holder, KeptBody, OrderItem, OrderRow, Producer, Quarantine, Repairs, ReplyKind,
+    Restored, Settlement, Slot, StageLists, StageState, Status, Stopwatch, TimeOrder, Undelivered,
+    Unlisted,
 };
 use crate::level::FeatureLevel;
 use crate::limits::DESTINATIONS_MAX;
@@ -53,6 +54,7 @@ pub enum Key {
     Restored(InterfaceId),
     Repairs(InterfaceId),
     Quarantine(InterfaceId),
+    FinalRejections(InterfaceId),
     Counters(InterfaceId),
     Hours(InterfaceId),
     TermHours(InterfaceId),
@@ -67,6 +69,7 @@ pub enum Key {
     /// Ordered by the items' numbers.
     OrderItem(InterfaceId, MessageId, u32),
     DeadLetter(InterfaceId, DeadLetterKey),
+    ListedRejection(InterfaceId, DeadLetterKey),
     Slot(InterfaceId, Sequence),
     UnreceivedAnswer(InterfaceId, Sequence),
     RejectedMessage(InterfaceId, Sequence),
@@ -122,6 +125,7 @@ impl Key {
             | Self::Restored(id)
             | Self::Repairs(id)
             | Self::Quarantine(id)
+            | Self::FinalRejections(id)
             | Self::Counters(id)
             | Self::Hours(id)
             | Self::TermHours(id)
@@ -133,6 +137,7 @@ impl Key {
             | Self::OrderItem(id, _, _)
             | Self::OrderPart(id, _, _)
             | Self::DeadLetter(id, _)
+            | Self::ListedRejection(id, _)
             | Self::Slot(id, _)
             | Self::UnreceivedAnswer(id, _)
             | Self::RejectedMessage(id, _)
@@ -175,6 +180,10 @@ pub enum Row {
     Repairs(Box<Repairs>),
     /// Quarantine of an interface.
     Quarantine(Quarantine),
+    /// The counts of an interface's final rejections. Since feature level 9, like the next one.
+    FinalRejections(Box<FinalRejections>),
+    /// A final rejection that is listed for an operator, with the dependency whose alarm it belongs to.
+    ListedRejection(DependencyId),
     /// An interface's counters.
     Counters(Box<CountersRow>),
     /// What happened in each hour first: the finishing of an interface's messages, the writing of its terms, or the log
@@ -458,6 +467,13 @@ impl Record {
         was_offered && self.settlement(destination).is_none()
     }
 
+    /// True if a stage has finally rejected the message.
+    #[must_use]
+    pub fn is_finally_rejected(&self) -> bool {
+        let details = self.details.as_deref();
+        details.is_some_and(|details| details.given_up == Some(GivenUp::Rejected))
+    }
+
     /// The time by which it is listed. A copy from below feature level 5 has none.
     #[must_use]
     pub fn listed_at(&self) -> Option<WallTime> {
@@ -582,6 +598,8 @@ pub enum EventKind {
     RejectedLate,
     Dismissed,
     Reprocessed,
+    /// Follows a `Rejected` or `DeliveryRejected` that left no dead letter. Since feature level 9.
+    RejectionFinal,
 }
 
 /// An unusual event in a message's life.

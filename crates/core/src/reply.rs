@@ -234,6 +234,10 @@ pub enum Refusal {
     )]
     DeadLettersFull { count: usize, bytes: u64 },
     #[error(
+        "{0} finally rejected messages of the interface may be valid; first send or dismiss them with the commands that `ordo status` shows"
+    )]
+    RejectionsListed(usize),
+    #[error(
         "sequence {} has no dead letter of {}",
         .0.sequence,
         if .0.destination.is_some() { "that destination" } else { "a stage" }

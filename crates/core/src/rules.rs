@@ -146,6 +146,19 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         listed >= breaker_failures
     }
 
+    /// Returns true if a breaker clears its failures, so that the retries of their messages are no sign of an outage
+    /// (guarantee 8).
+    #[must_use]
+    fn clears_failures(&self, enough_have_passed: bool) -> bool {
+        enough_have_passed
+    }
+
+    /// Returns true if a final rejection is listed for an operator (guarantee 9).
+    #[must_use]
+    fn lists_rejection(&self, is_alarm: bool) -> bool {
+        is_alarm
+    }
+
     /// Returns true if a stage's deadlines stand still while it is suspended.
     #[must_use]
     fn stops_deadlines(&self) -> bool {

@@ -62,6 +62,8 @@ pub(crate) struct Totals {
     pub(crate) dead_letters: u64,
     /// Messages that are known because they were discarded.
     pub(crate) discarded: u64,
+    /// Final rejections that are listed for an operator.
+    pub(crate) listed_rejections: u64,
     pub(crate) held: HeldInterfaces,
 }
 
@@ -299,7 +301,7 @@ impl State {
             }
         }
         let share = self.totals.share(self.interfaces.len());
-        if interface.repairs.keep_messages(self.level) {
+        if interface.keeps_messages(self.level) {
             return interface
                 .knows_too_much(share, now)
                 .then_some(interface.forgotten_through);

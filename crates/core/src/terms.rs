@@ -28,7 +28,7 @@ pub struct IndexKey(pub [u8; 16]);
 impl IndexKey {
     /// A destination was done with it although its last attempt got no reply. Since feature level 5, like the next one.
     pub const UNACKNOWLEDGED: Self = Self::of_block(8, DestinationNumber(0));
-    /// A receiver's last reply refused it.
+    /// A receiver's last reply refused it, or a stage finally rejected it.
     pub const REJECTED: Self = Self::of_block(9, DestinationNumber(0));
 
     /// The id of a message.

@@ -3,6 +3,7 @@
 //! Replicas load at different times, so these differ between them. They are therefore in no row or state hash, and
 //! apply never reads them.
 
+use crate::interface::RejectionPlace;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -38,6 +39,8 @@ pub struct Timings {
     pub delivery: Durations,
     /// From entering a stage to completing it, by stage name.
     pub stages: BTreeMap<String, Durations>,
+    /// Final rejections, by stage or destination.
+    pub final_rejections: BTreeMap<RejectionPlace, u64>,
 }
 
 impl Durations {
@@ -73,6 +76,15 @@ impl Timings {
             None if is_full && name != OTHER_STAGES => self.change_stage(OTHER_STAGES, change),
             None => change(self.stages.entry(name.to_owned()).or_default()),
         }
+    }
+
+    pub(crate) fn count_final_rejection(&mut self, mut place: RejectionPlace) {
+        let counts = &mut self.final_rejections;
+        if counts.len() >= STAGE_NAMES_MAX && !counts.contains_key(&place) {
+            let (RejectionPlace::Stage(name) | RejectionPlace::Destination(name)) = &mut place;
+            OTHER_STAGES.clone_into(name);
+        }
+        *counts.entry(place).or_default() += 1;
     }
 }
 

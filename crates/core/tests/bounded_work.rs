@@ -370,6 +370,11 @@ fn dead_letters(measured: &mut Measured) {
             interface,
             destination: DestinationNumber(0),
         }),
+        Command::DismissFinalRejections(ordo_core::DismissFinalRejections {
+            interface,
+            destination: None,
+            sequences: (1..=10_000).map(Sequence).collect(),
+        }),
         Command::DismissUnmatched(ordo_core::DismissUnmatched {
             interface,
             destination: DestinationNumber(0),
@@ -512,7 +517,7 @@ macro_rules! kinds {
 }
 
 kinds!(
-    ManageRepair HashState CountUnmatched DismissUnmatched TrackReplies DismissOverdue ForgetIds
+    ManageRepair HashState CountUnmatched DismissUnmatched TrackReplies DismissOverdue ForgetIds DismissFinalRejections
     Ingest RefuseIngest Report Loss Grant GrantEnd Answer CreateInterface UpdateInterface DiscardDeadLetter RedriveDeadLetter
     ForgetFinished QuarantineInterface LiftQuarantine SkipDelivery ResumeDelivery NoteDelivery SetProducerSequence ProbeStage
     ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder

@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 use super::command::{about, hold_with, option};
 use super::held::decide_message;
 use super::restored::{Ahead, RECEIVED_CAVEAT};
+use super::settings::on_reject_text;
 use super::{span, time, word};
 use crate::behind::Behind;
 
@@ -27,6 +28,8 @@ pub struct Destination {
     pub max_losses: u32,
     /// Number of consecutive failures after which it is held; 0 for never.
     pub halt_after_failures: u32,
+    /// What the receiver's rejection leads to: `fail`, or `final` for a skip without a dead letter or a hold.
+    pub on_reject: &'static str,
     /// All sequences through this one are acknowledged.
     pub checkpoint: u64,
     /// Number of delivered messages.
@@ -161,6 +164,7 @@ impl From<proto::DestinationState> for Destination {
             on_failure: String::new(),
             max_losses: 0,
             halt_after_failures: 0,
+            on_reject: on_reject_text(proto::OnReject::Fail),
             name: state.name,
             checkpoint: state.checkpoint,
             delivered: state.delivered,
@@ -205,6 +209,9 @@ impl Destination {
             on_failure: on_failure_text(config.and_then(|config| config.on_failure.as_ref())),
             max_losses: config.map_or(0, proto::DestinationConfig::max_losses),
             halt_after_failures: config.map_or(0, proto::DestinationConfig::halt_after_failures),
+            on_reject: on_reject_text(
+                config.map_or(proto::OnReject::Fail, proto::DestinationConfig::on_reject),
+            ),
             ..Self::from(state)
         }
     }
@@ -221,6 +228,9 @@ impl Destination {
         );
         if !matches!(self.on_failure.as_str(), "" | "skip") {
             text.push_str(&format!(", on failure {}", self.on_failure));
+        }
+        if self.on_reject == on_reject_text(proto::OnReject::Final) {
+            text.push_str(", final rejections");
         }
         if self.halt_after_failures > 0 {
             text.push_str(&format!(

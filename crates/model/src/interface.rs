@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 
 use super::destination::{Destination, decisions};
 use super::restored::{Branch, Selection, release_command};
+use super::settings::on_reject_text;
 use super::stages::RemovedStage;
 use super::{bytes, instance, span, time, unless_zero, uuid};
 
@@ -151,6 +152,8 @@ pub struct Stage {
     pub pause_ms_max: u32,
     /// True if a worker may run it at once on the uncommitted result of the stage before it.
     pub chained: bool,
+    /// What a worker's `reject` leads to: `fail`, or `final` for a skip without a dead letter or a hold.
+    pub on_reject: &'static str,
 }
 
 /// A stage that waits for something which its workers found unavailable.
@@ -239,6 +242,7 @@ impl From<proto::StageConfig> for Stage {
     fn from(wire: proto::StageConfig) -> Self {
         Self {
             chained: wire.chained(),
+            on_reject: on_reject_text(wire.on_reject()),
             name: wire.name,
             max_attempts: wire.max_attempts,
             max_losses: wire.max_losses,
@@ -312,8 +316,13 @@ impl Stage {
             most => format!(", at most {} of work", span(most.into())),
         };
         let chained = if self.chained { "chained, " } else { "" };
+        let rejections = if self.on_reject == on_reject_text(proto::OnReject::Final) {
+            "final rejections, "
+        } else {
+            ""
+        };
         format!(
-            "{}: {chained}{} attempts (back-off {} to {}), {} losses, lease {}{at_most}, deferred for {} at most, pauses up to {}",
+            "{}: {chained}{rejections}{} attempts (back-off {} to {}), {} losses, lease {}{at_most}, deferred for {} at most, pauses up to {}",
             self.name,
             self.max_attempts,
             span(self.backoff_ms.into()),

@@ -4,7 +4,7 @@ mod part;
 pub mod preset;
 pub(crate) mod value;
 
-pub use part::Part;
+pub use part::{Part, on_reject_text, set_on_reject};
 
 use std::sync::LazyLock;
 

@@ -810,6 +810,7 @@ pub enum EventKind {
     DeliveryUnavailable,
     RejectedLate,
     Dismissed,
+    RejectionFinal,
     Reprocessed,
     Unknown,
 }

@@ -459,8 +459,10 @@ impl Planner<'_> {
         let sequence = standing.newest.message.sequence;
         let has_key = self.shares_key(standing);
         if !standing.was_delivered() || self.is_behind() {
-            // The receiver may have refused a cancellation only because it lacked the order that is redriven now.
-            if has_key && self.request.kind() == RepairKind::Redrive && standing.is_discarded() {
+            // The receiver may have refused a cancellation only because it lacked the order that is sent now.
+            let is_discarded =
+                self.request.kind() == RepairKind::Redrive && standing.is_discarded();
+            if has_key && (is_discarded || standing.is_finally_rejected() && !follows) {
                 let counts = self.counts(standing);
                 count(
                     &mut counts.later_discarded,

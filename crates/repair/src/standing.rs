@@ -18,6 +18,10 @@ pub(super) enum State {
     Dismissed,
     Cancelled,
     Discarded,
+    /// Finally rejected, in a stage or by the destination's receiver.
+    FinallyRejected,
+    /// Finally rejected in an alarm, and then dismissed by an operator.
+    FinalRejectionDismissed,
     /// The destination still lacks the message: a repair withdrew it before delivery, and the replacement was canceled.
     Owed,
     /// Filtered, or routed elsewhere.
@@ -288,14 +292,20 @@ impl<'a> Standing<'a> {
         self.withdrawal() == Some(RepairReason::Discarded)
     }
 
+    /// True if the message stands finally rejected, and its sender has not corrected it since.
+    pub(super) fn is_finally_rejected(&self) -> bool {
+        self.withdrawal() == Some(RepairReason::FinallyRejected)
+    }
+
     /// Returns why the message must not be sent unless an operator names it: it was corrected, canceled or discarded,
-    /// its late rejection was dismissed, or the history that would show such a decision has expired.
+    /// it was finally rejected, its rejection was dismissed, or the history that would show such a decision has expired.
     fn withdrawal(&self) -> Option<RepairReason> {
         match self.state {
             _ if self.is_corrected() => Some(RepairReason::Cancelled),
             State::Cancelled => Some(RepairReason::Cancelled),
             State::Discarded => Some(RepairReason::Discarded),
-            State::Dismissed => Some(RepairReason::Dismissed),
+            State::Dismissed | State::FinalRejectionDismissed => Some(RepairReason::Dismissed),
+            State::FinallyRejected => Some(RepairReason::FinallyRejected),
             _ if self.has_expired => Some(RepairReason::HistoryExpired),
             _ => None,
         }
@@ -377,6 +387,9 @@ impl<'a> Standing<'a> {
             })
             && request.kind() != RepairKind::HandBack;
         let replaced = is_replaced.then_some(RepairReason::Replaced);
+        if let Some(approval) = self.judge_final_rejection(request) {
+            return approval;
+        }
         let (source, warning) = match request.kind() {
             RepairKind::Resend if is_named => {
                 let named = self.last_selected_delivery()?;
@@ -459,6 +472,40 @@ impl<'a> Standing<'a> {
             source,
             warning: warning.or(unusual),
         })
+    }
+
+    /// Decides about a message that stands finally rejected, if the operator has named it or selected by its outcome.
+    /// Any other filter leaves it out, because its sender may have replaced it.
+    fn judge_final_rejection(
+        &self,
+        request: &v1::RepairMessagesRequest,
+    ) -> Option<Result<Approval<'a>, RepairReason>> {
+        let warning = self.withdrawal();
+        let is_wanted = match request.selection() {
+            RepairSelection::Named => !self.is_corrected(),
+            RepairSelection::Rejected | RepairSelection::NotAccepted => self.is_finally_rejected(),
+            _ => false,
+        };
+        if !is_wanted
+            || !matches!(
+                self.state,
+                State::FinallyRejected | State::FinalRejectionDismissed
+            )
+        {
+            return None;
+        }
+        let approval = match request.kind() {
+            RepairKind::Reprocess => Ok(self.newest),
+            RepairKind::Resend | RepairKind::Edit if self.newest.status == Status::Ready => {
+                self.kept(self.newest)
+            }
+            RepairKind::Resend | RepairKind::Edit => Err(RepairReason::RejectedInStage),
+            _ => return None,
+        };
+        Some(approval.and_then(|source| {
+            self.check_contents(request)?;
+            Ok(Approval { source, warning })
+        }))
     }
 
     /// Decides for a receiver that is behind, that is, one that has lost messages which it had acknowledged. It gets
@@ -581,6 +628,12 @@ fn settled_state(member: &Member, target: &Target, events: &[&EventRow]) -> Opti
                 State::Rejected
             }
             Some(_) => State::Dismissed,
+        })
+    } else if has(EventKind::RejectionFinal) {
+        Some(if has(EventKind::Dismissed) {
+            State::FinalRejectionDismissed
+        } else {
+            State::FinallyRejected
         })
     } else if has(EventKind::Cancelled) {
         Some(State::Cancelled)

@@ -6,7 +6,7 @@ use bytes::Bytes;
 pub use ordo_core::AuditHash;
 use ordo_core::{
     AuditRow, ConfigError, DestinationConfig, FailCause, Header, InterfaceConfig, MessageKey,
-    OnFailure, StageConfig, Status, WallTime, limits,
+    OnFailure, OnReject, StageConfig, Status, WallTime, limits,
 };
 
 pub use ordo_core::{TRACE_HEADERS, digest};
@@ -110,6 +110,19 @@ pub fn interface_config_from_proto(
             });
         }
     }
+    let of_stages = config.stages.iter().map(|stage| stage.on_reject);
+    let of_destinations = config
+        .destinations
+        .iter()
+        .map(|destination| destination.on_reject);
+    let mut on_rejects = of_stages.chain(of_destinations).flatten();
+    if let Some(unknown) = on_rejects.find(|value| v1::OnReject::try_from(*value).is_err()) {
+        return Err(ConfigError {
+            field: "on_reject".to_owned(),
+            value: unknown.to_string(),
+            allowed: "a value of OnReject".to_owned(),
+        });
+    }
     let mut filled = config_from_proto(config, Zero::Default);
     if filled.destinations.is_empty() {
         filled
@@ -129,6 +142,19 @@ pub fn needed_level(config: &v1::InterfaceConfig) -> Option<(u32, &'static str)>
     Some((level.0, setting))
 }
 
+fn on_reject_from_proto(on_reject: Option<i32>) -> OnReject {
+    if on_reject == Some(v1::OnReject::Final.into()) {
+        OnReject::Final
+    } else {
+        OnReject::Fail
+    }
+}
+
+/// The default is absent, so that entries and rows without final rejections are those of feature level 8.
+fn on_reject_to_proto(on_reject: OnReject) -> Option<i32> {
+    (on_reject == OnReject::Final).then_some(v1::OnReject::Final.into())
+}
+
 fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig {
     let stages = config.stages.into_iter().map(|stage| {
         let backoff_ms = zero.or(stage.backoff_ms, limits::BACKOFF_MS_DEFAULT);
@@ -146,6 +172,7 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
             deadline_ms: or(stage.deadline_ms, limits::DEADLINE_MS_DEFAULT),
             pause_ms_max: or(stage.pause_ms_max, limits::PAUSE_MS_MAX_DEFAULT),
             chained: stage.chained.unwrap_or(false),
+            on_reject: on_reject_from_proto(stage.on_reject),
         }
     });
     let destinations = config
@@ -158,6 +185,7 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
             on_failure: on_failure_from_proto(destination.on_failure),
             max_losses: destination.max_losses.unwrap_or(0),
             halt_after_failures: destination.halt_after_failures.unwrap_or(0),
+            on_reject: on_reject_from_proto(destination.on_reject),
         });
     InterfaceConfig {
         stages: stages.collect(),
@@ -271,6 +299,7 @@ pub fn interface_config_to_row(config: &InterfaceConfig) -> v1::InterfaceConfig 
         pause_ms_max: stage.pause_ms_max,
         // Absent rather than false, so that entries and rows without it are those of feature level 3.
         chained: stage.chained.then_some(true),
+        on_reject: on_reject_to_proto(stage.on_reject),
     });
     let destinations = config
         .destinations
@@ -284,6 +313,7 @@ pub fn interface_config_to_row(config: &InterfaceConfig) -> v1::InterfaceConfig 
             max_losses: Some(destination.max_losses).filter(|losses| *losses > 0),
             halt_after_failures: Some(destination.halt_after_failures)
                 .filter(|failures| *failures > 0),
+            on_reject: on_reject_to_proto(destination.on_reject),
         });
     v1::InterfaceConfig {
         stages: stages.collect(),

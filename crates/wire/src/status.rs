@@ -54,6 +54,7 @@ pub const fn reason_of(refusal: &Refusal) -> Reason {
         | Refusal::RepairAbandoned
         | Refusal::ReleasesHeld(_)
         | Refusal::KeyIsHeld(_)
+        | Refusal::RejectionsListed(_)
         | Refusal::StillHeld(_) => Reason::Held,
         Refusal::NotFailed(_) | Refusal::KeyNotHeld => Reason::NotHeld,
         Refusal::StaleHold { .. } | Refusal::RepairOutdated | Refusal::DifferencesChanged => {

@@ -86,6 +86,14 @@ fn on_failure() -> impl Strategy<Value = OnFailure> {
     ]
 }
 
+fn on_reject(number: u32) -> ordo_core::OnReject {
+    if number.is_multiple_of(2) {
+        ordo_core::OnReject::Fail
+    } else {
+        ordo_core::OnReject::Final
+    }
+}
+
 fn config() -> impl Strategy<Value = InterfaceConfig> {
     let stage = ("[a-z]{1,8}", any::<[u32; 5]>(), 1..=u64::MAX, 1..=u32::MAX);
     let stage = stage.prop_map(|(name, n, deadline_ms, pause_ms_max)| StageConfig {
@@ -100,6 +108,7 @@ fn config() -> impl Strategy<Value = InterfaceConfig> {
         deadline_ms,
         pause_ms_max,
         chained: n[0].is_multiple_of(2),
+        on_reject: on_reject(n[1]),
     });
     let destination = ("[a-z]{1,8}", any::<(u32, u32)>(), on_failure());
     let destination = destination.prop_map(|(name, n, on_failure)| DestinationConfig {
@@ -109,6 +118,7 @@ fn config() -> impl Strategy<Value = InterfaceConfig> {
         on_failure,
         halt_after_failures: 0,
         max_losses: 0,
+        on_reject: on_reject(n.0),
     });
     let stages = prop::collection::vec(stage, 0..4);
     let destinations = prop::collection::vec(destination, 1..4);
@@ -633,6 +643,11 @@ fn decisions() -> impl Strategy<Value = Command> {
                     destination,
                 }),
                 Command::DismissUnmatched(dismiss),
+                Command::DismissFinalRejections(ordo_core::DismissFinalRejections {
+                    interface,
+                    destination: Some(destination).filter(|number| number.0 > 0),
+                    sequences: vec![Sequence(7), Sequence(9)],
+                }),
             ])
         });
     prop_oneof![

@@ -30,6 +30,8 @@ pub const GIVEN_UP: &str = "given up for this destination by a person";
 pub(super) enum RejectedBy {
     /// The receiver or the consumer rejected the message, or its delivery failed too often.
     Failure,
+    /// The same for an explicit rejection under `on_reject = final`, which leaves no dead letter.
+    FinalRejection,
     /// The end of a timed hold.
     Time,
     Operator,
@@ -175,6 +177,13 @@ impl InterfaceContext<'_> {
         kind: AnswerKind,
         reply: Option<&ReceiverReply>,
     ) -> Result<(), Refusal> {
+        if let AnswerKind::Reject { reason } = &kind
+            && self.is_final_at(number, sequence, reply)
+        {
+            self.check_message_at_head(number, sequence)?;
+            let failure = (FailCause::DeliveryRejected, reason.clone());
+            return self.reject_delivery(number, sequence, failure, 0, RejectedBy::FinalRejection);
+        }
         if self.excuse_answer(number, sequence, &kind, reply)? {
             return Ok(());
         }
@@ -382,7 +391,7 @@ impl InterfaceContext<'_> {
             let by = RejectedBy::Failure;
             return self.reject_delivery(number, sequence, (cause, reason), attempts, by);
         }
-        self.count_failure_at(number, sequence, &reason);
+        self.count_failure_at(number, sequence, cause, &reason);
         let at_ms = self.interface.time_ms(self.clock.cluster_time);
         let place = self.interface.destination_name(number).to_owned();
         self.event(sequence, EventKind::DeliveryHeld, place, reason.clone());
@@ -394,7 +403,7 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Turns the head into a dead letter for this destination, and moves the checkpoint past it.
+    /// Moves the checkpoint past the head, which becomes a dead letter for this destination unless the rejection is final.
     ///
     /// If the dead letters are over their cap, the command is refused and nothing changes, not even the count of
     /// attempts.
@@ -406,13 +415,14 @@ impl InterfaceContext<'_> {
         attempts: u32,
         by: RejectedBy,
     ) -> Result<(), Refusal> {
-        if self.interface.dead_letters_full() {
+        let is_final = by == RejectedBy::FinalRejection;
+        if !is_final && self.interface.dead_letters_full() {
             let count = self.interface.dead_letters.len();
             let bytes = self.interface.dead_letter_bytes;
             return Err(Refusal::DeadLettersFull { count, bytes });
         }
         if by == RejectedBy::Failure {
-            self.count_failure_at(number, sequence, &reason);
+            self.count_failure_at(number, sequence, cause, &reason);
         }
         let Some(slot) = self.interface.slot_mut(sequence) else {
             self.broken(UNFINISHED);
@@ -430,8 +440,11 @@ impl InterfaceContext<'_> {
         let extension = &self.destination(number).extension;
         let losses = extension.losses;
         let failures = extension.failures_in_a_row;
-        self.keep_dead_letter(key, failure, attempts, losses);
+        if !is_final {
+            self.keep_dead_letter(key, failure, attempts, losses);
+        }
         match by {
+            RejectedBy::FinalRejection => self.set_failures_in_a_row(number, 0),
             RejectedBy::Failure | RejectedBy::Time => {
                 self.set_failures_in_a_row(number, failures.saturating_add(1));
                 self.hold_refused_key(number, sequence);
@@ -451,13 +464,16 @@ impl InterfaceContext<'_> {
             RejectedBy::Operator => Decider::Operator,
             RejectedBy::Time => Decider::TimeLimit,
             RejectedBy::Failure if cause != FailCause::DeliveryRejected => Decider::AttemptLimit,
-            RejectedBy::Failure if has_replied => Decider::Receiver,
-            RejectedBy::Failure => Decider::Consumer,
+            RejectedBy::Failure | RejectedBy::FinalRejection if has_replied => Decider::Receiver,
+            RejectedBy::Failure | RejectedBy::FinalRejection => Decider::Consumer,
         };
         self.settle_head(number, by);
         self.interface.touch_slot(sequence);
         let place = self.interface.destination_name(number).to_owned();
-        self.event(sequence, EventKind::DeliveryRejected, place, reason);
+        self.event(sequence, EventKind::DeliveryRejected, place, reason.clone());
+        if is_final {
+            self.note_final_rejection_at(number, sequence, &reason);
+        }
         let rules = self.rules;
         let destination = self.destination(number);
         destination.turn = destination.turn.next();

@@ -248,6 +248,11 @@ impl CommandContext<'_> {
                 "dismiss",
                 format!("late rejections of {}", name(c.destination)),
             ),
+            Command::DismissFinalRejections(c) => {
+                let place = c.destination.map_or("the stages", |number| name(number));
+                let count = c.sequences.len();
+                ("dismiss", format!("{count} final rejections of {place}"))
+            }
             Command::SkipDelivery(c) => ("skip", at(c.sequence, Some(c.destination))),
             Command::ResumeDelivery(c) => {
                 ("resume", format!("deliveries to {}", name(c.destination)))

@@ -7,10 +7,10 @@ mod destination;
 mod stage;
 
 use super::InterfaceContext;
-use crate::breaker::{Breaker, DependencyId};
+use crate::breaker::{Breaker, DependencyId, EarlierTries, Listing};
 use crate::effect::Effect;
-use crate::ids::{DeadLetterKey, Sequence};
-use crate::interface::{Standing, Trouble, normalize_reason};
+use crate::ids::{ClusterTime, DeadLetterKey, Sequence};
+use crate::interface::{RejectionAlarm, Standing, Trouble, normalize_reason};
 use crate::level::FeatureLevel;
 use crate::mutation::Key;
 use xxhash_rust::xxh3::xxh3_64;
@@ -19,14 +19,36 @@ use xxhash_rust::xxh3::xxh3_64;
 struct FailedTry {
     dependency: DependencyId,
     message: DeadLetterKey,
-    /// True if the message has had no such outcome here before.
-    is_first: bool,
+    earlier: EarlierTries,
     max_attempts: u32,
+}
+
+/// Messages that a dependency has accepted.
+struct PassedTries {
+    dependency: DependencyId,
+    messages: u64,
+    /// The log was applied through this index when the tries began.
+    began_index: u64,
+    /// The time at which a failure of one of the messages was last excused.
+    excused_at: Option<ClusterTime>,
+}
+
+/// Classifies a message's earlier tries by its used attempts and the time at which it was last excused.
+const fn earlier_tries(attempts: u32, excused_at: Option<ClusterTime>) -> EarlierTries {
+    match excused_at {
+        _ if attempts > 0 => EarlierTries::Counted,
+        Some(at) => EarlierTries::Excused(at),
+        None => EarlierTries::None,
+    }
 }
 
 impl InterfaceContext<'_> {
     fn feeds_breakers(&self) -> bool {
         self.level >= FeatureLevel::V8
+    }
+
+    fn clears_failures(&self) -> bool {
+        self.level >= FeatureLevel::CLEARED_FAILURES
     }
 
     pub(super) fn troubled(&mut self, dependency: DependencyId) -> &mut Breaker {
@@ -47,21 +69,75 @@ impl InterfaceContext<'_> {
     /// Counts a failed try, and returns true if it is excused.
     fn is_excused(&mut self, failed: &FailedTry, reason: &str) -> bool {
         let message = (self.interface.id, failed.message);
-        let is_evidence = !self.is_redrive(failed.message.sequence);
+        let is_first = failed.earlier == EarlierTries::None;
+        let mut is_evidence = !self.is_redrive(failed.message.sequence);
         let may_wait = self.interface.has_breaker() && failed.max_attempts > 1;
         let failures = self.interface.config.breaker_failures as usize;
+        let clears_failures = self.clears_failures();
         let rules = self.rules;
         let index = self.index;
+        if is_first {
+            self.count_first_failure(failed.dependency, failed.message.sequence);
+        }
         let breaker = self.troubled(failed.dependency);
+        if is_evidence && clears_failures {
+            if breaker.evidence.is_empty() {
+                breaker.extension.doubt.drop_unless_excused();
+            }
+            is_evidence = breaker.extension.doubt.fail(failed.earlier, index);
+        }
         if is_evidence {
-            breaker.evidence.add(message, failed.is_first, index);
+            breaker.evidence.add(message, is_first, index);
         }
         let is_excused = may_wait && breaker.evidence.is_open(rules, failures);
         if is_excused {
             breaker.has_had_waiters = true;
-            breaker.note_outage(hash_of(reason));
+            if clears_failures {
+                breaker.presume_outage(hash_of(reason));
+            } else {
+                breaker.note_outage(hash_of(reason));
+            }
+        } else if clears_failures && matches!(failed.earlier, EarlierTries::Excused(_)) {
+            breaker.extension.has_bad_waiter = true;
+            breaker.review_casualties();
+            // The breaker is closed, and no valid message may be left whose pass would wake the other waiters.
+            self.wake_waiters(failed.dependency);
         }
         is_excused
+    }
+
+    /// Counts the first failed try of a message in the alarm for a failing dependency.
+    fn count_first_failure(&mut self, dependency: DependencyId, sequence: Sequence) {
+        if self.clears_failures() && !self.is_redrive(sequence) {
+            let interface = self.interface.id;
+            let now = self.clock.cluster_time;
+            let first_tries = &mut self.troubled(dependency).extension.first_tries;
+            first_tries.fail(interface, now);
+        }
+    }
+
+    /// Counts a final rejection, which is no evidence for the breaker, in the alarm for a failing dependency.
+    fn count_final_rejection(
+        &mut self,
+        dependency: DependencyId,
+        key: DeadLetterKey,
+        alarm: RejectionAlarm,
+    ) {
+        self.count_first_failure(dependency, key.sequence);
+        let message = (self.interface.id, key);
+        let now = self.clock.cluster_time;
+        let index = self.index;
+        let rules = self.rules;
+        let breaker = self.troubled(dependency);
+        breaker.failures.count(message, now);
+        let is_alarm = rules.lists_rejection(breaker.fails_many(now));
+        let rejection = (message, hash_of(&alarm.reason));
+        let rejections = &mut breaker.extension.rejections;
+        let listed = rejections.add(rejection, is_alarm, (index, now));
+        if !listed.is_empty() {
+            let listing = Listing::Add(dependency, alarm, listed);
+            self.breakers.listings.push(listing);
+        }
     }
 
     /// Counts a message that is about to fail for good. A redrive counts only during an outage, so that it stays listed
@@ -83,18 +159,53 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Counts messages that a dependency has accepted, in tries that began at `began_index`.
-    fn count_passed(&mut self, dependency: DependencyId, messages: u64, began_index: u64) {
+    fn count_passed(&mut self, passed: &PassedTries) {
+        let PassedTries {
+            dependency,
+            messages,
+            began_index,
+            excused_at,
+        } = *passed;
+        let clears_failures = self.clears_failures();
+        let now = self.clock.cluster_time;
+        self.count_successes(dependency, messages, began_index);
         let Some(breaker) = self.breakers.get_mut(dependency) else {
             return;
         };
         breaker.evidence.accept(self.rules, messages, began_index);
-        breaker.failures.pass(messages, self.clock.cluster_time);
+        if clears_failures {
+            let extension = &mut breaker.extension;
+            if excused_at.is_some_and(|at| extension.doubt.prove_outage(at, now)) {
+                extension.presumed_casualties.clear();
+            }
+            if extension.doubt.pass(self.rules, messages, began_index, now) {
+                breaker.evidence = Default::default();
+                breaker.review_casualties();
+            }
+        }
         breaker
             .unavailable_index
             .take_if(|index| self.rules.is_acceptance(*index, began_index));
         if breaker.has_had_waiters {
             self.wake_waiters(dependency);
+        }
+    }
+
+    /// Counts messages as successes in the alarm for a failing dependency, whether or not they are acceptances.
+    fn count_successes(&mut self, dependency: DependencyId, messages: u64, began_index: u64) {
+        let clears_failures = self.clears_failures();
+        let now = self.clock.cluster_time;
+        let Some(breaker) = self.breakers.get_mut(dependency) else {
+            return;
+        };
+        breaker.count_successes(messages, now);
+        if clears_failures && messages > 0 {
+            let extension = &mut breaker.extension;
+            extension.first_tries.pass(self.interface.id, messages, now);
+            let ordinary = extension.rejections.pass(messages, began_index, now);
+            if !ordinary.is_empty() {
+                self.breakers.listings.push(Listing::Remove(ordinary));
+            }
         }
     }
 

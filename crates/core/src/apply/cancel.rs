@@ -8,7 +8,7 @@ use super::report::Assigned;
 use super::{CommandContext, InterfaceContext};
 use crate::command::Cancel;
 use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, Sequence};
-use crate::interface::{Decider, Details, Status};
+use crate::interface::{Decider, Details, GivenUp, Status};
 use crate::invariants::{COUNTED, UNFINISHED};
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
@@ -84,6 +84,9 @@ impl InterfaceContext<'_> {
         match status {
             Status::Cancelled => return Ok(()),
             Status::Filtered | Status::Parked => return Err(Refusal::SkipMarker(sequence)),
+            Status::Failed(_) if slot.given_up() == Some(GivenUp::Rejected) => {
+                return Err(Refusal::SkipMarker(sequence));
+            }
             Status::Pending | Status::Ready | Status::Failed(_) => {}
         }
         slot.status = Status::Cancelled;

@@ -6,19 +6,17 @@
 
 use super::InterfaceContext;
 use crate::command::Ingest;
-use crate::ids::{MessageId, Sequence};
-use crate::interface::DeadLetter;
+use crate::ids::{DeadLetterKey, MessageId, Sequence};
 use crate::level::FeatureLevel;
 use crate::mutation::{EventKind, Key, Row};
 use crate::reply::Reply;
 use crate::variants::Variant;
 
 impl InterfaceContext<'_> {
-    /// Lets another payload under its id correct a message whose dead letter was discarded, as long as the id is known.
+    /// Lets another payload under its id correct a message that was discarded or finally rejected, as long as the id is
+    /// known. `sequence` is the origin, because a redrive has the body of what a producer sent.
     /// A message that has been corrected already, after another destination's refusal, is not corrected again.
-    pub(super) fn let_correct(&mut self, dead_letter: &DeadLetter) {
-        // A redrive has the body of what a producer sent.
-        let sequence = dead_letter.body.origin();
+    pub(super) fn let_correct(&mut self, sequence: Sequence) {
         let interface = &*self.interface;
         let Some(mut variant) = interface.variant_of(sequence) else {
             return;
@@ -78,6 +76,7 @@ impl InterfaceContext<'_> {
             retained_since: None,
         };
         self.put_variant(sequence, variant);
+        self.unlist_rejection(DeadLetterKey::of(old));
         if self.interface.has_history(old) {
             self.copied(old, EventKind::Corrected, String::new(), sequence);
         }

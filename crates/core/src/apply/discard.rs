@@ -69,7 +69,7 @@ impl InterfaceContext<'_> {
         self.tell(key.destination, &[event]);
         self.retain_id(dead_letter.body.origin());
         self.remove_dead_letter(key);
-        self.let_correct(dead_letter);
+        self.let_correct(dead_letter.body.origin());
     }
 
     /// Keeps the id of a message known for a day after an operator has given it up, however long ago it finished: its

@@ -76,6 +76,7 @@ impl State {
             context.state.interfaces.read_ahead_for(commands);
             replies.extend(commands.iter_mut().map(|command| context.run(command)));
         }
+        context.update_listings();
         context.save_outdated_checks();
         context.expire_audit_rows();
         self.breakers.tidy(|(id, key)| {

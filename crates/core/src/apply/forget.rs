@@ -27,7 +27,7 @@ impl CommandContext<'_> {
             return Ok(Reply::Done);
         }
         context.forget_known();
-        if context.interface.repairs.keep_messages(context.level) {
+        if context.interface.keeps_messages(context.level) {
             return Ok(Reply::Done);
         }
         let interface = &*context.interface;

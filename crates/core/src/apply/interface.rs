@@ -143,6 +143,7 @@ impl CommandContext<'_> {
             .collect();
         let was_expecting = context.interface.expects_messages();
         context.interface.configure(command.config, context.level);
+        context.forget_rejections_of_removed_places();
         if drops_numbers {
             // The late rejections of a removed destination go with it.
             let rejected = context
@@ -205,6 +206,7 @@ impl CommandContext<'_> {
             totals.held.remove(&interface);
             totals.dead_letters -= dead_letters;
             totals.discarded -= interface.variants.retained();
+            totals.listed_rejections -= interface.listed_rejections.len() as u64;
             self.state
                 .dead_letter_cache
                 .0

@@ -164,6 +164,7 @@ impl InterfaceContext<'_> {
                 self.event(next, EventKind::Edited, String::new(), String::new());
             }
         }
+        self.unlist_copied(source, slot.destinations);
         if is_original {
             self.copied(source, EventKind::Reprocessed, String::new(), next);
             slot.details_mut().only_for = slot.destinations;

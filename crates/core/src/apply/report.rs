@@ -86,6 +86,7 @@ impl InterfaceContext<'_> {
         in_chain: Option<InChain>,
     ) -> Result<(), Refusal> {
         let awaited = self.awaited_by(assigned);
+        let excused_at = self.excused_at(assigned);
         match outcome {
             Outcome::Complete {
                 payload,
@@ -103,7 +104,10 @@ impl InterfaceContext<'_> {
             Outcome::Retry { reason, jitter } => self.retry(assigned, take(reason), *jitter)?,
             Outcome::Reject { reason } => self.reject(assigned, take(reason))?,
             Outcome::Filter { reason } => self.filter(assigned, take(reason))?,
-            Outcome::Defer { after_ms, state } => self.defer(assigned, *after_ms, state)?,
+            Outcome::Defer { after_ms, state } => {
+                self.defer(assigned, *after_ms, state)?;
+                self.count_deferral(assigned);
+            }
             Outcome::Unavailable {
                 after_ms,
                 generation,
@@ -111,7 +115,7 @@ impl InterfaceContext<'_> {
             } => return self.unavailable(assigned, *after_ms, *generation, take(reason)),
         }
         if outcome.is_complete() {
-            self.count_completion(assigned);
+            self.count_completion(assigned, excused_at);
         }
         if let Some(awaited) = awaited
             && !matches!(outcome, Outcome::Retry { .. } | Outcome::Reject { .. })
@@ -370,7 +374,7 @@ impl InterfaceContext<'_> {
     ) {
         let sequence = assigned.sequence;
         if exhausted {
-            self.count_failure_in_stage(assigned, &reason);
+            self.count_failure_in_stage(assigned, cause, &reason);
             self.fail(sequence, Failure { cause, reason })
         } else {
             self.interface.touch_slot(sequence);
@@ -379,7 +383,8 @@ impl InterfaceContext<'_> {
     }
 
     fn reject(&mut self, assigned: Assigned, reason: String) -> Result<(), Refusal> {
-        if self.excuse_report(assigned, &reason, None)? {
+        let is_final = self.is_final_in_stage(assigned);
+        if !is_final && self.excuse_report(assigned, &reason, None)? {
             return Ok(());
         }
         let sequence = assigned.sequence;
@@ -393,7 +398,11 @@ impl InterfaceContext<'_> {
             self.stage_name(stage),
             reason.clone(),
         );
-        self.count_failure_in_stage(assigned, &reason);
+        if is_final {
+            self.reject_finally_in_stage(assigned, &reason);
+            return Ok(());
+        }
+        self.count_failure_in_stage(assigned, FailCause::Rejected, &reason);
         self.fail(
             sequence,
             Failure {

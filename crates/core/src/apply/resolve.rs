@@ -89,6 +89,9 @@ impl InterfaceContext<'_> {
             self.broken(UNFINISHED);
             return Err(Refusal::NotFailed(sequence));
         };
+        if slot.given_up() == Some(GivenUp::Rejected) {
+            return Err(Refusal::SkipMarker(sequence));
+        }
         let current = slot.turn;
         let status = slot.status;
         let given = given.unwrap_or(current);
@@ -129,7 +132,7 @@ impl InterfaceContext<'_> {
         self.mark_given_up(sequence, by);
         match by {
             GivenUp::ByOperator | GivenUp::Discarded => self.decided_by_an_operator(sequence),
-            GivenUp::ByTime => self.release(),
+            GivenUp::ByTime | GivenUp::Rejected => self.release(),
         }
     }
 
@@ -145,6 +148,7 @@ impl InterfaceContext<'_> {
         let reason = match by {
             GivenUp::ByOperator | GivenUp::Discarded => "by a person",
             GivenUp::ByTime => "its time was up",
+            GivenUp::Rejected => "the rejection is final",
         };
         self.event(
             sequence,

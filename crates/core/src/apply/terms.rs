@@ -71,6 +71,7 @@ impl InterfaceContext<'_> {
             .undelivered_anywhere()
             .map(IndexKey::outcome)
             .chain(replies)
+            .chain(record.is_finally_rejected().then_some(IndexKey::REJECTED))
         {
             if !terms.contains(&term) {
                 terms.push(term);

@@ -5,7 +5,7 @@
 
 use super::InterfaceContext;
 use crate::ids::{DeadLetterKey, DestinationNumber, MessageId, Sequence};
-use crate::interface::{DeadLetter, FailCause, Slot, Status, Wait};
+use crate::interface::{DeadLetter, FailCause, GivenUp, Slot, Status, Wait};
 use crate::level::FeatureLevel;
 use crate::limits::RECORD_HOURS_DEFAULT;
 use crate::mutation::{Key, Mutation, Row};
@@ -174,7 +174,10 @@ impl InterfaceContext<'_> {
             | WatchKind::Skipped(Status::Filtered | Status::Cancelled)
             | WatchKind::Cancelled
             | WatchKind::Discarded => false,
-            WatchKind::Failed(_) | WatchKind::Held => true,
+            WatchKind::Failed(_) => interface
+                .slot(sequence)
+                .is_none_or(|slot| slot.given_up() != Some(GivenUp::Rejected)),
+            WatchKind::Held => true,
             WatchKind::Skipped(_) => self.has_others(sequence, origin),
         };
         let first = interface.variants.get(origin);

@@ -10,9 +10,9 @@ use crate::limits::CASUALTIES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-const PERIOD_MS: u64 = 15_000;
-const RECENT_MIN: u64 = 40;
-const MANY: u64 = 10;
+pub(super) const PERIOD_MS: u64 = 15_000;
+pub(super) const RECENT_MIN: u64 = 40;
+pub(super) const MANY: u64 = 10;
 /// Failures belong to one *run* while at most this many messages pass between two of them.
 const GAP_MAX: u64 = 20;
 /// Casualties that one log entry examines.
@@ -22,14 +22,17 @@ const TIDIED_AT_ONCE: usize = 256;
 pub(crate) struct Failures {
     /// The number of messages that have passed or failed.
     outcomes: u64,
-    /// The last even and the last odd period in which there were any.
-    periods: [Period; 2],
+    periods: Periods,
     /// The last failures, oldest first, each with the number of its outcome.
     last: VecDeque<(TriedMessage, u64)>,
     /// The failures of the current run that are not casualties, each with the hash of its reason.
     run: VecDeque<(TriedMessage, u64)>,
     pub(super) casualties: VecDeque<TriedMessage>,
 }
+
+/// The last even and the last odd period in which there were outcomes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Periods([Period; 2]);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Period {
@@ -38,56 +41,71 @@ struct Period {
     failed: u64,
 }
 
-impl Failures {
-    pub(crate) fn pass(&mut self, messages: u64, now: ClusterTime) {
-        self.count(messages, now);
-        if self
-            .last
-            .back()
-            .is_none_or(|(_, outcome)| self.outcomes - outcome > GAP_MAX)
-        {
-            self.run.clear();
-        }
-    }
-
-    pub(crate) fn fail(&mut self, message: TriedMessage, reason_hash: u64, now: ClusterTime) {
-        self.count(1, now).failed += 1;
-        push_bounded(
-            &mut self.last,
-            (message, self.outcomes),
-            RECENT_MIN as usize,
-        );
-        push_bounded(&mut self.run, (message, reason_hash), CASUALTIES_MAX);
-    }
-
-    fn count(&mut self, messages: u64, now: ClusterTime) -> &mut Period {
+impl Periods {
+    pub(super) fn count(&mut self, outcomes: u64, failed: u64, now: ClusterTime) {
         let number = now.0 / PERIOD_MS;
-        let period = &mut self.periods[(number % 2) as usize];
+        let period = &mut self.0[(number % 2) as usize];
         if period.number != number {
             *period = Period {
                 number,
                 ..Period::default()
             };
         }
-        period.outcomes += messages;
-        self.outcomes += messages;
-        period
+        period.outcomes += outcomes;
+        period.failed += failed;
     }
 
-    pub(super) fn are_many(&self, now: ClusterTime) -> bool {
+    /// True if a quarter of the outcomes of the last 15 to 30 s are failures. `None` if they are too few to tell.
+    pub(super) fn are_many(&self, now: ClusterTime) -> Option<bool> {
         let periods = self
-            .periods
+            .0
             .iter()
             .filter(|period| period.number + 1 >= now.0 / PERIOD_MS);
         let outcomes: u64 = periods.clone().map(|period| period.outcomes).sum();
-        if outcomes >= RECENT_MIN {
-            return 4 * periods.map(|period| period.failed).sum::<u64>() >= outcomes;
-        }
-        let recent = self
+        let failed: u64 = periods.map(|period| period.failed).sum();
+        (outcomes >= RECENT_MIN).then_some(4 * failed >= outcomes)
+    }
+}
+
+impl Failures {
+    /// Counts messages that have passed. Returns true if there is no run of failures any more.
+    pub(super) fn pass(&mut self, messages: u64, now: ClusterTime) -> bool {
+        self.periods.count(messages, 0, now);
+        self.outcomes += messages;
+        let ends_run = self
             .last
-            .iter()
-            .filter(|(_, outcome)| self.outcomes - outcome < RECENT_MIN);
-        recent.count() as u64 >= MANY
+            .back()
+            .is_none_or(|(_, outcome)| self.outcomes - outcome > GAP_MAX);
+        if ends_run {
+            self.run.clear();
+        }
+        ends_run
+    }
+
+    /// Counts a failure that cannot become a casualty, because it leaves no dead letter.
+    pub(crate) fn count(&mut self, message: TriedMessage, now: ClusterTime) {
+        self.periods.count(1, 1, now);
+        self.outcomes += 1;
+        push_bounded(
+            &mut self.last,
+            (message, self.outcomes),
+            RECENT_MIN as usize,
+        );
+    }
+
+    pub(crate) fn fail(&mut self, message: TriedMessage, reason_hash: u64, now: ClusterTime) {
+        self.count(message, now);
+        push_bounded(&mut self.run, (message, reason_hash), CASUALTIES_MAX);
+    }
+
+    pub(super) fn are_many(&self, now: ClusterTime) -> bool {
+        self.periods.are_many(now).unwrap_or_else(|| {
+            let recent = self
+                .last
+                .iter()
+                .filter(|(_, outcome)| self.outcomes - outcome < RECENT_MIN);
+            recent.count() as u64 >= MANY
+        })
     }
 
     pub(super) fn recent(&self) -> impl Iterator<Item = TriedMessage> {
@@ -95,18 +113,21 @@ impl Failures {
     }
 
     /// Makes casualties of the current run, from its first failure that is still evidence or has the outage's reason.
-    /// Any before that are ordinary invalid messages.
+    /// Any before that are ordinary invalid messages. Returns the new casualties.
     pub(super) fn list_casualties(
         &mut self,
         reason_hash: u64,
         is_evidence: impl Fn(TriedMessage) -> bool,
-    ) {
+    ) -> Vec<TriedMessage> {
         let run = self.run.drain(..);
-        for (message, _) in
-            run.skip_while(|(message, hash)| *hash != reason_hash && !is_evidence(*message))
-        {
-            push_bounded(&mut self.casualties, message, CASUALTIES_MAX);
+        let listed: Vec<_> = run
+            .skip_while(|(message, hash)| *hash != reason_hash && !is_evidence(*message))
+            .map(|(message, _)| message)
+            .collect();
+        for message in &listed {
+            push_bounded(&mut self.casualties, *message, CASUALTIES_MAX);
         }
+        listed
     }
 
     /// Takes a message off all lists. Returns false if it was on none.
@@ -130,7 +151,7 @@ impl Failures {
     }
 }
 
-fn push_bounded<T>(list: &mut VecDeque<T>, item: T, most: usize) {
+pub(super) fn push_bounded<T>(list: &mut VecDeque<T>, item: T, most: usize) {
     if list.len() == most {
         list.pop_front();
     }

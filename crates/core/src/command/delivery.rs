@@ -238,6 +238,17 @@ pub struct DismissRejections {
     pub sequences: Vec<Sequence>,
 }
 
+/// Records that the listed final rejections of some messages need no repair. Since feature level 9.
+#[derive(Clone, Debug)]
+pub struct DismissFinalRejections {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The destination that rejected the messages, or `None` for the stages.
+    pub destination: Option<DestinationNumber>,
+    /// The rejected messages. Those that are not listed are ignored.
+    pub sequences: Vec<Sequence>,
+}
+
 /// Changes what a destination awaits from its receiver.
 #[derive(Clone, Debug)]
 pub struct TrackReplies {

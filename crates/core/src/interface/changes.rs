@@ -70,6 +70,12 @@ impl Interface {
             return Err(Refusal::ConfigVersion { given, current });
         }
         let numbered = self.config.with_placeholders(&command.config, level);
+        if !self.keeps_destinations(numbered.as_ref().unwrap_or(&command.config))
+            || self.removed_by(&command.config) != DestinationSet::NONE
+            || command.config.keep_payload_hours == 0
+        {
+            self.check_no_listed_rejections()?;
+        }
         if numbered.is_none() && self.discards_for(command, level) {
             return self.check_drained_but_for_removed(&command.config);
         }
@@ -104,7 +110,16 @@ impl Interface {
         }
         // What a quarantined interface has can't be counted on: only an operator can say that it may go.
         self.check_not_quarantined()?;
+        self.check_no_listed_rejections()?;
         self.check_drained("deleting it")
+    }
+
+    /// Refuses a change that would take away what the repair of listed final rejections needs.
+    fn check_no_listed_rejections(&self) -> Result<(), Refusal> {
+        match self.listed_rejections.len() {
+            0 => Ok(()),
+            count => Err(Refusal::RejectionsListed(count)),
+        }
     }
 
     /// True if an update may discard, removes destinations and keeps the stages, at a feature level that can do that.

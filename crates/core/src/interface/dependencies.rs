@@ -177,17 +177,18 @@ impl Interface {
         (standing.others_pass && is_message).then_some((trouble.sequence, trouble))
     }
 
-    /// True if a failed message still needs a decision: it is a dead letter that is not being redriven, or it holds its
-    /// destination.
+    /// True if a failed message still needs a decision: it is a dead letter that is not being redriven, it holds its
+    /// destination, or it is a listed final rejection.
     #[must_use]
     pub fn is_unresolved(&self, key: DeadLetterKey) -> bool {
         if self.dead_letters.get(key).is_some() {
             return self.dead_letters.redriven_as(key).is_none();
         }
         let destination = key.destination.and_then(|number| self.destination(number));
-        destination.is_some_and(|destination| {
-            destination.refused.is_some() && destination.checkpoint.next() == key.sequence
-        })
+        self.is_listed(key)
+            || destination.is_some_and(|destination| {
+                destination.refused.is_some() && destination.checkpoint.next() == key.sequence
+            })
     }
 }
 

@@ -60,6 +60,16 @@ pub enum GivenUp {
     ByTime,
     /// An operator, who discarded its dead letter: it needs no capacity among those.
     Discarded,
+    /// Its stage, whose rejections are final. It is treated as if it had been discarded. Since feature level 9.
+    Rejected,
+}
+
+impl GivenUp {
+    /// True if the message has no dead letter, so that no decision can bring it back in place.
+    #[must_use]
+    pub const fn is_final(self) -> bool {
+        matches!(self, Self::Discarded | Self::Rejected)
+    }
 }
 
 impl Details {

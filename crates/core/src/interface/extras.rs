@@ -7,11 +7,13 @@ use super::held_keys::ParkedByKey;
 use super::kept_bodies::KeptBodies;
 use super::reentered::Reentered;
 use super::{
-    DeadLetters, HeldKey, Interface, Order, Producer, Quarantine, RejectedMessages, Repairs,
-    StageLists, StageState, TimeOrder,
+    DeadLetters, FinalRejections, HeldKey, Interface, Order, Producer, Quarantine,
+    RejectedMessages, Repairs, StageLists, StageState, TimeOrder,
 };
+use crate::breaker::DependencyId;
 use crate::ids::{
-    DestinationNumber, Incarnation, MessageId, MessageKey, Sequence, StageNumber, WallTime,
+    DeadLetterKey, DestinationNumber, Incarnation, MessageId, MessageKey, Sequence, StageNumber,
+    WallTime,
 };
 use crate::variants::Variants;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +50,10 @@ pub struct InterfaceExtras {
     pub(crate) kept_bodies: KeptBodies,
     /// Messages that are kept for open late rejections.
     pub rejected_messages: RejectedMessages,
+    /// The counts of its final rejections.
+    pub final_rejections: FinalRejections,
+    /// The final rejections that are listed for an operator, each with the dependency whose alarm it belongs to.
+    pub listed_rejections: BTreeMap<DeadLetterKey, DependencyId>,
     /// Unreleased messages with a key that were made from others, by whether they are a second delivery.
     pub(crate) made: BTreeSet<Reentered<bool>>,
     /// Messages with a key that redrive a destination's dead letter, until that destination is past them.
@@ -101,6 +107,8 @@ static NONE: InterfaceExtras = InterfaceExtras {
     has_work_left: false,
     kept_bodies: KeptBodies::new(),
     rejected_messages: RejectedMessages::new(),
+    final_rejections: FinalRejections::NONE,
+    listed_rejections: BTreeMap::new(),
     redelivered: BTreeSet::new(),
     key_holds: 0,
     redrives: 0,

@@ -134,7 +134,7 @@ impl Interface {
         any_or_too_many(earlier.map(|(_, slot)| match slot.status {
             Status::Pending | Status::Ready => true,
             // A decision to skip it may be revised until it is released.
-            Status::Failed(_) => slot.given_up() != Some(GivenUp::Discarded),
+            Status::Failed(_) => !slot.given_up().is_some_and(GivenUp::is_final),
             Status::Filtered | Status::Cancelled | Status::Parked => false,
         }))
     }

@@ -247,7 +247,7 @@ impl Interface {
             let slot = self.slot(at.sequence)?;
             let place = match (slot.status, slot.given_up()) {
                 (Status::Filtered | Status::Cancelled | Status::Parked, _)
-                | (_, Some(GivenUp::Discarded)) => return None,
+                | (_, Some(GivenUp::Discarded | GivenUp::Rejected)) => return None,
                 (_, Some(_)) => WaitingPlace::Failed,
                 (_, None) => WaitingPlace::Unreleased,
             };

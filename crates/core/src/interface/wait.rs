@@ -40,7 +40,7 @@ impl Interface {
     pub fn wait_of(&self, slot: &Slot) -> Option<Wait> {
         let has_capacity = match slot.status {
             Status::Pending => return Some(Wait::Stage),
-            Status::Failed(_) if slot.given_up() == Some(GivenUp::Discarded) => true,
+            Status::Failed(_) if slot.given_up().is_some_and(GivenUp::is_final) => true,
             Status::Failed(_) => match self.decision_of(slot, &self.config) {
                 None => {
                     !self.dead_letters_full() && (!self.parks(slot) || self.may_park(None, slot))

@@ -38,6 +38,7 @@ fn unusual() -> InterfaceConfig {
                 deadline_ms: 86_400_000,
                 pause_ms_max: 7,
                 chained: None,
+                on_reject: Some(ordo_client::proto::OnReject::Final.into()),
             },
             StageConfig {
                 name: "2".into(),
@@ -52,6 +53,7 @@ fn unusual() -> InterfaceConfig {
             on_failure: Some(on_failure("hold key").unwrap()),
             max_losses: Some(2),
             halt_after_failures: Some(3),
+            on_reject: Some(ordo_client::proto::OnReject::Final.into()),
         }],
         window: 9,
         backlog: u64::MAX,

@@ -144,6 +144,10 @@ pub const fn reason_text(reason: RepairReason) -> &'static str {
         RepairReason::Parked => {
             "their copies are parked, and go on once their key is resolved (see `ordo held`)"
         }
+        RepairReason::FinallyRejected => {
+            "they were finally rejected, so their senders may have sent them again"
+        }
+        RepairReason::RejectedInStage => "a stage has rejected them, so they need --reprocess",
         RepairReason::KeyUnknown => {
             "a stage may yet set their keys, so their order can be kept only by --repeat-later under a delivery hold"
         }

@@ -1,6 +1,6 @@
 //! The settings of stages and destinations, for the command line and for files.
 
-use ordo_client::proto::{DestinationConfig, StageConfig};
+use ordo_client::proto::{DestinationConfig, OnReject, StageConfig};
 use ordo_format::values::{self, on_failure_text, span_text};
 use ordo_wire::units;
 
@@ -52,6 +52,7 @@ impl Part for StageConfig {
             ("deadline_ms", span_text(self.deadline_ms)),
             ("pause_ms_max", span_text(self.pause_ms_max.into())),
             ("chained", self.chained().to_string()),
+            ("on_reject", on_reject_text(self.on_reject()).to_owned()),
         ]
     }
 
@@ -65,6 +66,7 @@ impl Part for StageConfig {
             "work_ms_max" => self.work_ms_max = milliseconds(key, value, 0)?,
             "deadline_ms" => self.deadline_ms = milliseconds(key, value, 1)?,
             "pause_ms_max" => self.pause_ms_max = milliseconds(key, value, 1)?,
+            "on_reject" => set_on_reject(&mut self.on_reject, value)?,
             "chained" if value == DEFAULT => set_chained(self, false),
             "chained" => {
                 let wrong = |_| format!("{key} is {value:?}; allowed: true or false");
@@ -74,7 +76,7 @@ impl Part for StageConfig {
                 return Err(unknown_key(
                     key,
                     "max_attempts, max_losses, lease_ms, backoff_ms, backoff_ms_max, work_ms_max, deadline_ms, \
-                     pause_ms_max, chained",
+                     pause_ms_max, chained, on_reject",
                 ));
             }
         }
@@ -106,6 +108,7 @@ impl Part for DestinationConfig {
                 "halt_after_failures",
                 self.halt_after_failures().to_string(),
             ),
+            ("on_reject", on_reject_text(self.on_reject()).to_owned()),
         ]
     }
 
@@ -117,15 +120,45 @@ impl Part for DestinationConfig {
             "on_failure" => self.on_failure = Some(values::on_failure(value)?),
             "max_losses" => self.max_losses = Some(number(key, value, 0)?),
             "halt_after_failures" => self.halt_after_failures = Some(number(key, value, 0)?),
+            "on_reject" => set_on_reject(&mut self.on_reject, value)?,
             _ => {
                 return Err(unknown_key(
                     key,
-                    "max_attempts, max_in_flight, on_failure, max_losses, halt_after_failures",
+                    "max_attempts, max_in_flight, on_failure, max_losses, halt_after_failures, on_reject",
                 ));
             }
         }
         Ok(())
     }
+}
+
+/// The text form of `on_reject`.
+pub const fn on_reject_text(on_reject: OnReject) -> &'static str {
+    match on_reject {
+        OnReject::Unspecified | OnReject::Fail => "fail",
+        OnReject::Final => "final",
+    }
+}
+
+/// Sets the field `on_reject` of a stage or a destination. An unchanged field stays equal to the one that a node sent.
+///
+/// # Errors
+/// If the value is invalid.
+pub fn set_on_reject(field: &mut Option<i32>, value: &str) -> Result<(), String> {
+    let is_final = match value {
+        "final" => true,
+        "fail" | DEFAULT => false,
+        _ => return Err(format!("on_reject is {value:?}; allowed: fail or final")),
+    };
+    if is_final != (*field == Some(OnReject::Final.into())) {
+        let on_reject = if is_final {
+            OnReject::Final
+        } else {
+            OnReject::Fail
+        };
+        *field = Some(on_reject.into());
+    }
+    Ok(())
 }
 
 /// A node reads 0 as the default.

@@ -251,6 +251,7 @@ impl Operator<'_> {
     /// Dismisses one late rejection of a destination, or all.
     pub(super) async fn dismiss(&self, interface: &Name, destination: &str, only: Option<u64>) {
         let request = proto::DismissRejectionsRequest {
+            final_rejections: false,
             unmatched: 0,
             overdue: false,
             interface: interface.to_string(),

@@ -162,6 +162,7 @@ impl From<proto::MessageEventKind> for EventKind {
             proto::MessageEventKind::DeliveryUnavailable => Self::DeliveryUnavailable,
             proto::MessageEventKind::RejectedLate => Self::RejectedLate,
             proto::MessageEventKind::Dismissed => Self::Dismissed,
+            proto::MessageEventKind::RejectionFinal => Self::RejectionFinal,
             proto::MessageEventKind::Reprocessed => Self::Reprocessed,
             proto::MessageEventKind::Unspecified => Self::Unknown,
         }

@@ -153,6 +153,7 @@ mod tests {
             Key::Config(id),
             Key::Restored(id),
             Key::Repairs(id),
+            Key::FinalRejections(id),
             Key::Quarantine(id),
             Key::Counters(id),
             Key::Hours(id),
@@ -184,6 +185,7 @@ mod tests {
             };
             keys.extend([
                 Key::DeadLetter(id, dead_letter),
+                Key::ListedRejection(id, dead_letter),
                 Key::Slot(id, at),
                 Key::UnreceivedAnswer(id, at),
                 Key::Variant(id, at),

@@ -87,6 +87,7 @@ pub(crate) const CONFIG: u8 = 0x20;
 pub(crate) const RESTORED: u8 = 0x22;
 pub(crate) const REPAIRS: u8 = 0x23;
 pub(crate) const QUARANTINE: u8 = 0x24;
+pub(crate) const FINAL_REJECTIONS: u8 = 0x26;
 pub(crate) const COUNTERS: u8 = 0x28;
 pub(crate) const HOURS: u8 = 0x2c;
 pub(crate) const TERM_HOURS: u8 = 0x2d;
@@ -98,6 +99,7 @@ pub(crate) const HELD_KEY: u8 = 0x3c;
 pub(crate) const ORDER: u8 = 0x3d;
 pub(crate) const ORDER_ITEM: u8 = 0x3e;
 pub(crate) const DEAD_LETTER: u8 = 0x40;
+pub(crate) const LISTED_REJECTION: u8 = 0x48;
 pub(crate) const SLOT: u8 = 0x50;
 pub(crate) const UNRECEIVED: u8 = 0x58;
 pub(crate) const REJECTED_MESSAGE: u8 = 0x5a;
@@ -123,6 +125,7 @@ pub(crate) const OF_INTERFACES: &[u8] = &[
     RESTORED,
     REPAIRS,
     QUARANTINE,
+    FINAL_REJECTIONS,
     COUNTERS,
     HOURS,
     TERM_HOURS,
@@ -134,6 +137,7 @@ pub(crate) const OF_INTERFACES: &[u8] = &[
     ORDER,
     ORDER_ITEM,
     DEAD_LETTER,
+    LISTED_REJECTION,
     SLOT,
     UNRECEIVED,
     REJECTED_MESSAGE,
@@ -217,6 +221,7 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
         Key::Config(id) => interface(out, CONFIG, *id),
         Key::Restored(id) => interface(out, RESTORED, *id),
         Key::Repairs(id) => interface(out, REPAIRS, *id),
+        Key::FinalRejections(id) => interface(out, FINAL_REJECTIONS, *id),
         Key::Quarantine(id) => interface(out, QUARANTINE, *id),
         Key::Counters(id) => interface(out, COUNTERS, *id),
         Key::Hours(id) => interface(out, HOURS, *id),
@@ -248,7 +253,8 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
         }
         Key::OrderItem(id, order, number) => item(out, ORDER_ITEM, *id, *order, *number),
         Key::OrderPart(id, order, number) => item(out, ORDER_PART, *id, *order, *number),
-        Key::DeadLetter(id, key) => dead_letter(out, *id, *key),
+        Key::DeadLetter(id, key) => dead_letter(out, DEAD_LETTER, *id, *key),
+        Key::ListedRejection(id, key) => dead_letter(out, LISTED_REJECTION, *id, *key),
         Key::Slot(id, at) => sequence(out, SLOT, *id, *at),
         Key::UnreceivedAnswer(id, at) => sequence(out, UNRECEIVED, *id, *at),
         Key::Variant(id, at) => sequence(out, VARIANT, *id, *at),
@@ -331,8 +337,8 @@ fn item(out: &mut Vec<u8>, kind: u8, id: InterfaceId, order: MessageId, number: 
     out.extend_from_slice(&number.to_be_bytes());
 }
 
-fn dead_letter(out: &mut Vec<u8>, id: InterfaceId, key: DeadLetterKey) {
-    sequence(out, DEAD_LETTER, id, key.sequence);
+fn dead_letter(out: &mut Vec<u8>, kind: u8, id: InterfaceId, key: DeadLetterKey) {
+    sequence(out, kind, id, key.sequence);
     match key.destination {
         None => out.push(NO_DESTINATION),
         Some(number) => out.extend_from_slice(&[ONE_DESTINATION, number.0]),
@@ -379,6 +385,7 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
         CONFIG => Key::Config(id),
         RESTORED => Key::Restored(id),
         REPAIRS => Key::Repairs(id),
+        FINAL_REJECTIONS => Key::FinalRejections(id),
         QUARANTINE => Key::Quarantine(id),
         COUNTERS => Key::Counters(id),
         HOURS => Key::Hours(id),
@@ -391,21 +398,8 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
             Key::DestinationHold(id, number, MessageKey::new(std::mem::take(&mut rest.0))?)
         }
         HELD_KEY => Key::HeldKey(id, MessageKey::new(std::mem::take(&mut rest.0))?),
-        DEAD_LETTER => {
-            let sequence = rest.sequence()?;
-            let destination = match rest.byte()? {
-                NO_DESTINATION => None,
-                ONE_DESTINATION => Some(DestinationNumber(rest.byte()?)),
-                _ => return None,
-            };
-            Key::DeadLetter(
-                id,
-                DeadLetterKey {
-                    sequence,
-                    destination,
-                },
-            )
-        }
+        DEAD_LETTER => Key::DeadLetter(id, rest.dead_letter()?),
+        LISTED_REJECTION => Key::ListedRejection(id, rest.dead_letter()?),
         SLOT => Key::Slot(id, rest.sequence()?),
         UNRECEIVED => Key::UnreceivedAnswer(id, rest.sequence()?),
         VARIANT => Key::Variant(id, rest.sequence()?),
@@ -478,6 +472,19 @@ impl KeyReader<'_> {
 
     fn sequence(&mut self) -> Option<Sequence> {
         self.long().map(Sequence)
+    }
+
+    fn dead_letter(&mut self) -> Option<DeadLetterKey> {
+        let sequence = self.sequence()?;
+        let destination = match self.byte()? {
+            NO_DESTINATION => None,
+            ONE_DESTINATION => Some(DestinationNumber(self.byte()?)),
+            _ => return None,
+        };
+        Some(DeadLetterKey {
+            sequence,
+            destination,
+        })
     }
 
     fn message(&mut self) -> Option<MessageId> {
@@ -602,7 +609,11 @@ pub(crate) mod tests {
             ids().prop_map(Key::Hours),
             (ids(), destination()).prop_map(|(id, number)| Key::Destination(id, number)),
             (ids(), "[a-c\u{e9}\u{1f600}]{0,4}").prop_map(|(id, name)| Key::Producer(id, name)),
-            (ids(), dead_letter).prop_map(|(id, dead_letter)| Key::DeadLetter(id, dead_letter)),
+            ids().prop_map(Key::FinalRejections),
+            (ids(), dead_letter).prop_flat_map(|(id, key)| prop_oneof![
+                Just(Key::DeadLetter(id, key)),
+                Just(Key::ListedRejection(id, key))
+            ]),
             (ids(), sequences()).prop_map(|(id, at)| Key::Slot(id, at)),
             (ids(), sequences()).prop_map(|(id, at)| Key::UnreceivedAnswer(id, at)),
             (ids(), sequences()).prop_map(|(id, at)| Key::Variant(id, at)),

@@ -16,7 +16,7 @@ mod level_7;
 mod level_8;
 
 use ordo_core::{
-    BlockAbsence, ConfigRow, CountersRow, DeadLetter, Destination, DestinationDetails,
+    BlockAbsence, Breaker, ConfigRow, CountersRow, DeadLetter, Destination, DestinationDetails,
     DestinationExtension, DestinationReplies, DestinationSet, Details, EventRow, Key, PayloadRow,
     Producer, Receiver, Record, Repairs, Restored, Row, Sequence, Settlement, Slot, StageState,
     TimeOrder, Unlisted, Variant, WallTime,
@@ -100,7 +100,9 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
     match row {
         Row::Clock(row) => encode_fields(row, out),
         Row::PrefixOwner(row) => encode_fields(row, out),
-        Row::Breaker(row) => encode_fields(row, out),
+        Row::Breaker(row) => encode_extended(row, &[], &row.extension, out),
+        Row::FinalRejections(row) => encode_fields(row, out),
+        Row::ListedRejection(row) => encode_fields(row, out),
         Row::Level(row) => encode_fields(row, out),
         Row::OutcomesIndexedAfter(row) => encode_fields(row, out),
         Row::Config(row) => encode_config(row, out),
@@ -226,7 +228,13 @@ fn decode_plain(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
     Ok(match key {
         Key::Clock => Row::Clock(decode_fields(bytes)?),
         Key::PrefixOwner(_) => Row::PrefixOwner(decode_fields(bytes)?),
-        Key::Breaker(_) => Row::Breaker(decode_fields(bytes)?),
+        Key::Breaker(_) => Row::Breaker(Box::new(decode_extended(
+            bytes,
+            &[],
+            |row: &mut Breaker, extension| row.extension = extension,
+        )?)),
+        Key::FinalRejections(_) => Row::FinalRejections(decode_fields(bytes)?),
+        Key::ListedRejection(..) => Row::ListedRejection(decode_fields(bytes)?),
         Key::Level => Row::Level(decode_fields(bytes)?),
         Key::OutcomesIndexedAfter => Row::OutcomesIndexedAfter(decode_fields(bytes)?),
         Key::Config(..) => Row::Config(Box::new(decode_config(bytes)?)),

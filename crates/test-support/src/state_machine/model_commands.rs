@@ -168,6 +168,7 @@ impl Model {
             | Command::DismissUnmatched(_)
             | Command::TrackReplies(_)
             | Command::DismissOverdue(_)
+            | Command::DismissFinalRejections(_)
             | Command::QuarantineInterface(_)
             | Command::Continue(_) => unreachable!("the model does not have {command:?}"),
         };

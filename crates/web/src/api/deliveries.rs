@@ -319,6 +319,7 @@ async fn dismiss_rejections(
     }
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
     let request = proto::DismissRejectionsRequest {
+        final_rejections: false,
         interface: body.interface,
         destination: body.destination,
         sequences: body.sequences.unwrap_or_default(),

@@ -1,7 +1,7 @@
 //! The settings of an interface in a request. They have the names that responses use.
 
 use ordo_client::proto;
-use ordo_model::settings::preset;
+use ordo_model::settings::{preset, set_on_reject};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -78,6 +78,9 @@ pub(super) struct StageSettings {
     /// A worker that serves both may run it at once on the uncommitted result of the stage before it. Not for the first
     /// stage, or for stages with side effects. Needs feature level 4.
     chained: Option<bool>,
+    /// What a rejection leads to: `fail`, or `final` for a skip without a dead letter or a hold. `final` needs kept payloads
+    /// and originals, and feature level 9.
+    on_reject: Option<String>,
 }
 
 /// A destination. A setting that is omitted or null stays as it is in the destination of this name, if there is one.
@@ -91,6 +94,9 @@ pub(super) struct DestinationSettings {
     on_failure: Option<String>,
     max_losses: Option<u32>,
     halt_after_failures: Option<u32>,
+    /// What a rejection leads to: `fail`, or `final` for a skip without a dead letter or a hold. `final` needs kept payloads
+    /// and originals, and feature level 9.
+    on_reject: Option<String>,
 }
 
 /// Copies the fields that are given to those of the same name.
@@ -134,7 +140,7 @@ impl InterfaceSettings {
             config.stages = stages
                 .iter()
                 .map(|stage| stage.over(&config.stages))
-                .collect();
+                .collect::<Result<_, _>>()?;
         }
         if let Some(destinations) = &self.destinations {
             let changed = destinations
@@ -158,7 +164,7 @@ impl InterfaceSettings {
 }
 
 impl StageSettings {
-    fn over(&self, current: &[proto::StageConfig]) -> proto::StageConfig {
+    fn over(&self, current: &[proto::StageConfig]) -> Result<proto::StageConfig, Problem> {
         let found = current.iter().find(|stage| stage.name == self.name);
         let mut stage = found.cloned().unwrap_or_default();
         stage.name.clone_from(&self.name);
@@ -167,7 +173,11 @@ impl StageSettings {
         if let Some(chained) = self.chained {
             ordo_model::settings::set_chained(&mut stage, chained);
         }
-        stage
+        if let Some(value) = &self.on_reject {
+            set_on_reject(&mut stage.on_reject, value)
+                .map_err(|text| Problem::invalid("settings.stages.on_reject", text))?;
+        }
+        Ok(stage)
     }
 }
 
@@ -190,6 +200,10 @@ impl DestinationSettings {
         destination.max_losses = self.max_losses.or(destination.max_losses);
         destination.halt_after_failures =
             self.halt_after_failures.or(destination.halt_after_failures);
+        if let Some(value) = &self.on_reject {
+            set_on_reject(&mut destination.on_reject, value)
+                .map_err(|text| Problem::invalid("settings.destinations.on_reject", text))?;
+        }
         Ok(destination)
     }
 }

@@ -114,6 +114,7 @@ fn entry(sequence: u64, event: &MessageEvent) -> Entry {
         Kind::Corrected => ("Corrected by the producer", "info"),
         Kind::GivenUp => ("Given up", "neutral"),
         Kind::Discarded => ("Dead letter discarded", "neutral"),
+        Kind::RejectionFinal => ("The rejection is final", "neutral"),
         Kind::Cancelled => ("Canceled", "neutral"),
     };
     let next = related_sequence(event).filter(|related| *related >= sequence);

@@ -10,11 +10,11 @@ use ordo_core::{
     AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel, ChainedOutcome,
     Command, ConsumerId, Continue, CountUnmatched, CreateInterface, DeadLetterKey, Decision,
     DeleteInterface, DestinationNumber, Digest, DiscardDeadLetter, DiscardDeadLetters,
-    DismissOverdue, DismissRejections, DismissUnmatched, Edit, EndDeliveryHold, Epoch,
-    ExpireDeadline, ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished, ForgetIds, Grant,
-    GrantEnd, GrantPrefix, HashState, Header, HoldDelivery, Holder, Incarnation, Ingest,
-    InterfaceId, InterfaceStart, LiftQuarantine, Lookup, Loss, MarkReceived, MessageId, MessageKey,
-    NewItem, NoteDelivery, Operate, Outcome, PrefixKey, PresentPosition, ProbeStage,
+    DismissFinalRejections, DismissOverdue, DismissRejections, DismissUnmatched, Edit,
+    EndDeliveryHold, Epoch, ExpireDeadline, ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished,
+    ForgetIds, Grant, GrantEnd, GrantPrefix, HashState, Header, HoldDelivery, Holder, Incarnation,
+    Ingest, InterfaceId, InterfaceStart, LiftQuarantine, Lookup, Loss, MarkReceived, MessageId,
+    MessageKey, NewItem, NoteDelivery, Operate, Outcome, PrefixKey, PresentPosition, ProbeStage,
     ProducerSession, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
     RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, Report, ReportSource, Reprocess, Resend,
     ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, Sequence, SetFirstSequence,
@@ -292,6 +292,13 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 destination: destination(c.destination)?,
                 sequences: c.sequences.into_iter().map(Sequence).collect(),
             }),
+            From::DismissFinalRejections(c) => {
+                Command::DismissFinalRejections(DismissFinalRejections {
+                    interface: interface(&c.interface_id)?,
+                    destination: c.destination.map(destination).transpose()?,
+                    sequences: c.sequences.into_iter().map(Sequence).collect(),
+                })
+            }
             From::DiscardDeadLetters(c) => Command::DiscardDeadLetters(DiscardDeadLetters {
                 interface: interface(&c.interface_id)?,
                 keys: dead_letter_keys(&c.dead_letters)?,

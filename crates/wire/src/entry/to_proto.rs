@@ -302,6 +302,13 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             destination: c.destination.0.into(),
             sequences: c.sequences.iter().map(|sequence| sequence.0).collect(),
         }),
+        Command::DismissFinalRejections(c) => {
+            To::DismissFinalRejections(proto::DismissFinalRejections {
+                interface_id: id(c.interface.0),
+                destination: c.destination.map(|number| number.0.into()),
+                sequences: c.sequences.iter().map(|sequence| sequence.0).collect(),
+            })
+        }
         Command::DiscardDeadLetters(c) => To::DiscardDeadLetters(proto::DiscardDeadLetters {
             interface_id: id(c.interface.0),
             dead_letters: c.keys.iter().copied().map(dead_letter_to_proto).collect(),

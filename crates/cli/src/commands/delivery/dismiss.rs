@@ -81,6 +81,7 @@ impl Dismiss {
             "rejection"
         };
         let request = DismissRejectionsRequest {
+            final_rejections: false,
             interface: interface.clone(),
             destination: destination.clone(),
             sequences: self.sequences,

@@ -204,6 +204,7 @@ mod tests {
             &["lab,on_failure=hold 2h then halt,max_losses=2,halt_after_failures=9"],
         );
         let expected = DestinationConfig {
+            on_reject: None,
             name: "lab".into(),
             max_attempts: 5,
             max_in_flight: 0,

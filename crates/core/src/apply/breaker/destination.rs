@@ -1,11 +1,11 @@
 //! The circuit breaker at a destination, where only the head can be tried, and so only the head waits.
 
-use super::FailedTry;
+use super::{FailedTry, PassedTries, earlier_tries};
 use crate::apply::InterfaceContext;
 use crate::breaker::DependencyId;
 use crate::command::{AnswerKind, ReceiverReply};
-use crate::ids::{ConsumerId, DeadLetterKey, DestinationNumber, Sequence};
-use crate::interface::{Standing, TryKind, Waiter};
+use crate::ids::{ClusterTime, ConsumerId, DeadLetterKey, DestinationNumber, Sequence};
+use crate::interface::{FailCause, RejectionAlarm, Standing, TryKind, Waiter};
 use crate::limits::{HOLD_MS, PASSED_AT_ONCE, PROBE_MS};
 use crate::reply::Refusal;
 
@@ -77,10 +77,18 @@ impl InterfaceContext<'_> {
             AnswerKind::Reject { reason } => (0, reason),
             _ => return Ok(false),
         };
-        if !self.is_watched_at(number, sequence) || reply.is_some_and(|reply| reply.is_absent) {
+        if !self.is_watched_at(number, sequence) {
             return Ok(false);
         }
         self.check_message_at_head(number, sequence)?;
+        let attempts = self.destination(number).attempts;
+        if reply.is_some_and(|reply| reply.is_absent) {
+            if attempts == 0 && self.clears_failures() {
+                let dependency = self.dependency_at(number);
+                self.count_first_failure(dependency, sequence);
+            }
+            return Ok(false);
+        }
         let dependency = self.dependency_at(number);
         let earlier = self.destination(number).extension.standing.excused.clone();
         let failed = FailedTry {
@@ -89,7 +97,7 @@ impl InterfaceContext<'_> {
                 sequence,
                 destination: Some(number),
             },
-            is_first: self.destination(number).attempts == 0 && earlier.is_none(),
+            earlier: earlier_tries(attempts, self.head_excused_at(number)),
             max_attempts: self.interface.config.destinations[usize::from(number.0)].max_attempts,
         };
         self.change_standing(number, |standing| standing.unavailable = None);
@@ -107,6 +115,15 @@ impl InterfaceContext<'_> {
         let trouble = self.trouble(earlier.as_ref(), dependency, sequence, reason);
         self.change_standing(number, |standing| standing.excused = Some(trouble));
         Ok(true)
+    }
+
+    /// The time at which a failure of a destination's head was last excused.
+    fn head_excused_at(&mut self, number: DestinationNumber) -> Option<ClusterTime> {
+        let now = self.clock.cluster_time;
+        let standing = &self.destination(number).extension.standing;
+        // An operator's retry ends the wait, and its time is lost.
+        let tried_at = standing.waiter.map_or(now, |waiter| waiter.tried_at);
+        standing.excused.is_some().then_some(tried_at)
     }
 
     fn make_head_wait(&mut self, number: DestinationNumber, dependency: DependencyId) -> Waiter {
@@ -157,10 +174,14 @@ impl InterfaceContext<'_> {
         &mut self,
         number: DestinationNumber,
         sequence: Sequence,
+        cause: FailCause,
         reason: &str,
     ) {
         if self.is_watched_at(number, sequence) {
             let dependency = self.dependency_at(number);
+            if cause == FailCause::DeliveryLosses {
+                self.count_first_failure(dependency, sequence);
+            }
             self.count_failure(
                 dependency,
                 DeadLetterKey {
@@ -170,6 +191,20 @@ impl InterfaceContext<'_> {
                 reason,
             );
         }
+    }
+
+    pub(in crate::apply) fn count_final_rejection_at(
+        &mut self,
+        number: DestinationNumber,
+        sequence: Sequence,
+        alarm: RejectionAlarm,
+    ) {
+        let dependency = self.dependency_at(number);
+        let key = DeadLetterKey {
+            sequence,
+            destination: Some(number),
+        };
+        self.count_final_rejection(dependency, key, alarm);
     }
 
     /// Counts an acknowledgment, before the checkpoint moves. Skip markers and mere silence are no acceptances, but
@@ -193,11 +228,15 @@ impl InterfaceContext<'_> {
             .filter_map(|sequence| self.interface.slot(Sequence(sequence)));
         let messages = slots.filter(|slot| slot.is_message_for(number)).count() as u64;
         if messages > 0 && reply.is_none_or(|reply| !reply.is_absent || reply.is_implied) {
-            self.count_passed(dependency, messages, began_index);
+            let excused_at = self.head_excused_at(number);
+            self.count_passed(&PassedTries {
+                dependency,
+                messages,
+                began_index,
+                excused_at,
+            });
         } else {
-            if let Some(breaker) = self.breakers.get_mut(dependency) {
-                breaker.failures.pass(messages, self.clock.cluster_time);
-            }
+            self.count_successes(dependency, messages, began_index);
             if self.destination(number).extension.standing.waiter.is_some() {
                 self.wake_waiters(dependency);
             }

@@ -3,13 +3,13 @@
 //! An excused message waits by itself, and does not suspend its stage. Resuming a stage would run its whole queue of
 //! bad messages again after each acceptance, and the interface's next valid message is the best probe that there is.
 
-use super::FailedTry;
+use super::{FailedTry, PassedTries, earlier_tries};
 use crate::apply::InterfaceContext;
 use crate::apply::report::Assigned;
 use crate::breaker::DependencyId;
 use crate::effect::Effect;
-use crate::ids::{DeadLetterKey, Sequence, StageNumber, Turn};
-use crate::interface::{Standing, Waiter};
+use crate::ids::{ClusterTime, DeadLetterKey, Sequence, StageNumber, Turn};
+use crate::interface::{FailCause, RejectionAlarm, Standing, Waiter};
 use crate::limits::PROBE_MS;
 use crate::mutation::EventKind;
 use crate::reply::Refusal;
@@ -72,7 +72,7 @@ impl InterfaceContext<'_> {
         let failed = FailedTry {
             dependency,
             message: DeadLetterKey::of(sequence),
-            is_first: attempts == 0 && last_waiter.is_none(),
+            earlier: earlier_tries(attempts, last_waiter.map(|waiter| waiter.tried_at)),
             max_attempts: config.max_attempts,
         };
         if !self.is_excused(&failed, reason) {
@@ -98,20 +98,60 @@ impl InterfaceContext<'_> {
         Ok(true)
     }
 
-    pub(in crate::apply) fn count_failure_in_stage(&mut self, assigned: Assigned, reason: &str) {
+    pub(in crate::apply) fn count_failure_in_stage(
+        &mut self,
+        assigned: Assigned,
+        cause: FailCause,
+        reason: &str,
+    ) {
         if self.is_watched_in_stage(assigned) {
-            self.count_failure(
-                self.dependency_of(assigned),
-                DeadLetterKey::of(assigned.sequence),
-                reason,
-            );
+            let dependency = self.dependency_of(assigned);
+            if cause == FailCause::Losses {
+                self.count_first_failure(dependency, assigned.sequence);
+            }
+            self.count_failure(dependency, DeadLetterKey::of(assigned.sequence), reason);
         }
     }
 
+    pub(in crate::apply) fn count_final_rejection_in_stage(
+        &mut self,
+        assigned: Assigned,
+        alarm: RejectionAlarm,
+    ) {
+        let key = DeadLetterKey::of(assigned.sequence);
+        self.count_final_rejection(self.dependency_of(assigned), key, alarm);
+    }
+
+    /// The time at which a failure of the assigned message was last excused in its stage.
     #[inline]
-    pub(in crate::apply) fn count_completion(&mut self, assigned: Assigned) {
+    pub(in crate::apply) fn excused_at(&self, assigned: Assigned) -> Option<ClusterTime> {
+        if self.interface.stages.is_empty() {
+            return None;
+        }
+        let waiter = self.interface.slot(assigned.sequence)?.last_waiter()?;
+        Some(waiter.tried_at)
+    }
+
+    #[inline]
+    pub(in crate::apply) fn count_completion(
+        &mut self,
+        assigned: Assigned,
+        excused_at: Option<ClusterTime>,
+    ) {
         if !self.breakers.all.is_empty() {
-            self.count_passed(self.dependency_of(assigned), 1, assigned.source.began_index);
+            self.count_passed(&PassedTries {
+                dependency: self.dependency_of(assigned),
+                messages: 1,
+                began_index: assigned.source.began_index,
+                excused_at,
+            });
+        }
+    }
+
+    /// A deferral is no acceptance, but it shows that the dependency has answered.
+    pub(in crate::apply) fn count_deferral(&mut self, assigned: Assigned) {
+        if self.clears_failures() {
+            self.count_successes(self.dependency_of(assigned), 1, assigned.source.began_index);
         }
     }
 

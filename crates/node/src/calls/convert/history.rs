@@ -229,6 +229,7 @@ const fn kind_of(kind: EventKind) -> MessageEventKind {
         EventKind::RejectedLate => MessageEventKind::RejectedLate,
         EventKind::Dismissed => MessageEventKind::Dismissed,
         EventKind::Reprocessed => MessageEventKind::Reprocessed,
+        EventKind::RejectionFinal => MessageEventKind::RejectionFinal,
     }
 }
 

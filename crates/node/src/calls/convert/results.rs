@@ -296,6 +296,7 @@ fn describe_unsent(
     {
         result.set_decided_by(match given_up {
             GivenUp::ByTime => v1::Decider::TimeLimit,
+            GivenUp::Rejected => v1::Decider::Stage,
             GivenUp::ByOperator | GivenUp::Discarded => v1::Decider::Operator,
         });
         let event = events.iter().rfind(|event| event.kind == GaveUp);

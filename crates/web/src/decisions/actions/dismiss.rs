@@ -73,6 +73,7 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
         ..Preview::default()
     };
     let request = DismissRejectionsRequest {
+        final_rejections: false,
         interface: name.clone(),
         destination: destination.clone(),
         sequences: target.sequence.into_iter().collect(),

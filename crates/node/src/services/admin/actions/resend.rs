@@ -7,8 +7,9 @@ use crate::calls::convert::messages::was_delivered_to;
 use crate::leader::LeaderView;
 use crate::queries::overtaken::{Again, earliest_origins};
 use ordo_core::{
-    Command, Destination, DestinationNumber, DestinationSet, DismissRejections, EventKind,
-    EventRow, Interface, InterfaceId, Refusal, Reply, Resend, ResendMessage, Sequence, Status,
+    Command, Destination, DestinationNumber, DestinationSet, DismissFinalRejections,
+    DismissRejections, EventKind, EventRow, Interface, InterfaceId, Refusal, Reply, Resend,
+    ResendMessage, Sequence, Status,
 };
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::destination_or_default;
@@ -125,6 +126,46 @@ impl Operator {
         request: v1::DismissRejectionsRequest,
     ) -> Result<v1::DismissRejectionsResponse, Failure> {
         self.require_level_5("dismissing late rejections").await?;
+        let command = if request.final_rejections {
+            self.dismissal_of_final_rejections(&request).await?
+        } else {
+            self.dismissal_of_replies(&request).await?
+        };
+        match self.change(command).await? {
+            Reply::Dismissed { dismissed, left } => {
+                Ok(v1::DismissRejectionsResponse { dismissed, left })
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn dismissal_of_final_rejections(
+        &self,
+        request: &v1::DismissRejectionsRequest,
+    ) -> Result<Command, Failure> {
+        if request.overdue || request.unmatched > 0 {
+            let text = "with final_rejections, give neither overdue nor unmatched";
+            return Err(Failure::field("final_rejections", text));
+        }
+        let sequences = sequences_of(&request.sequences, 1)?;
+        let level = self.reader.read(false, |view| view.state.level()).await?;
+        let needed = ordo_core::FeatureLevel::FINAL_REJECTIONS;
+        super::check_level(level, needed, "dismissing final rejections")?;
+        let (interface, destination) = self
+            .reader
+            .find(&request.interface, &request.destination)
+            .await?;
+        Ok(Command::DismissFinalRejections(DismissFinalRejections {
+            interface,
+            destination,
+            sequences,
+        }))
+    }
+
+    async fn dismissal_of_replies(
+        &self,
+        request: &v1::DismissRejectionsRequest,
+    ) -> Result<Command, Failure> {
         let sequences = sequences_of(&request.sequences, 0)?;
         let (interface, destination) = self
             .reader
@@ -171,12 +212,7 @@ impl Operator {
                 "give either unmatched or sequences",
             ));
         };
-        match self.change(command).await? {
-            Reply::Dismissed { dismissed, left } => {
-                Ok(v1::DismissRejectionsResponse { dismissed, left })
-            }
-            other => Err(unexpected(&other)),
-        }
+        Ok(command)
     }
 
     /// Refuses to send a message once more to a destination for which alone an operator had edited it: what that

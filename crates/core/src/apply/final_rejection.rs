@@ -1,0 +1,235 @@
+//! Final rejections under `on_reject = final`, and `DismissFinalRejections`.
+//!
+//! Such a rejection acts as if the message had been rejected, skipped and discarded in one step: it leaves no dead
+//! letter and begins no hold (guarantee 8). The message's record and kept payload remain, and the rejections of an alarm
+//! are listed for an operator (guarantee 9). `breaker/rejections.rs` decides which those are.
+
+use super::report::Assigned;
+use super::{CommandContext, InterfaceContext};
+use crate::breaker::{DependencyId, Listing};
+use crate::command::{DismissFinalRejections, ReceiverReply};
+use crate::config::OnReject;
+use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, Sequence};
+use crate::interface::{FailCause, GivenUp, RejectionAlarm, RejectionPlace, Status};
+use crate::invariants::UNFINISHED;
+use crate::level::FeatureLevel;
+use crate::limits::{LISTED_REJECTIONS_MAX, TRY_REASON_BYTES_MAX};
+use crate::mutation::{EventKind, Key, Row};
+use crate::reply::{Refusal, Reply};
+use std::collections::btree_map::Entry;
+
+impl CommandContext<'_> {
+    pub(super) fn dismiss_final_rejections(
+        &mut self,
+        command: &DismissFinalRejections,
+    ) -> Result<Reply, Refusal> {
+        self.check_level(
+            FeatureLevel::FINAL_REJECTIONS,
+            "dismissing final rejections",
+        )?;
+        let mut context = self.interface(command.interface)?;
+        let mut dismissed = 0;
+        for &sequence in &command.sequences {
+            let key = DeadLetterKey {
+                sequence,
+                destination: command.destination,
+            };
+            if let Some(place) = context.unlist_rejection(key) {
+                let place = place.name().to_owned();
+                context.event(sequence, EventKind::Dismissed, place, String::new());
+                dismissed += 1;
+            }
+        }
+        let left = context.interface.listed_rejections.len() as u64;
+        Ok(Reply::Dismissed { dismissed, left })
+    }
+
+    /// Makes the changes that the entry's commands have asked for. They concern interfaces other than the commands' own.
+    pub(super) fn update_listings(&mut self) {
+        for listing in std::mem::take(&mut self.state.breakers.listings) {
+            let (Listing::Add(.., messages) | Listing::Remove(messages)) = &listing;
+            for &(interface, key) in messages {
+                let Ok(mut context) = self.any_interface(interface) else {
+                    continue;
+                };
+                match &listing {
+                    Listing::Add(dependency, alarm, _) => {
+                        context.list_rejection(key, *dependency, alarm);
+                    }
+                    Listing::Remove(_) => drop(context.unlist_rejection(key)),
+                }
+            }
+        }
+    }
+}
+
+impl InterfaceContext<'_> {
+    pub(super) fn is_final_in_stage(&self, assigned: Assigned) -> bool {
+        let stage = self.interface.config.stage(assigned.stage);
+        stage.is_some_and(|stage| self.is_final(stage.on_reject, assigned.sequence))
+    }
+
+    /// A consumer that refuses to send a message does not speak for the receiver, so its rejection is not final.
+    pub(super) fn is_final_at(
+        &self,
+        number: DestinationNumber,
+        sequence: Sequence,
+        reply: Option<&ReceiverReply>,
+    ) -> bool {
+        let config = &self.interface.config.destinations[usize::from(number.0)];
+        self.is_final(config.on_reject, sequence) && reply.is_none_or(|reply| !reply.is_absent)
+    }
+
+    /// An operator who has sent a message again needs to see it fail, so the rejection of a redrive or a copy is never final.
+    fn is_final(&self, on_reject: OnReject, sequence: Sequence) -> bool {
+        on_reject == OnReject::Final
+            // A stage that a live change has removed keeps its settings, whatever the retention has become.
+            && self.interface.config.keep_payload_hours > 0
+            && self.totals.listed_rejections < LISTED_REJECTIONS_MAX
+            && self.interface.slot(sequence).is_some_and(|slot| {
+                let details = slot.details.as_deref();
+                slot.redrive_of().is_none()
+                    && details.is_none_or(|details| details.resend_of.is_none())
+            })
+    }
+
+    /// Makes a message that its stage has just rejected a skip marker, and lets its sender correct it.
+    pub(super) fn reject_finally_in_stage(&mut self, assigned: Assigned, reason: &str) {
+        let sequence = assigned.sequence;
+        let Some(slot) = self.interface.slot_mut(sequence) else {
+            return self.broken(UNFINISHED);
+        };
+        slot.status = Status::Failed(FailCause::Rejected);
+        slot.details_mut().given_up = Some(GivenUp::Rejected);
+        let origin = slot.origin();
+        self.interface.touch_slot(sequence);
+        let place = RejectionPlace::Stage(self.stage_name(assigned.stage));
+        let alarm = self.record_final_rejection(sequence, place, reason);
+        self.count_final_rejection_in_stage(assigned, alarm);
+        self.tell_failed(sequence, FailCause::Rejected);
+        self.retain_id(origin);
+        self.let_correct(origin);
+        self.release();
+    }
+
+    /// Records that the rejection of a destination's head is final. The other destinations have the message, so its sender
+    /// cannot correct it.
+    pub(super) fn note_final_rejection_at(
+        &mut self,
+        number: DestinationNumber,
+        sequence: Sequence,
+        reason: &str,
+    ) {
+        let place = RejectionPlace::Destination(self.interface.destination_name(number).to_owned());
+        let alarm = self.record_final_rejection(sequence, place, reason);
+        self.count_final_rejection_at(number, sequence, alarm);
+    }
+
+    /// Writes the event and the counts. Returns the description of an alarm that the rejection would begin.
+    fn record_final_rejection(
+        &mut self,
+        sequence: Sequence,
+        place: RejectionPlace,
+        reason: &str,
+    ) -> RejectionAlarm {
+        let name = place.name().to_owned();
+        self.event(sequence, EventKind::RejectionFinal, name, String::new());
+        self.timings.count_final_rejection(place.clone());
+        let counts = &mut self.interface.rare.final_rejections.counts;
+        *counts.entry(place.clone()).or_default() += 1;
+        self.put_final_rejections();
+        RejectionAlarm {
+            place,
+            since: self.clock.wall_time,
+            reason: reason[..reason.floor_char_boundary(TRY_REASON_BYTES_MAX)].to_owned(),
+            listed: 0,
+        }
+    }
+
+    /// Lists a rejection, unless its message has been corrected or its record has expired since.
+    fn list_rejection(
+        &mut self,
+        key: DeadLetterKey,
+        dependency: DependencyId,
+        alarm: &RejectionAlarm,
+    ) {
+        let interface = &mut *self.interface;
+        let variant = interface.variants.get(key.sequence);
+        let is_corrected =
+            key.destination.is_none() && variant.is_some_and(|variant| !variant.discarded);
+        if is_corrected || !interface.has_history(key.sequence) || interface.is_listed(key) {
+            return;
+        }
+        let mut alarm = alarm.clone();
+        if let Some(number) = key.destination {
+            // The destinations of one receiver need not have the same name.
+            let destination = interface.config.destinations.get(usize::from(number.0));
+            let Some(destination) = destination.filter(|destination| !destination.is_removed())
+            else {
+                return;
+            };
+            alarm.place = RejectionPlace::Destination(destination.name.clone());
+        }
+        interface.rare.listed_rejections.insert(key, dependency);
+        let alarms = &mut interface.rare.final_rejections.alarms;
+        let kept = alarms.entry(dependency).or_insert_with(|| alarm.clone());
+        kept.listed += 1;
+        kept.reason = alarm.reason;
+        self.totals.listed_rejections += 1;
+        let row = Row::ListedRejection(dependency);
+        self.put(Key::ListedRejection(self.interface.id, key), row);
+        self.put_final_rejections();
+    }
+
+    /// Takes a rejection off the list. Returns the place of its alarm, or `None` if it was not listed.
+    pub(super) fn unlist_rejection(&mut self, key: DeadLetterKey) -> Option<RejectionPlace> {
+        let dependency = *self.interface.listed_rejections.get(&key)?;
+        let extras = &mut *self.interface.rare;
+        extras.listed_rejections.remove(&key);
+        let Entry::Occupied(mut alarm) = extras.final_rejections.alarms.entry(dependency) else {
+            return None;
+        };
+        alarm.get_mut().listed -= 1;
+        let place = match alarm.get().listed {
+            0 => alarm.remove().place,
+            _ => alarm.get().place.clone(),
+        };
+        self.totals.listed_rejections -= 1;
+        self.delete(Key::ListedRejection(self.interface.id, key));
+        self.put_final_rejections();
+        Some(place)
+    }
+
+    /// Takes the rejections of a message off the list for which a copy is being appended. If the copy fails, it
+    /// becomes a dead letter.
+    pub(super) fn unlist_copied(&mut self, sequence: Sequence, destinations: DestinationSet) {
+        if self.interface.listed_rejections.is_empty() {
+            return;
+        }
+        for destination in destinations.numbers().map(Some).chain([None]) {
+            self.unlist_rejection(DeadLetterKey {
+                sequence,
+                destination,
+            });
+        }
+    }
+
+    /// Drops the counts of stages and destinations that an update has removed.
+    pub(super) fn forget_rejections_of_removed_places(&mut self) {
+        let config = &self.interface.config;
+        let is_removed = |place: &&RejectionPlace| match place {
+            RejectionPlace::Stage(name) => config.stage_number(name).is_none(),
+            RejectionPlace::Destination(name) => config.destination_number(name).is_none(),
+        };
+        let places = self.interface.final_rejections.counts.keys();
+        for place in places.filter(is_removed).cloned().collect::<Vec<_>>() {
+            self.interface.rare.final_rejections.counts.remove(&place);
+            self.put_final_rejections();
+        }
+    }
+
+    fn put_final_rejections(&mut self) {
+        let row = Row::FinalRejections(Box::new(self.interface.final_rejections.clone()));
+        self.put(Key::FinalRejections(self.interface.id), row);
+    }
+}
