@@ -9,14 +9,14 @@ client = ordo.Client()
 interface = f"shipping/{uuid4().hex[:8]}"
 mail = f"{interface}/mail"
 producer, worker, consumer = client.producer(), client.worker(prefix=interface), client.consumer()
-outages = [ConnectionError(), ConnectionError()]
+errors: list[Exception] = [ConnectionError(), ConnectionError()]
 bookings: dict[str, str] = {}
 shipped: asyncio.Queue[str] = asyncio.Queue()
 
 
 async def carrier_api(idempotency_key: str) -> str:
-    if outages:
-        raise outages.pop()
+    if errors:
+        raise errors.pop()
     return bookings.setdefault(idempotency_key, f"TRACK-{len(bookings) + 1}")
 
 
@@ -24,8 +24,10 @@ async def carrier_api(idempotency_key: str) -> str:
 async def book(work: ordo.Assignment) -> ordo.Outcome:
     try:
         return ordo.Outcome.complete(headers={"tracking": await carrier_api(work.headers["order"])})
-    except ConnectionError:  # An outage suspends the stage, and uses none of its attempts.
-        return ordo.Outcome.unavailable("carrier.example:443 is down", after=0.2)
+    except Exception as error:
+        if not ordo.is_outage(error):  # Unlike ConnectionError, this covers the errors of requests and httpx.
+            raise
+        return ordo.Outcome.unavailable("carrier.example:443 is down", after=0.2)  # An outage uses no attempts.
 
 
 @worker.stage("track")
@@ -44,8 +46,7 @@ async def notify(delivery: ordo.Delivery) -> None:
 
 async def main() -> None:
     async with client:
-        booking = ordo.StageConfig("book", max_attempts=1)
-        await client.admin.create_interface(interface, stages=[booking, "track"], safe=True)
+        await client.admin.create_interface(interface, stages=["book", "track"], safe=True)
         await client.admin.create_interface(mail, safe=True)
         for order, item in enumerate(["backorder", "gloves", "gowns", "masks", "swabs"]):
             await producer.send(interface, item, key=f"order-{order}", headers={"order": str(order)})
@@ -56,4 +57,5 @@ async def main() -> None:
             await client.admin.delete_interface(name, discard=True)
 
 
-asyncio.run(main())
+if __name__ == "__main__":
+    asyncio.run(main())

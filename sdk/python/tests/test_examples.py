@@ -48,7 +48,19 @@ def test_a_parcel_on_back_order_delays_no_other_email(start):
     assert sorted(items) == ["gloves", "gowns", "masks", "swabs"]
     # No order was booked twice.
     assert len(set(numbers) & {f"TRACK-{n}" for n in range(1, 6)}) == 4
-    assert len((ROOT / "examples/shipping.py").read_text().splitlines()) < 60
+    assert len((ROOT / "examples/shipping.py").read_text().splitlines()) < 65
+
+
+@pytest.mark.parametrize(("package", "name"), [("requests", "ConnectionError"), ("httpx", "NetworkError")])
+async def test_booking_reports_only_connection_errors_as_an_outage(package, name):
+    shipping = runpy.run_path(str(ROOT / "examples/shipping.py"))
+    # This type stands in for the package's own, which is not derived from the built-in ConnectionError either.
+    connection_error = type(name, (Exception,), {"__module__": package})
+    shipping["errors"][:] = [ValueError("no address"), connection_error()]
+    work = ordo.testing.assignment("gloves", headers={"order": "1"})
+    assert await shipping["book"](work) == ordo.Outcome.unavailable("carrier.example:443 is down", after=0.2)
+    with pytest.raises(ValueError, match="no address"):
+        await shipping["book"](work)
 
 
 def test_producer_worker_consumer_and_watch_form_a_pipeline(start, ordo_client):
