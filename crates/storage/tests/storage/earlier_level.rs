@@ -13,13 +13,14 @@ use std::process::Command;
 use tempfile::TempDir;
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data");
-const RELEASES: [(&str, FeatureLevel); 6] = [
+const RELEASES: [(&str, FeatureLevel); 7] = [
     ("aa2ba34", FeatureLevel::V2),
     ("05bdb0c", FeatureLevel::V3),
     ("765fce11", FeatureLevel::V4),
     ("0d3382e3", FeatureLevel::V5),
     ("b641b4f3", FeatureLevel::V6),
     ("29ef98bf", FeatureLevel::V7),
+    ("b5ae2d86", FeatureLevel::V8),
 ];
 
 /// The data directory, and all entries of its log.

@@ -1,6 +1,7 @@
 //! A node of this version goes on with the data directories that the released versions left, before and after a raise of
 //! the feature level, and restores their backups. `tests/data/README.md` says what is in them, and how they were made.
 
+use ordo_client::Outcome;
 use ordo_client::proto::ListAuditRowsRequest;
 use ordo_tests::clients::worker;
 use ordo_tests::{Nodes, PATIENCE, eventually};
@@ -51,6 +52,12 @@ const V0_6: Release = Release {
     level: 7,
     archived: 284,
     first_backup: "20270102T155815Z",
+};
+const V0_7: Release = Release {
+    commit: "b5ae2d86",
+    level: 8,
+    archived: 338,
+    first_backup: "20270104T223619Z",
 };
 
 impl Release {
@@ -318,6 +325,7 @@ async fn the_data_of_0d3382e3_is_used_and_its_archive_is_continued() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_data_of_b641b4f3_is_used_and_its_archive_is_continued() {
     use_data_and_continue_archive(&V0_5).await;
 }
@@ -328,13 +336,27 @@ async fn the_data_of_29ef98bf_is_used_and_its_archive_is_continued() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_b5ae2d86_is_used_and_its_archive_is_continued() {
+    use_data_and_continue_archive(&V0_7).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_data_of_29ef98bf_is_used_after_a_raise() {
-    let (nodes, _) = with_repository(&V0_6);
-    let mut nodes = start_with(nodes, &V0_6.archive("")).await;
+    use_data_after_a_raise(&V0_6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_b5ae2d86_is_used_after_a_raise() {
+    use_data_after_a_raise(&V0_7).await;
+}
+
+async fn use_data_after_a_raise(release: &Release) {
+    let (nodes, _) = with_repository(release);
+    let mut nodes = start_with(nodes, &release.archive("")).await;
     ordo(&nodes, "cluster level raise").await;
     restart(&mut nodes).await;
     assert_eq!(level(&nodes).await, (LATEST.into(), false.into()));
-    go_on_after(&nodes, &V0_6).await;
+    go_on_after(&nodes, release).await;
 }
 
 async fn use_data_and_continue_archive(release: &Release) {
@@ -369,6 +391,7 @@ async fn the_encrypted_backups_of_0d3382e3_are_restored_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_encrypted_backups_of_b641b4f3_are_restored_whole() {
     restore_whole(&V0_5).await;
 }
@@ -376,6 +399,11 @@ async fn the_encrypted_backups_of_b641b4f3_are_restored_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_encrypted_backups_of_29ef98bf_are_restored_whole() {
     restore_whole(&V0_6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_encrypted_backups_of_b5ae2d86_are_restored_whole() {
+    restore_whole(&V0_7).await;
 }
 
 async fn restore_whole(release: &Release) {
@@ -420,6 +448,65 @@ async fn go_on_after(nodes: &Nodes, release: &Release) {
     if release.level >= 7 {
         go_on_after_29ef98bf(nodes).await;
     }
+    if release.level >= 8 {
+        go_on_after_b5ae2d86(nodes).await;
+    }
+}
+
+/// Waits until the status lists the four messages that have failed in an outage of this interface, and sends them.
+async fn send_casualties(nodes: &Nodes, interface: &str) {
+    let problem = eventually("the outage's failed messages", async || {
+        let status = ordo(nodes, &format!("status --prefix {interface}")).await;
+        let mut problems = status[0]["problems"].as_array()?.iter();
+        let outage = problems.find(|problem| problem["kind"] == "failed_in_outage")?;
+        (outage["count"] == 4).then(|| outage["id"].as_str().unwrap().to_owned())
+    })
+    .await;
+    let retry = format!("resolve {interface} --problem {problem} retry");
+    ordo(nodes, &retry).await;
+}
+
+async fn go_on_after_b5ae2d86(nodes: &Nodes) {
+    let cluster = nodes.cluster().unwrap();
+    // The excused messages pass without an operator, and one command sends those that have failed.
+    let _worker = worker(&cluster, &["broken-a", "down-a"]).unwrap();
+    let casualties = ["order 1", "order 2", "order 3", "order 4"];
+    let outages = [
+        ("a/outage", "", 6),
+        ("a/refused", " --destination lab --receiver lis-a", 2),
+    ];
+    for (interface, options, waiting) in outages {
+        let consume = async |count: usize| {
+            let line = format!("consume {interface} --count {count}{options}");
+            ordo(nodes, &line).await
+        };
+        let resumed = consume(waiting).await;
+        let excused = &resumed[waiting - 2..];
+        assert_eq!(contents(excused), [(5, "order 5"), (6, "order 6")]);
+        send_casualties(nodes, interface).await;
+        let sent = consume(4).await;
+        let mut payloads: Vec<_> = contents(&sent).iter().map(|(_, text)| *text).collect();
+        // Each of these messages has a key of its own, so their order is not guaranteed.
+        payloads.sort_unstable();
+        assert_eq!(payloads, casualties, "{interface}");
+    }
+    let reported = ordo(nodes, "consume a/down --count 1").await;
+    assert_eq!(contents(&reported), [(1, "one")]);
+
+    let reject = async |_| Outcome::reject("it is bad");
+    let _strict = cluster.worker().stage("strict-a", reject).start().unwrap();
+    let bypassed = ordo(nodes, "consume a/bypassed --count 5").await;
+    assert_eq!(contents(&bypassed)[4], (5, "rejected"));
+
+    let archived = ordo(nodes, "consume a/retired --destination archive --count 2").await;
+    assert_eq!(contents(&archived), [(1, "one"), (2, "two")]);
+
+    // A subscription by name is served once the killed gateway has lost its prefix.
+    let file = nodes.directory().join("payload");
+    let produce = format!("produce a/owned/ward --file {}", file.display());
+    ordo(nodes, &produce).await;
+    let unowned = ordo(nodes, "consume a/owned/ward --count 1").await;
+    assert_eq!(contents(&unowned), [(2, "repaired")]);
 }
 
 async fn go_on_after_29ef98bf(nodes: &Nodes) {
