@@ -21,8 +21,8 @@ def blocks(page, heading):
 
 
 def for_previous(script):
-    """The manual's commands as version 0.6.0 takes them: it lacks the safe preset."""
-    return script.replace(VERSION, "0.6.0").replace(" --safe", "")
+    """The manual's commands as version 0.7.0 takes them."""
+    return script.replace(VERSION, "0.7.0")
 
 
 def attempt(script):

@@ -43,10 +43,10 @@ def restart(node):
 
 
 def deploy():
-    step("deploy 0.6.0")
+    step("deploy 0.7.0")
     for machine in *NODES, GATEWAY:
         run(f"machine.sh boot {machine}")
-        install(machine, "0.6.0")
+        install(machine, "0.7.0")
     run(SCP + blocks("deploy", "Create certificates")[0])
     chown, enable, form = blocks("deploy", "Start the cluster")
     for node in NODES:
@@ -69,7 +69,6 @@ def upgrade():
     run(on(GATEWAY, "systemctl restart ordo-gateway"))
     await_healthy("ordo")
     run(blocks("upgrade", "Raise the level")[0])
-    run("ordo interface update RAD --safe")
 
 
 def first_install():

@@ -57,7 +57,7 @@ platform_test() { # NAME
         return
     fi
     if [[ -z ${ORDO_TEST_ARTIFACTS:-} ]]; then build --quiet; fi
-    if [[ $1 =~ kubernetes|systemd ]]; then earlier_releases 29ef98bf; fi
+    if [[ $1 =~ kubernetes|systemd ]]; then earlier_releases b5ae2d86; fi
     tests/platforms/run.sh "$1" "$target/debug/ordo"
 }
 

@@ -208,7 +208,7 @@ async fn the_examples_of_the_recipes_run() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the git history"]
 async fn the_examples_in_the_manuals_of_the_last_two_releases_still_run() {
-    for release in ["b641b4f3", "29ef98bf"] {
+    for release in ["29ef98bf", "b5ae2d86"] {
         for page in [QUICK_START, RECIPES] {
             let file = format!("{release}:{page}");
             let shown = Command::new("git")

@@ -34,9 +34,11 @@ enum Version {
     V0_5,
     /// Commit 29ef98bf.
     V0_6,
+    /// Commit b5ae2d86.
+    V0_7,
     Current,
 }
-use Version::{Aa2ba34, B4abaac, Current, V0_2, V0_3, V0_4, V0_5, V0_6};
+use Version::{Aa2ba34, B4abaac, Current, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7};
 
 impl Version {
     fn program(self) -> PathBuf {
@@ -48,6 +50,7 @@ impl Version {
             V0_4 => "ORDO_TEST_0D3382E3",
             V0_5 => "ORDO_TEST_B641B4F3",
             V0_6 => "ORDO_TEST_29EF98BF",
+            V0_7 => "ORDO_TEST_B5AE2D86",
             Current => return ordo(),
         };
         let program = std::env::var_os(variable);
@@ -65,6 +68,7 @@ impl Version {
             V0_4 => 5,
             V0_5 => 6,
             V0_6 => 7,
+            V0_7 => 8,
             Current => ordo_core::FeatureLevel::LATEST.0,
         }
     }
@@ -235,6 +239,14 @@ async fn nodes_of_29ef98bf_are_upgraded_and_rolled_back_under_load_whoever_leads
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of b5ae2d86"]
+async fn nodes_of_b5ae2d86_are_upgraded_and_rolled_back_under_load_whoever_leads() {
+    let mut nodes = cluster_of(&[V0_7; 3], 3, SHORT_LOG).await;
+    upgrade_and_roll_back(&mut nodes, V0_7).await;
+    upgrade_and_raise(nodes, V0_7).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the program of 0d3382e3"]
 async fn nodes_of_0d3382e3_and_upgraded_ones_transfer_leadership_and_change_voters_under_load() {
     transfer_leadership_and_change_voters(V0_4).await;
@@ -250,6 +262,12 @@ async fn nodes_of_b641b4f3_and_upgraded_ones_transfer_leadership_and_change_vote
 #[ignore = "needs the program of 29ef98bf"]
 async fn nodes_of_29ef98bf_and_upgraded_ones_transfer_leadership_and_change_voters_under_load() {
     transfer_leadership_and_change_voters(V0_6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of b5ae2d86"]
+async fn nodes_of_b5ae2d86_and_upgraded_ones_transfer_leadership_and_change_voters_under_load() {
+    transfer_leadership_and_change_voters(V0_7).await;
 }
 
 /// A transfer that is not understood would still end in an election, but not with its target as the next term's leader.
@@ -324,6 +342,12 @@ async fn nodes_of_b641b4f3_and_upgraded_ones_share_tls_elections_and_an_encrypte
 #[ignore = "needs the program of 29ef98bf"]
 async fn nodes_of_29ef98bf_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
     share_tls_elections_and_a_repository(V0_6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of b5ae2d86"]
+async fn nodes_of_b5ae2d86_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
+    share_tls_elections_and_a_repository(V0_7).await;
 }
 
 async fn share_tls_elections_and_a_repository(earlier: Version) {
