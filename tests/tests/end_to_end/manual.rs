@@ -13,6 +13,8 @@ use tokio::process::Command;
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const QUICK_START: &str = "docs/quickstart.md";
 const RECIPES: &str = "docs/guides/recipes.md";
+const INTERFACES: &str = "docs/operating/interfaces.md";
+const JMS_GUIDE: &str = "docs/guides/jms-bridge.md";
 const JAVA_EXAMPLES: &str = "sdk/java/examples/src/main/java/io/ordo/examples";
 const JAVA_SNIPPETS: &str = "sdk/java/spring-boot-starter/src/test/java/io/ordo/guide";
 
@@ -203,6 +205,32 @@ async fn the_examples_of_the_quick_start_run() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_of_the_recipes_run() {
     run_examples(read(&Path::new(ROOT).join(RECIPES))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_template_without_holds_makes_three_attempts_and_lets_the_key_go_on() {
+    let [template, in_jms_guide] = [INTERFACES, JMS_GUIDE].map(|page| {
+        let page = read(&Path::new(ROOT).join(page));
+        let mut blocks = page.code("toml").into_iter();
+        let template = blocks.find(|code| code.contains("[template.no_holds]"));
+        template.unwrap().to_owned()
+    });
+    assert_eq!(template, in_jms_guide);
+    let directory = tempfile::tempdir().unwrap();
+    let declared = format!("{template}stages = ['validate']\n");
+    fs::write(directory.path().join("interfaces.toml"), declared).unwrap();
+    let script = r#"
+        ordo apply interfaces.toml
+        ordo interface export | grep 'breaker_failures = 5'
+        printf '%s\n' odd refused later | ordo produce RAD --key ann
+        ordo work --stage validate --exec 'test "$(cat)" != odd || { echo >>in-stage; exit 1; }' &
+        # The consumer acknowledges the first message's skip marker and the last message.
+        ordo consume RAD --count 2 --exec 'order=$(cat); echo "$order" >>at-receiver; test "$order" != refused'
+        test "$(wc -l <in-stage)" = 3
+        test "$(xargs <at-receiver)" = 'refused refused refused later'
+        ordo --output json interface show RAD | grep '"dead_letters": 2'
+    "#;
+    run_script(script, &Nodes::three().await.unwrap(), directory.path()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

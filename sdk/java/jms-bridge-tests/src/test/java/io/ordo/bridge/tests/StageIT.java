@@ -7,6 +7,9 @@ import com.fasterxml.jackson.databind.JsonNode;
 import io.ordo.bridge.tests.support.EachProvider;
 import io.ordo.bridge.tests.support.Provider;
 import io.ordo.bridge.tests.support.Rig;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -29,6 +32,7 @@ class StageIT {
           { name = 'silent', stages = [{ name = 'silent', max_attempts = 1, pause_ms_max = 100 }] },
         ]
         """);
+    rig.cluster.apply(fromGuide("[template.no_holds]") + "stages = ['unanswered']\n");
     return route("enrich", "timeout_ms = 600000")
         + route("fixed", "timeout_ms = 600000\nreply_queue = 'fixed.replies'")
         + route(
@@ -39,7 +43,16 @@ class StageIT {
                 outcome_property = 'verdict'
                 outcomes = { INVALID = 'reject', TEST = 'filter', BUSY = 'retry', OK = 'complete' }
                 """)
-        + route("silent", "timeout_ms = 1000");
+        + route("silent", "timeout_ms = 1000")
+        + fromGuide("[[stage]]").replace("validate", "unanswered")
+        + "timeout_ms = 100\n";
+  }
+
+  /** Returns the guide's TOML block that begins with this line. */
+  private static String fromGuide(String firstLine) throws IOException {
+    String guide = Files.readString(Path.of("../../../docs/guides/jms-bridge.md"));
+    int start = guide.indexOf("\n" + firstLine + "\n");
+    return guide.substring(start, guide.indexOf("```", start));
   }
 
   static String route(String name, String settings) {
@@ -115,5 +128,15 @@ class StageIT {
       service.answerAll("reply");
       assertThat(rig.cluster.consumePayloads("silent", 1)).containsExactly("reply");
     }
+  }
+
+  @EachProvider
+  void withTheSettingsOfTheGuideAnUnansweredMessageBecomesADeadLetter(Provider provider)
+      throws Exception {
+    Rig rig = SHARED.rig(provider);
+    rig.cluster.produce("RAD", List.of("request"), "--key=ann");
+
+    assertThat(rig.cluster.consumePayloads("RAD", 1)).containsExactly("");
+    assertThat(rig.cluster.show("RAD").required("dead_letters").asInt()).isEqualTo(1);
   }
 }
