@@ -205,6 +205,10 @@ pub enum Refusal {
     #[error("sequence {0} is a skip marker, which can only be acknowledged")]
     SkipMarker(Sequence),
     #[error(
+        "a stage has finally rejected sequence {0}, so it is skipped and has no dead letter; `ordo resend --reprocess` runs it again"
+    )]
+    FinallyRejected(Sequence),
+    #[error(
         "the turn is {current}, not {given}: another answer or decision came first; nothing changed"
     )]
     StaleDecision { given: Turn, current: Turn },

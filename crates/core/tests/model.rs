@@ -329,6 +329,14 @@ fn later_rules() -> impl Strategy<Value = Op> {
     })
 }
 
+fn final_rejections() -> impl Strategy<Value = Op> {
+    any::<u8>().prop_map(|bits| Op::Update {
+        old: false,
+        release_held: true,
+        change: Change::FinalRejections(bits),
+    })
+}
+
 /// What operators can do from levels 3 to 5 on, and the late rejections and lost consumers that they deal with.
 fn repair() -> impl Strategy<Value = Op> {
     let op = prop_oneof![
@@ -412,6 +420,7 @@ proptest! {
         before in prop::collection::vec(step(), 0..20),
         level in prop_oneof![4 => Just(FeatureLevel::LATEST.0), 1 => 3..FeatureLevel::LATEST.0],
         rules in alone(later_rules()),
+        final_rejections in prop::option::of(alone(final_rejections())),
         steps in prop::collection::vec(
             prop_oneof![4 => step().boxed(), 12 => keyed_step(), 8 => alone(repair()), 8 => alone(progress()), 1 => live_change()],
             1..300,
@@ -421,6 +430,9 @@ proptest! {
         before.iter().for_each(|step| driver.step(step));
         driver.raise_level(FeatureLevel(level));
         driver.step(&rules);
+        if let Some(step) = final_rejections.filter(|_| FeatureLevel(level) >= FeatureLevel::FINAL_REJECTIONS) {
+            driver.step(&step);
+        }
         steps.iter().for_each(|step| driver.step(step));
         driver.finish();
     }

@@ -43,7 +43,7 @@ pub const fn reason_of(refusal: &Refusal) -> Reason {
         Refusal::WrongEpoch { .. } => Reason::Epoch,
         Refusal::NotReleased { .. } => Reason::NotReleased,
         Refusal::NotHead { .. } => Reason::NotHead,
-        Refusal::SkipMarker(_) => Reason::SkipMarker,
+        Refusal::SkipMarker(_) | Refusal::FinallyRejected(_) => Reason::SkipMarker,
         Refusal::Position(_) => Reason::Position,
         Refusal::ConfigVersion { .. } => Reason::ConfigVersion,
         Refusal::NotDrained { .. } | Refusal::StageListsFull(_) => Reason::NotDrained,

@@ -85,7 +85,7 @@ impl InterfaceContext<'_> {
             Status::Cancelled => return Ok(()),
             Status::Filtered | Status::Parked => return Err(Refusal::SkipMarker(sequence)),
             Status::Failed(_) if slot.given_up() == Some(GivenUp::Rejected) => {
-                return Err(Refusal::SkipMarker(sequence));
+                return Err(Refusal::FinallyRejected(sequence));
             }
             Status::Pending | Status::Ready | Status::Failed(_) => {}
         }

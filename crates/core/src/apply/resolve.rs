@@ -90,7 +90,7 @@ impl InterfaceContext<'_> {
             return Err(Refusal::NotFailed(sequence));
         };
         if slot.given_up() == Some(GivenUp::Rejected) {
-            return Err(Refusal::SkipMarker(sequence));
+            return Err(Refusal::FinallyRejected(sequence));
         }
         let current = slot.turn;
         let status = slot.status;

@@ -9,13 +9,13 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 /// Interfaces `a` to `h` with `breaker_failures = 3`, which share a stage or a receiver.
-struct Site {
-    scenario: Scenario,
+pub struct Site {
+    pub scenario: Scenario,
     is_stage: bool,
 }
 
 impl Site {
-    fn new(is_stage: bool, settings: &str) -> Self {
+    pub fn new(is_stage: bool, settings: &str) -> Self {
         let mut scenario = play("raise -> done");
         let stages = if is_stage { "stages=check" } else { "" };
         for name in 'a'..='h' {
@@ -27,16 +27,16 @@ impl Site {
         Self { scenario, is_stage }
     }
 
-    fn both(settings: &str) -> [Self; 2] {
+    pub fn both(settings: &str) -> [Self; 2] {
         [true, false].map(|is_stage| Self::new(is_stage, settings))
     }
 
-    fn play(&mut self, text: &str) {
+    pub fn play(&mut self, text: &str) {
         play_on(&mut self.scenario, text);
     }
 
     /// Gives each of `interfaces` a new message, whose first try ends with `outcome`, such as `retry after=500`.
-    fn send(&mut self, interfaces: &str, outcome: &str) {
+    pub fn send(&mut self, interfaces: &str, outcome: &str) {
         for name in interfaces.split(' ') {
             self.play(&format!("use {name}"));
             let sequence = self.scenario.interface().last_sequence.next();
@@ -63,7 +63,7 @@ impl Site {
     }
 
     /// How an operator names a message at the dependency.
-    fn key(&self, sequence: u64) -> String {
+    pub fn key(&self, sequence: u64) -> String {
         format!("{sequence}{}", if self.is_stage { "" } else { "/default" })
     }
 }
@@ -112,13 +112,79 @@ fn a_lone_bad_message_counts_once_and_fails_as_usual() {
 }
 
 #[test]
-fn later_tries_open_the_breaker_again_if_nothing_passes() {
+fn later_tries_of_excused_messages_open_the_breaker_again_if_nothing_passes() {
     for mut site in Site::both("") {
-        site.send("a b c d", "retry");
-        site.send("h h h h", "complete");
-        // The list of first failures is empty, and these are not first failures.
-        site.try_last("d c b a", "retry");
-        site.play("waiting -> a1 b1");
+        site.send("a b c d e f g", "retry");
+        site.send("h h h h h h h", "complete");
+        // The list of first failures is empty. `a` and `b` have used an attempt, so their failures say nothing new.
+        site.try_last("b a g f e d c", "retry");
+        site.play("waiting -> c1 d1 e1");
+    }
+}
+
+#[test]
+fn passes_clear_the_failures_of_a_batch_whenever_their_tries_began() {
+    for (passes, waiting, casualties) in [(13, "c1 d1 e1 f1 g1", "a1 b1"), (14, "", "")] {
+        for mut site in Site::both("") {
+            site.play("mark");
+            site.send("a b c d e f g", "reject");
+            site.send(&vec!["h"; passes].join(" "), "complete since_mark");
+            site.try_last("c d e f g", "reject");
+            site.play(&format!(
+                "waiting -> {waiting}\n casualties -> {casualties}"
+            ));
+        }
+    }
+}
+
+#[test]
+fn a_waiter_that_passes_keeps_the_others_in_doubt_for_a_relapse() {
+    for mut site in Site::both("") {
+        site.send("a b c d e f g", "reject");
+        site.play("time +1000");
+        site.try_last("c", "complete");
+        site.send(&["h"; 30].join(" "), "complete");
+        site.try_last("d e f g", "reject");
+        site.play("waiting -> f1 g1");
+    }
+}
+
+#[test]
+fn bad_messages_that_run_out_of_attempts_together_raise_no_alarm() {
+    for (valid, failing) in [(9, "no"), (1, "yes")] {
+        let mut site = Site::new(true, "breaker=0 attempts=2");
+        for _ in 0..12 {
+            site.send("a", "retry");
+            site.send(&vec!["a"; valid].join(" "), "complete");
+        }
+        site.play("time +60000");
+        for bad in 0..12 {
+            site.play(&format!("retry {} check -> done", 1 + bad * (valid + 1)));
+        }
+        site.play(&format!("failing -> {failing}"));
+    }
+}
+
+#[test]
+fn deferrals_are_successes_for_the_alarm() {
+    let mut site = Site::new(true, "breaker=0");
+    for _ in 0..12 {
+        site.send("a", "reject");
+        site.send("a a a a", "defer after=100");
+    }
+    site.play("failing -> no");
+}
+
+#[test]
+fn the_burst_of_one_interface_is_no_outage_while_another_passes() {
+    for mut site in Site::both("breaker=0") {
+        for _ in 0..12 {
+            site.send("a", "reject");
+            site.send("b", "complete");
+        }
+        site.play("failing -> no\n casualties ->\n time +16000");
+        site.send("a", "reject");
+        site.play("failing -> yes");
     }
 }
 
@@ -444,7 +510,7 @@ proptest! {
     #[test]
     fn waiting_messages_meet_any_command(steps in prop::collection::vec((select(LINES), 1..4u64), 1..120)) {
         let mut scenario = play("raise -> done");
-        for settings in ["a hold_key delivery_on_failure=hold:key", "b chained=send on_failure=halt"] {
+        for settings in ["a hold_key delivery_on_failure=hold:key", "b chained=send on_failure=halt final keep_payload=24"] {
             play_on(&mut scenario, &format!("
                 interface {settings} stages=check,send deadline=1000 breaker=2 granted -> version 1
                 ingest s,t,u,v,w,x,y,z key=k    -> 1, 2, 3, 4, 5, 6, 7, 8

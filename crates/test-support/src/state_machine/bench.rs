@@ -50,6 +50,25 @@ impl Rules for FewSteps {
     }
 }
 
+/// The rules of production, except that no final rejection is listed. The model has no breaker, and so no alarms.
+#[derive(Debug)]
+struct WithoutAlarms;
+
+impl Rules for WithoutAlarms {
+    fn lists_rejection(&self, _: bool) -> bool {
+        false
+    }
+}
+
+/// The rules for a bench that has this limit on steps, and may compare with the model at every level.
+fn rules_of(steps: &FewSteps, models_every_level: bool) -> &dyn Rules {
+    if models_every_level {
+        &WithoutAlarms
+    } else {
+        steps
+    }
+}
+
 /// All components that are compared.
 #[derive(Default)]
 pub struct Bench {
@@ -83,9 +102,10 @@ impl Bench {
         self.index += 1;
         let before = Watched::of(&self.state);
         let mut effects = Vec::new();
+        let rules = rules_of(&self.steps, self.models_every_level);
         let replies = self
             .state
-            .apply(&self.steps, self.index, entry.clone(), &mut effects);
+            .apply(rules, self.index, entry.clone(), &mut effects);
         let is_modelled = self.models_every_level || self.state.level() == FeatureLevel::BASE;
         if is_modelled {
             assert_eq!(replies, self.model.apply(entry), "replies to {entry:?}");
@@ -145,7 +165,7 @@ impl Bench {
     fn replicate(&mut self, entry: &Entry, expected: &[Reply], replica: Replica) {
         let replies = self.replica.apply_with(
             &self.replica_store,
-            &self.steps,
+            rules_of(&self.steps, self.models_every_level),
             self.index,
             entry.clone(),
             &mut Vec::new(),

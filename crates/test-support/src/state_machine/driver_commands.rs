@@ -666,6 +666,19 @@ fn dead_letter_turn(there: &Interface, key: DeadLetterKey, which: u16) -> Option
     named_turn(slot.turn, named)
 }
 
+fn set_on_reject(config: &mut InterfaceConfig, bits: u8) {
+    let on_reject = |bit: usize| match bits >> bit & 1 {
+        0 => ordo_core::OnReject::Fail,
+        _ => ordo_core::OnReject::Final,
+    };
+    for (number, stage) in config.stages.iter_mut().enumerate() {
+        stage.on_reject = on_reject(number % 4);
+    }
+    for (number, destination) in config.destinations.iter_mut().enumerate() {
+        destination.on_reject = on_reject(4 + number % 4);
+    }
+}
+
 fn changed(there: &Interface, change: Change) -> InterfaceConfig {
     let mut config = (*there.config).clone();
     config.numbered_stages.clear();
@@ -740,8 +753,16 @@ fn changed(there: &Interface, change: Change) -> InterfaceConfig {
             config.dead_letters_max = 6;
             config.dead_letter_bytes_max = 60;
         }
+        Change::FinalRejections(bits) => {
+            config.keep_original = true;
+            config.keep_payload_hours = 24;
+            set_on_reject(&mut config, bits);
+        }
         Change::Draining(draining) => config.draining = draining,
         Change::Paused(paused) => config.paused = paused,
+    }
+    if config.keep_payload_hours == 0 || !config.keep_original {
+        set_on_reject(&mut config, 0);
     }
     config
 }

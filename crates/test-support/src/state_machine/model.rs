@@ -18,6 +18,7 @@
 //!   checkpoint + 1; a presented position acknowledges.
 //! - 8, 9: FAILED, FILTERED and CANCELLED are released like READY; FAILED only while the dead letters are within their
 //!   cap, and where `on_failure` holds it only after a decision.
+//!   A final rejection is a failure that is discarded at once, unless the message is a redrive or a copy.
 //! - 10: redriven under its own sequence above the watermark, else as a new message with a copy of the body.
 //! - 11: `complete` from any turn since the stage was entered or redriven, everything else from the current turn.
 //!
@@ -255,6 +256,13 @@ pub struct Message {
     pub discarded: bool,
     pub corrects: Option<u64>,
     pub events: Vec<EventKind>,
+}
+
+impl Message {
+    /// True if the message failed in a stage, and was then discarded or finally rejected.
+    pub fn is_without_dead_letter(&self) -> bool {
+        matches!(self.given_up, Some(GivenUp::Discarded | GivenUp::Rejected))
+    }
 }
 
 #[derive(Clone, Debug, Default)]

@@ -57,6 +57,16 @@ impl InterfaceModel {
             AnswerKind::Ack => unreachable!("answered above"),
             AnswerKind::Behind { .. } => unreachable!("the model's receivers lose nothing"),
         };
+        if matches!(c.kind, AnswerKind::Reject { .. })
+            && self.is_final(self.config.destinations[number].on_reject, c.sequence.0)
+        {
+            let failed = WatchKind::Skipped(Status::Failed(FailCause::DeliveryRejected));
+            self.tell(c.sequence.0, Some(number), failed);
+            self.destinations[number].failures = 0;
+            let events = [EventKind::DeliveryRejected, EventKind::RejectionFinal];
+            self.pass_rejected((number, c.sequence.0), &events, now);
+            return reply;
+        }
         if let Some((cause, reason)) = rejected {
             let at = (number, c.sequence.0);
             self.refused(at, (cause, reason), attempts, (now, wall))?;
@@ -476,15 +486,17 @@ impl InterfaceModel {
             self.destinations[number].failures += 1;
             self.hold_refused_key(number, sequence);
         }
-        self.message_mut(sequence)
-            .events
-            .push(EventKind::DeliveryRejected);
+        self.pass_rejected((number, sequence), &[EventKind::DeliveryRejected], now);
+        Ok(())
+    }
+
+    fn pass_rejected(&mut self, (number, sequence): (usize, u64), events: &[EventKind], now: u64) {
+        self.message_mut(sequence).events.extend(events);
         self.note_attempts(number);
         self.message_mut(sequence).ends[number] = Some(End::Rejected);
         self.destinations[number].skipped += 1;
         self.destinations[number].epoch += 1;
         self.destinations[number].turn += 1;
         self.moved_on(number, now);
-        Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use super::model::{DeadLetter, Held, InterfaceModel, Message, Sight, Status};
 use ordo_core::{
-    DestinationNumber, EndDeliveryHold, EventKind, FailCause, FeatureLevel, GivenUp, HoldDelivery,
+    DestinationNumber, EndDeliveryHold, EventKind, FailCause, FeatureLevel, HoldDelivery,
     MessageKey, OnFailure, Refusal, Reply,
 };
 
@@ -64,7 +64,7 @@ impl InterfaceModel {
         };
         let may_come = |m: &Message| match m.status {
             Status::Pending | Status::Ready => true,
-            Status::Failed(_) => m.given_up != Some(GivenUp::Discarded),
+            Status::Failed(_) => !m.is_without_dead_letter(),
             Status::Filtered | Status::Cancelled | Status::Parked => false,
         };
         let mut earlier = self.earlier_behind(self.watermark(), head);

@@ -83,7 +83,7 @@ impl InterfaceModel {
                 if let Some(decision) = self.held_by(message, &self.config) {
                     return Some(decision);
                 }
-                message.given_up == Some(GivenUp::Discarded) || !self.over_cap()
+                message.is_without_dead_letter() || !self.over_cap()
             }
         };
         (!fits).then_some(Waits::Capacity)

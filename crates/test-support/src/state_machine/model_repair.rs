@@ -4,9 +4,9 @@ use super::model::{Body, DeadLetter, InterfaceModel, Message, Status, Waits, siz
 use bytes::Bytes;
 use ordo_core::{
     BodyId, Cancel, DeadLetterKey, Decision, DestinationNumber, DiscardDeadLetters, Edit,
-    EventKind, FeatureLevel, GivenUp, MessageId, MessageKey, RedriveDeadLetter, RedriveDeadLetters,
-    Refusal, Reply, Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Sequence, Turn,
-    WatchKind, merge_headers,
+    EventKind, FailCause, FeatureLevel, GivenUp, MessageId, MessageKey, OnReject,
+    RedriveDeadLetter, RedriveDeadLetters, Refusal, Reply, Reprocess, Resend, ResendMessage,
+    Resolve, ResolveKey, Sequence, Turn, WatchKind, merge_headers,
 };
 
 /// Key of a dead letter.
@@ -60,6 +60,13 @@ impl InterfaceModel {
         self.dead_letters
             .retain(|dead_letter| dead_letter.key != at);
         self.tell(at.0, at.1.map(usize::from), WatchKind::Discarded);
+        self.let_correct(root);
+        if self.is_in_place(at) {
+            self.give_up(at.0, GivenUp::Discarded);
+        }
+    }
+
+    fn let_correct(&mut self, root: u64) {
         let sent_as = self.message(root).expect("in range").sent_as;
         let newest = self.variants(sent_as).last().copied();
         if newest.or_else(|| self.known(sent_as)) == Some(root) {
@@ -67,9 +74,27 @@ impl InterfaceModel {
             root.variant = true;
             root.discarded = true;
         }
-        if self.is_in_place(at) {
-            self.give_up(at.0, GivenUp::Discarded);
-        }
+    }
+
+    /// True if a rejection of this message is final under a setting.
+    pub fn is_final(&self, on_reject: OnReject, sequence: u64) -> bool {
+        let message = self.message(sequence).expect("in range");
+        on_reject == OnReject::Final
+            && self.config.keep_payload_hours > 0
+            && message.redrive_of.is_none()
+            && message.resend_of.is_none()
+    }
+
+    /// A stage's final rejection.
+    pub fn reject_finally(&mut self, sequence: u64, now: u64) {
+        let message = self.message_mut(sequence);
+        message.status = Status::Failed(FailCause::Rejected);
+        message.given_up = Some(GivenUp::Rejected);
+        message.events.push(EventKind::RejectionFinal);
+        let root = message.root;
+        self.tell(sequence, None, WatchKind::Failed(FailCause::Rejected));
+        self.retain_id(root, now);
+        self.let_correct(root);
     }
 
     /// All or none.
@@ -343,6 +368,9 @@ impl InterfaceModel {
         let message = self.message(given.0);
         match message.ok_or(Refusal::UnknownSequence(given, last))? {
             message if message.released => Err(Refusal::Released(given)),
+            message if message.given_up == Some(GivenUp::Rejected) => {
+                Err(Refusal::FinallyRejected(given))
+            }
             message => Ok(message),
         }
     }

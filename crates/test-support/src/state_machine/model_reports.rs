@@ -133,7 +133,11 @@ impl InterfaceModel {
             Outcome::Reject { reason } => {
                 message.attempts += 1;
                 message.events.push(EventKind::Rejected);
-                self.fail(sequence, FailCause::Rejected, reason);
+                if self.is_final(self.stages[stage].config.on_reject, sequence) {
+                    self.reject_finally(sequence, now);
+                } else {
+                    self.fail(sequence, FailCause::Rejected, reason);
+                }
             }
             Outcome::Filter { .. } => {
                 message.events.push(EventKind::Filtered);

@@ -21,7 +21,7 @@ impl InterfaceModel {
     pub fn tell(&mut self, sequence: u64, destination: Option<usize>, kind: WatchKind) {
         let message = self.message(sequence).expect("in range");
         let may_come = match kind {
-            WatchKind::Failed(_) => true,
+            WatchKind::Failed(_) => !message.is_without_dead_letter(),
             WatchKind::Skipped(ordo_core::Status::Failed(_) | ordo_core::Status::Parked)
             | WatchKind::Cancelled => self.may_come(sequence),
             _ => false,

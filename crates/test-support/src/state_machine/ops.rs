@@ -274,6 +274,8 @@ pub enum Change {
     /// Settings of levels 3 to 5. Bits 0 and 1 hold keys for the first destination and for the others, bit 2 sets their
     /// `max_losses`, bit 3 their `halt_after_failures`, bit 4 `keep_original`, and bit 5 `keep_payload`.
     LaterRules(u8),
+    /// Each bit makes the rejections of a stage final, and from bit 4 on those of a destination.
+    FinalRejections(u8),
     Paused(bool),
     Draining(bool),
     Same,

@@ -37,6 +37,7 @@
 //! interface .. breaker= | resolve .. bypass | grant .. receiver= | waiting | casualties      for level 8, like
 //!                                               REPORT .. prefix=, ANSWER .. reply=CODE|absent
 //! present DESTINATION SEQUENCE [incarnation=..] [acknowledged=SEQUENCE] [epoch=..]      at level 8
+//! interface .. final keep_payload= | listed | failing | dismiss SEQUENCE[/DESTINATION]      at level 9
 //! mark | complete|ack .. since_mark             the try began at the mark, and not just before its report
 //! use INTERFACE                                 for the next lines, in place of the one that was created last
 //! headers SEQUENCE | kept SEQUENCE
@@ -241,6 +242,8 @@ impl Scenario {
             }
             "waiting" => self.waiting(),
             "casualties" => self.casualties(),
+            "listed" => self.listed(),
+            "failing" => self.failing(),
             "steps" => {
                 self.bench.steps.0 = words.number(1);
                 String::new()
@@ -515,6 +518,14 @@ impl Scenario {
                 key: self.key(words.at(1)),
                 turn: words.value_number("turn").map(Turn),
             }),
+            "dismiss" => {
+                let key = self.key(words.at(1));
+                Command::DismissFinalRejections(ordo_core::DismissFinalRejections {
+                    interface: self.id(words),
+                    destination: key.destination,
+                    sequences: vec![key.sequence],
+                })
+            }
             "redrive" => Command::RedriveDeadLetter(RedriveDeadLetter {
                 interface: self.id(words),
                 key: self.key(words.at(1)),

@@ -1,11 +1,16 @@
 //! Configurations of interfaces in scenarios.
 
 use super::scenario::Words;
-use ordo_core::{DestinationConfig, InterfaceConfig, OnFailure, StageConfig};
+use ordo_core::{DestinationConfig, InterfaceConfig, OnFailure, OnReject, StageConfig};
 
 /// Reads an interface's configuration from words.
 pub fn config(words: &Words<'_>) -> InterfaceConfig {
     let mut config = InterfaceConfig::default();
+    let on_reject = if words.has("final") {
+        OnReject::Final
+    } else {
+        OnReject::Fail
+    };
     for name in words.list("stages") {
         let mut stage = StageConfig::named(name);
         stage.max_attempts = words.value_number("attempts").unwrap_or(stage.max_attempts);
@@ -19,6 +24,7 @@ pub fn config(words: &Words<'_>) -> InterfaceConfig {
             .value_number("pause_max")
             .unwrap_or(stage.pause_ms_max);
         stage.chained = words.list("chained").contains(&name);
+        stage.on_reject = on_reject;
         config.stages.push(stage);
     }
     if words.value("to").is_some() {
@@ -34,6 +40,7 @@ pub fn config(words: &Words<'_>) -> InterfaceConfig {
         destination.on_failure = on_failure(words.value("delivery_on_failure"));
         destination.max_losses = words.value_number("delivery_losses").unwrap_or(0);
         destination.halt_after_failures = words.value_number("delivery_halt_after").unwrap_or(0);
+        destination.on_reject = on_reject;
     }
     config.dedup_messages = words.value_number("dedup").unwrap_or(config.dedup_messages);
     config.dead_letters_max = words
@@ -55,6 +62,7 @@ pub fn config(words: &Words<'_>) -> InterfaceConfig {
     config.backlog = words.value_number("backlog").unwrap_or(config.backlog);
     config.breaker_failures = words.value_number("breaker").unwrap_or(0);
     config.hold_key = words.has("hold_key");
+    config.keep_original = words.has("final");
     config.paused = words.has("paused");
     config.draining = words.has("draining");
     config

@@ -151,6 +151,25 @@ impl Scenario {
         names.join(" ")
     }
 
+    /// The listed final rejections, named in the same way.
+    pub fn listed(&self) -> String {
+        let listed = self.bench.state.interfaces().flat_map(|interface| {
+            let keys = interface.listed_rejections.keys();
+            keys.map(|key| format!("{}{}", interface.name, key.sequence))
+        });
+        let mut names: Vec<String> = listed.collect();
+        names.sort();
+        names.join(" ")
+    }
+
+    /// `yes` if the alarm of any dependency is raised.
+    pub fn failing(&self) -> String {
+        let state = &self.bench.state;
+        let mut breakers = state.breakers().iter();
+        let is_failing = breakers.any(|(_, breaker)| breaker.is_failing(state.cluster_time()));
+        if is_failing { "yes" } else { "no" }.to_owned()
+    }
+
     /// Content that the destination's consumer would get now.
     fn see(&self, number: DestinationNumber) -> String {
         let interface = self.interface();

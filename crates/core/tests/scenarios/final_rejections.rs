@@ -1,0 +1,113 @@
+//! Final rejections, with what the reference model lacks: the circuit breaker, and the rejections of an alarm.
+
+use super::breaker::Site;
+use ordo_test_support::state_machine::scenario::run;
+
+const FINAL: &str = "final keep_payload=24 hold_key delivery_on_failure=hold:key";
+const TEN: &str = "a b c d e f g h a b";
+const TEN_LISTED: &str = "a1 a2 b1 b2 c1 d1 e1 f1 g1 h1";
+
+#[test]
+fn a_final_rejection_holds_nothing_and_a_stage_lets_its_sender_correct_it() {
+    run("
+        raise                           -> done
+        interface a stages=check final keep_payload=24 hold_key on_failure=halt delivery_on_failure=halt granted -> version 1
+        ingest x,y,z key=k              -> 1, 2, 3
+        reject 2 check                  -> done
+        resolve 2 skip                  -> refused: a stage has finally rejected sequence 2, so it is skipped and has no dead letter; `ordo resend --reprocess` runs it again
+        complete 1,3 check              -> done
+        watermark                       -> 3
+        refused default 1               -> checkpoint 1
+        ack default 3                   -> checkpoint 3
+        dead_letters                    ->
+        held                            ->
+        ingest y payload=mended         -> 4
+        corrects 4                      -> 2
+        ingest x payload=mended         -> refused: the message_id was already accepted as sequence 1 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
+    ");
+}
+
+#[test]
+fn a_final_rejection_is_neither_parked_by_a_key_hold_nor_ends_it() {
+    run("
+        raise                           -> done
+        interface a stages=check attempts=1 final keep_payload=24 hold_key granted -> version 1
+        ingest x,y,z key=k              -> 1, 2, 3
+        retry 1 check                   -> done
+        reject 2 check                  -> done
+        complete 3 check                -> done
+        dead_letters                    -> 1 Attempts, 3 HeldKey
+        resolve_key k retry             -> 2 from 4
+        reject 4 check                  -> done
+        dead_letters                    -> 4 Rejected, 5 HeldKey
+    ");
+}
+
+#[test]
+fn the_breaker_neither_counts_nor_excuses_a_final_rejection() {
+    for mut site in Site::both(FINAL) {
+        site.send("a b c d", "reject");
+        site.send("e f", "retry");
+        site.play("waiting ->");
+        site.send("g", "retry");
+        site.send("h", "reject");
+        site.play("waiting -> g1\n dead_letters ->\n listed ->");
+    }
+}
+
+#[test]
+fn the_rejections_of_an_alarm_are_listed_and_kept_until_they_are_dismissed() {
+    for mut site in Site::both(FINAL) {
+        site.send(TEN, "reject");
+        site.send(&["h"; 40].join(" "), "complete");
+        let key = site.key(1);
+        site.play(&format!(
+            "
+            failing     -> no
+            listed      -> {TEN_LISTED}
+            use c
+            delete      -> refused: 1 finally rejected messages of the interface may be valid; first send or dismiss them with the commands that `ordo status` shows
+            time +1000000000
+            forget 1    -> done
+        "
+        ));
+        assert_eq!(site.scenario.interface().forgotten_through.0, 0);
+        site.play(&format!(
+            "
+            dismiss {key}   -> 1 dismissed, 0 left
+            dismiss {key}   -> 0 dismissed, 0 left
+            use d
+            delete discard  -> done
+            listed          -> a1 a2 b1 b2 e1 f1 g1 h1
+        "
+        ));
+    }
+}
+
+#[test]
+fn a_correction_takes_its_rejection_off_the_list() {
+    let mut site = Site::new(true, FINAL);
+    site.send("a", "reject");
+    site.play("ingest 1 payload=mended -> 2");
+    site.send("b c d e f g h b c", "reject");
+    site.play(
+        "
+        failing                 -> yes
+        use d
+        ingest 1 payload=mended -> 2
+        listed                  -> b1 b2 c1 c2 e1 f1 g1 h1
+    ",
+    );
+}
+
+#[test]
+fn an_alarm_was_false_if_the_tries_that_were_under_way_pass() {
+    for (passes, listed) in [(29, TEN_LISTED), (30, "")] {
+        for mut site in Site::both(FINAL) {
+            site.play("mark");
+            site.send(TEN, "reject");
+            site.send(&vec!["h"; passes].join(" "), "complete since_mark");
+            site.play(&format!("listed -> {listed}"));
+        }
+    }
+}
