@@ -359,6 +359,15 @@ groups:
           summary: "Interfaces with messages that wait for an operator ({{ $labels.kind }}): {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#messages-wait-for-an-operator
 
+      # A site with invalid orders may always have held keys, so the rule above would not show that a release fails some.
+      - alert: OrdoKeysHeldAfterFailures
+        expr: max by (job) (ordo_key_holds{cause="failed"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Keys that are held because a message failed without being rejected: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#messages-wait-for-an-operator
+
       - alert: OrdoHeldSinceRestore
         expr: max by (job, kind) (ordo_problem_interfaces{kind=~"restore_hold|receiver_ahead"}) > 0
         for: 5m
@@ -397,6 +406,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Interfaces whose messages make no progress ({{ $labels.kind }}): {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#messages-are-late
+
+      - alert: OrdoDependencySlow
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="messages_late"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Interfaces whose messages are late at a slow stage or receiver: {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#messages-are-late
 
       - alert: OrdoDeadLetters

@@ -19,7 +19,7 @@ pub(crate) use divergence::DivergenceMetrics;
 pub use interfaces::InterfaceMetrics;
 pub(crate) use interfaces::Survey;
 pub(crate) use liveness::LivenessMetrics;
-pub(crate) use problems::{ProblemCount, ProblemMetrics};
+pub(crate) use problems::{KeyHoldCounts, ProblemCount, ProblemMetrics};
 pub(crate) use timings::TimingMetrics;
 
 use ordo_storage::{Step, StepWatch};

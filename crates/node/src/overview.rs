@@ -3,8 +3,10 @@
 
 mod activity;
 mod cause;
+mod delays;
 mod findings;
 mod key_holds;
+mod lateness;
 mod outages;
 mod problems;
 mod query;
@@ -23,10 +25,10 @@ pub(crate) use query::Query;
 pub(crate) use standstills::{Sampling, Standstills};
 pub(crate) use survey::{Row, Survey};
 
+use crate::config::StatusConfig;
 use std::sync::Arc;
 
 /// The parts that services and background tasks share.
-#[derive(Default)]
 pub(crate) struct Overview {
     /// The last survey. The lock is held while the next one is made, so that there is one at a time.
     pub(crate) survey: tokio::sync::Mutex<Option<Arc<Survey>>>,
@@ -34,4 +36,15 @@ pub(crate) struct Overview {
     pub(crate) activity: activity::History,
     /// The last sample.
     pub(crate) standstills: tokio::sync::watch::Sender<Arc<Standstills>>,
+}
+
+impl Overview {
+    pub(crate) fn new(config: &StatusConfig) -> Self {
+        Self {
+            survey: tokio::sync::Mutex::default(),
+            sessions: sessions::Sessions::default(),
+            activity: activity::History::default(),
+            standstills: tokio::sync::watch::Sender::new(Arc::new(Standstills::new(config))),
+        }
+    }
 }

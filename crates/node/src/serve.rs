@@ -274,6 +274,7 @@ impl Basis {
             BackupStatus::new(self.config.node_id, backup, Arc::clone(&self.metrics))
         });
         let stop = CancellationToken::new();
+        let overview = crate::overview::Overview::new(&self.config.status);
         Context {
             backups: backups.map(Arc::new),
             config: self.config,
@@ -289,7 +290,7 @@ impl Basis {
             admission: intake.admission,
             resources: intake.resources,
             cluster: Arc::new(cluster),
-            overview: crate::overview::Overview::default(),
+            overview,
             metrics: self.metrics,
             wall: self.wall,
             rng: self.rng,

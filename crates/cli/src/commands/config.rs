@@ -55,6 +55,7 @@ struct Checked {
     limits: Limits,
     raft: Raft,
     storage: Storage,
+    status: Status,
     tls: TlsSettings,
     access: AccessSettings,
     backup: Option<BackupSettings>,
@@ -97,6 +98,11 @@ struct Raft {
 #[derive(Serialize)]
 struct Storage {
     erase_within_ms: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct Status {
+    late_after_ms: u64,
 }
 
 impl From<Config> for Checked {
@@ -146,6 +152,9 @@ impl From<Config> for Checked {
             },
             storage: Storage {
                 erase_within_ms: config.storage.erase_within_ms,
+            },
+            status: Status {
+                late_after_ms: config.status.late_after_ms,
             },
         }
     }
@@ -221,6 +230,8 @@ impl Card for Checked {
             let text = format!("dropped contents erased within {}", crate::views::span(ms));
             properties.push(("storage", text));
         }
+        let late_after = crate::views::span(self.status.late_after_ms);
+        properties.push(("status", format!("messages are late after {late_after}")));
         properties.extend(self.tls.properties());
         properties.push(("access", self.access.text()));
         properties.extend(self.backup.iter().map(|backup| ("backup", backup.text())));

@@ -52,6 +52,7 @@ pub struct Problem {
     /// The destination that it is at; empty for none.
     pub destination: String,
     /// For a failing dependency: the name of the receiver, or the prefix of the interfaces that the stage's workers serve.
+    /// For late messages: the name of the receiver.
     pub dependency: String,
     /// The reason that a worker or consumer gave for one of the interfaces.
     pub reason: String,
@@ -161,9 +162,10 @@ const fn troubleshooting(kind: ProblemKind) -> &'static str {
         | ProblemKind::BacklogFull
         | ProblemKind::DeadLetterCap
         | ProblemKind::SenderRefused => "ingest-is-refused",
-        ProblemKind::HeadStuck | ProblemKind::DeliveryStuck | ProblemKind::DestinationRetrying => {
-            "messages-are-late"
-        }
+        ProblemKind::HeadStuck
+        | ProblemKind::MessagesLate
+        | ProblemKind::DeliveryStuck
+        | ProblemKind::DestinationRetrying => "messages-are-late",
         ProblemKind::ReceiverBehind => "a-receiver-is-behind",
         ProblemKind::RepairUnfinished
         | ProblemKind::RepairUnchecked

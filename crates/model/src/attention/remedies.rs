@@ -5,7 +5,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::Problem;
-use super::sentences::{has_similar_reasons, is_unanswered};
+use super::sentences::{has_similar_reasons, is_reported_delay, is_unanswered};
 use crate::behind::Behind;
 use crate::command::{about, hold_with, option, scope};
 use crate::holds::{HoldAction, HoldSelection};
@@ -83,6 +83,15 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
         ProblemKind::ReceiversDiffer => {
             "Messages go to the shorter prefix's receiver whenever the other consumer is away, and until they pause for a minute. \
              Use prefixes that do not overlap, or one destination for each receiver."
+        }
+        ProblemKind::MessagesLate if problem.destination.is_empty() => {
+            "Messages still pass. Unless the backlog is shrinking, add workers, or check what they depend on."
+        }
+        ProblemKind::MessagesLate => {
+            "Messages are still delivered. Unless the backlog is shrinking, find out why the receiver takes so long."
+        }
+        ProblemKind::DeliveryStuck if is_reported_delay(problem) => {
+            "Check the receiver. The consumer is running, and waits for it."
         }
         ProblemKind::DeliveryStuck => {
             "Check the consumer and its network, and restart it if it hangs."
@@ -272,7 +281,8 @@ impl Commands<'_> {
             }
             ProblemKind::ReceiversDiffer => vec![consumers()],
             ProblemKind::NoWorkers => vec![workers()],
-            ProblemKind::HeadStuck => vec![why(), workers()],
+            ProblemKind::MessagesLate if self.problem.stage.is_empty() => vec![why()],
+            ProblemKind::HeadStuck | ProblemKind::MessagesLate => vec![why(), workers()],
             ProblemKind::RejectionUnmatched => {
                 let options = format!(
                     "{} --unmatched {}{}",

@@ -61,6 +61,11 @@ pub(super) fn is_unanswered(problem: &proto::Problem) -> bool {
     !problem.has_answered && UNANSWERED.iter().any(|phrase| reason.contains(*phrase))
 }
 
+/// Returns true if a stuck delivery's consumer has said that it waits for its receiver, so the consumer does not hang.
+pub(super) const fn is_reported_delay(problem: &proto::Problem) -> bool {
+    problem.waiting > 0 && !problem.reason.is_empty()
+}
+
 fn statement(problem: &proto::Problem, now_ms: u64) -> String {
     let who = match (problem.interfaces, problem.examples.first()) {
         (1, Some(only)) => only.interface.clone(),
@@ -111,6 +116,13 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
         ProblemKind::DestinationUnreachable => at_destination("unreachable"),
         ProblemKind::DestinationRetrying => at_destination("retrying a message"),
         ProblemKind::DestinationHeld => at_destination("held after a refused message"),
+        ProblemKind::MessagesLate => format!(
+            "{} is slow or catching up on {who}, where the oldest message has waited{lasting}",
+            dependency(problem)
+        ),
+        ProblemKind::DeliveryStuck if is_reported_delay(problem) => {
+            at_destination("whose receiver has not answered")
+        }
         ProblemKind::DeliveryStuck => at_destination("whose consumer has not answered"),
         ProblemKind::OperatorHold => format!("{who} {have} had an operator hold{place}{lasting}"),
         ProblemKind::NoConsumer => at_destination("without a consumer"),

@@ -56,6 +56,8 @@ pub struct Config {
     pub raft: RaftTiming,
     /// How long the files keep what the state has dropped.
     pub storage: StorageConfig,
+    /// What the status counts as a problem.
+    pub status: StatusConfig,
     /// TLS on the three ports.
     pub tls: TlsConfig,
     /// Access control on the client port.
@@ -143,6 +145,21 @@ pub struct StorageConfig {
     /// Time within which dropped contents leave the log, the table files and the snapshots, in milliseconds. Without it
     /// they stay until their space is needed.
     pub erase_within_ms: Option<u64>,
+}
+
+/// What the status counts as a problem.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StatusConfig {
+    /// Time after which a waiting message is stuck or late, in milliseconds.
+    pub late_after_ms: u64,
+}
+
+impl Default for StatusConfig {
+    fn default() -> Self {
+        Self {
+            late_after_ms: 300_000,
+        }
+    }
 }
 
 impl StorageConfig {
@@ -310,6 +327,7 @@ impl Config {
             limits: Limits::default(),
             raft: RaftTiming::default(),
             storage: StorageConfig::default(),
+            status: StatusConfig::default(),
             tls: TlsConfig::default(),
             access: AccessConfig::default(),
             backup: None,

@@ -2,7 +2,7 @@
 
 use super::{
     AccessConfig, BackupConfig, Config, Limits, MEMORY_BYTES_MIN, MIB, PeerConfig, RaftTiming,
-    StorageConfig, TlsConfig, dead_letters_for,
+    StatusConfig, StorageConfig, TlsConfig, dead_letters_for,
 };
 use ordo_server::config::{Table, render};
 use serde::Deserialize;
@@ -22,6 +22,7 @@ pub(super) fn config(mut root: Table<'_>, default_limits: &Limits) -> Option<Con
     let limits = limits(root.table("limits"), default_limits);
     let raft = raft(root.table("raft"));
     let storage = storage(root.table("storage"));
+    let status = status(root.table("status"));
     let tls = TlsConfig::read(root.table("tls"), certificate_names);
     let access = AccessConfig::read(root.table("access"));
     let backup = BackupConfig::read(&mut root);
@@ -37,6 +38,7 @@ pub(super) fn config(mut root: Table<'_>, default_limits: &Limits) -> Option<Con
         limits,
         raft,
         storage,
+        status,
         tls,
         access,
         backup,
@@ -156,6 +158,14 @@ fn storage(mut table: Table<'_>) -> StorageConfig {
     let erase_within_ms = table.duration("erase_within_ms", 5_000..=365 * 24 * 3_600_000);
     table.finish();
     StorageConfig { erase_within_ms }
+}
+
+fn status(mut table: Table<'_>) -> StatusConfig {
+    let late_after_ms = table.duration("late_after_ms", 1_000..=30 * 24 * 3_600_000);
+    table.finish();
+    late_after_ms.map_or_else(StatusConfig::default, |late_after_ms| StatusConfig {
+        late_after_ms,
+    })
 }
 
 fn is_address(text: &str) -> bool {

@@ -1,6 +1,6 @@
 //! Gauges of the problems that `ordo status` lists, for alert rules.
 
-use super::gauge_of;
+use super::{Label, gauge_of};
 use ordo_wire::v1::{ProblemKind, Severity};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -17,6 +17,9 @@ ordo_server::metrics! {
         #[metric("problem_interfaces",
             "Number of interfaces that have a problem of a kind, with the labels of ordo_problems. Only the leader reports it")]
         interfaces: Family<KindAndSeverity, Gauge>,
+        #[metric("key_holds",
+            "Number of key holds, by cause: rejected if a worker or receiver rejected the message, and failed for any other, such as a message that ran out of attempts. Only the leader reports it")]
+        key_holds: Family<Label, Gauge>,
     }
 }
 
@@ -29,7 +32,25 @@ pub(crate) struct ProblemCount {
     pub(crate) interfaces: u64,
 }
 
+/// The numbers of held keys, by what has caused their holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct KeyHoldCounts {
+    pub(crate) rejected: u64,
+    pub(crate) failed: u64,
+}
+
 impl ProblemMetrics {
+    /// Replaces the series of held keys. A node that does not lead has none.
+    pub(crate) fn show_key_holds(&self, counts: Option<KeyHoldCounts>) {
+        let Some(counts) = counts else {
+            return self.key_holds.clear();
+        };
+        for (cause, count) in [("rejected", counts.rejected), ("failed", counts.failed)] {
+            let label = [("cause", cause)];
+            self.key_holds.get_or_create(&label).set(gauge_of(count));
+        }
+    }
+
     /// Replaces all series.
     pub(crate) fn show(&self, counts: &[ProblemCount]) {
         self.problems.clear();

@@ -75,6 +75,12 @@ impl ProblemId {
         Self(dependency.0 >> 16)
     }
 
+    /// The id of the late messages of a receiver, whose destinations need not have the same name.
+    pub(super) fn of_slow_receiver(receiver: DependencyId) -> Self {
+        let place = format!("receiver {}", receiver.0);
+        Self::of(ProblemKind::MessagesLate, &place, &Reason::None)
+    }
+
     /// Reads the field `problem_id`, which may be empty.
     pub(crate) fn of_request(text: &str) -> Result<Option<Self>, Failure> {
         match DeadLetterGroupId::parse(text) {
@@ -107,6 +113,7 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         ProblemKind::DestinationRetrying
         | ProblemKind::DeliveryStuck
         | ProblemKind::HeadStuck
+        | ProblemKind::MessagesLate
         | ProblemKind::ReplyOverdue
         | ProblemKind::ReceiversDiffer
         | ProblemKind::RepairUnfinished

@@ -2,14 +2,15 @@
 //! on its other messages or dead letters.
 
 use super::cause::{ProblemId, Reason};
+use super::delays::Head;
 use super::outages::{Casualties, OutagePart};
-use super::standstills::{Head, Standstills};
+use super::standstills::Standstills;
 use crate::ids::{DestinationKey, MessageRef};
 use crate::leader::LeaderView;
 use ordo_core::limits::TRIES_MAX;
 use ordo_core::{
-    DeadLetterKey, DeadLetterPlace, Destination, DestinationNumber, Interface, Sequence, Slot, Try,
-    TryKind, Wait,
+    DeadLetterKey, DeadLetterPlace, DependencyId, Destination, DestinationNumber, Interface,
+    Sequence, Slot, Try, TryKind, Wait,
 };
 use ordo_wire::v1::{self, ProblemKind};
 
@@ -43,6 +44,10 @@ pub(super) struct Finding {
     /// The messages of held keys or of an outage, in order once the finding is identified.
     pub(super) members: Vec<Member>,
     pub(super) outage: Option<Box<OutagePart>>,
+    /// The receiver for which messages are late, if its consumer has named it.
+    pub(super) receiver: Option<DependencyId>,
+    /// The number of its held keys that began with a rejection.
+    pub(super) rejected: u64,
     /// True for the hold of a message that a failing dependency already counts.
     pub(super) is_symptom: bool,
     /// True if an unavailable receiver has said so itself.
@@ -83,6 +88,8 @@ impl Finding {
             head: (Sequence::ZERO, 0),
             members: Vec::new(),
             outage: None,
+            receiver: None,
+            rejected: 0,
             is_symptom: false,
             has_answered: false,
         }
@@ -140,7 +147,7 @@ impl Examination<'_> {
             found.extend(self.overdue_replies(number, destination));
             found.extend(self.two_receivers(number));
         }
-        self.add_standstills(&mut found);
+        self.add_delays(&mut found);
         found.extend(self.dead_letter_cap());
         found.extend(self.full());
         found.extend(self.refused_sender());
@@ -267,40 +274,6 @@ impl Examination<'_> {
         let stage = interface.stage_name(slot.stage);
         (!view.is_assigned(message) && view.lacks_workers(stage, &interface.name))
             .then(|| Finding::new(ProblemKind::NoWorkers, since_ms, interface.window()))
-    }
-
-    /// Adds the messages that have not moved for long, unless a finding in the same place explains that.
-    fn add_standstills(&self, found: &mut Vec<Finding>) {
-        let interface = self.interface;
-        for (Head { place, sequence }, still_ms) in self.standstills.stuck(interface, self.view) {
-            if found
-                .iter()
-                .any(|finding| finding.place == Some(place) && finding.waiting > 0)
-            {
-                continue;
-            }
-            let (kind, waiting, turn) = match place {
-                DeadLetterPlace::Stage(_) => (
-                    ProblemKind::HeadStuck,
-                    interface.window(),
-                    interface.slot(sequence).map_or(0, |slot| slot.turn.0),
-                ),
-                DeadLetterPlace::Destination(number) => {
-                    let destination = &interface.destinations[usize::from(number.0)];
-                    (
-                        ProblemKind::DeliveryStuck,
-                        interface.watermark.0 - destination.checkpoint.0,
-                        destination.turn.0,
-                    )
-                }
-            };
-            let since_ms = self.view.wall_time.0.saturating_sub(still_ms);
-            found.push(Finding {
-                place: Some(place),
-                head: (sequence, turn),
-                ..Finding::new(kind, since_ms, waiting)
-            });
-        }
     }
 
     fn held_head(&self, sequence: Sequence, slot: &Slot) -> Finding {
@@ -549,10 +522,7 @@ impl Examination<'_> {
                 ..Finding::new(kind, since_ms, waiting).because(&destination.reason)
             });
         }
-        if let Some(delay) = view.delay_of(DestinationKey {
-            interface: interface.id,
-            destination: number,
-        }) {
+        if let Some(delay) = self.reported_delay(number) {
             return Some(Finding::new(ProblemKind::DeliveryStuck, due_ms, waiting).because(delay));
         }
         (interface.sendable_through(number) < head && !interface.has_work_left)

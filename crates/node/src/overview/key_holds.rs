@@ -92,9 +92,16 @@ impl Examination<'_> {
                 sequence: held.failed,
                 destination: scope,
             };
-            let group = interface.dead_letters.get(at).map(DeadLetterSummary::group);
+            let failed = interface.dead_letters.get(at);
+            let group = failed.map(DeadLetterSummary::group);
             let finding = groups.entry(group).or_insert_with(empty);
             finding.count += 1;
+            finding.rejected += u64::from(failed.is_some_and(|failed| {
+                matches!(
+                    failed.cause,
+                    FailCause::Rejected | FailCause::DeliveryRejected
+                )
+            }));
             finding.waiting += interface.parked_count(scope, key) as u64;
             finding.since_ms = finding.since_ms.min(self.view.time_ms(held.since));
             finding.members.push(Member {
@@ -119,6 +126,7 @@ impl Examination<'_> {
                 });
             } else {
                 rest.count += finding.count;
+                rest.rejected += finding.rejected;
                 rest.waiting += finding.waiting;
                 rest.since_ms = rest.since_ms.min(finding.since_ms);
                 rest.members.extend(finding.members);

@@ -205,7 +205,7 @@ impl<'a> Group<'a> {
             problem,
             interface: row.id,
             reason: reason.clone(),
-            dependency: finding.outage.as_ref().map(|part| part.dependency),
+            dependency: (finding.outage.as_ref().map(|part| part.dependency)).or(finding.receiver),
         }
     }
 }

@@ -1,122 +1,234 @@
-//! Times how long the oldest due message of each stage pipeline and destination has not moved, whatever the cause.
+//! Times how long the oldest due message of each stage pipeline and destination has not moved, whatever the cause, and
+//! how long each stage and receiver has had old messages.
 //!
 //! Every node samples its own state, so neither an election nor a client that reconnects resets a time. An intended
 //! wait, such as a hold, only stops it. A node that has not watched, as after its start, begins with the time that the
 //! state records for the last progress.
+//!
+//! Lateness is timed for each stage or receiver, not for each interface. If a receiver of 25,000 quiet interfaces is
+//! five and a half minutes behind, each message is late for only 30 s, but the receiver always has late messages.
 
+use super::delays::{Delay, Head, Observed, dependency_at, heads, waits_for_deferral};
+use crate::config::StatusConfig;
 use crate::fixed_map::FixedMap;
 use crate::leader::LeaderView;
-use ordo_core::{DeadLetterPlace, DestinationNumber, Interface, InterfaceId, Sequence, Wait};
+use ordo_core::{DependencyId, Interface, InterfaceId, Sequence};
 use std::sync::Arc;
 
-/// Time without progress after which a message counts as stuck.
-const STUCK_AFTER_MS: u64 = 300_000;
+/// Messages are late once they have been old for this fraction of `late_after_ms` more: by default for a minute.
+const FURTHER_DIVISOR: u64 = 5;
+/// Time for which a stage or receiver counts as moving after it has finished a head.
+const MOVING_MS: u64 = 60_000;
 
-/// A message that others wait for, and where it is.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Head {
-    pub(super) place: DeadLetterPlace,
-    pub(super) sequence: Sequence,
+/// One sample.
+pub(crate) struct Standstills {
+    late_after_ms: u64,
+    /// The time of the sample, by a steady clock that the next three maps use too.
+    at_ms: u64,
+    /// Since when a stage or receiver has had a due head older than `late_after_ms` in every sample.
+    late_since: FixedMap<DependencyId, u64>,
+    /// When a stage or receiver last finished a head.
+    moved_at: FixedMap<DependencyId, u64>,
+    /// When it last finished a head that had waited for half of `late_after_ms`.
+    moved_slowly_at: FixedMap<DependencyId, u64>,
+    /// The interfaces with waiting messages. `None` until an interface has been sampled.
+    interfaces: Option<FixedMap<InterfaceId, Watched>>,
 }
 
-/// One sample: for each interface with waiting messages, the milliseconds for which its heads have been due.
-/// `None` until an interface has been sampled.
-#[derive(Default)]
-pub(crate) struct Standstills(Option<FixedMap<InterfaceId, Vec<(Head, u64)>>>);
+/// One interface in a sample.
+struct Watched {
+    heads: Vec<TimedHead>,
+    watermark: Sequence,
+    since_deferral_ms: u64,
+}
+
+struct TimedHead {
+    head: Head,
+    /// Time for which it has been due without moving.
+    still_ms: u64,
+    released_ms: u64,
+    /// If it is due: its age, and the stage or receiver that has delayed it.
+    delay: Option<(u64, DependencyId)>,
+}
 
 /// A sample in the making.
 pub(crate) struct Sampling {
-    pub(crate) earlier: Arc<Standstills>,
+    earlier: Arc<Standstills>,
     /// Time since the earlier sample.
-    pub(crate) elapsed_ms: u64,
+    elapsed_ms: u64,
     /// This node was up to date at the earlier sample, so whatever has moved did so since then.
-    pub(crate) has_watched: bool,
+    has_watched: bool,
     pub(crate) sample: Standstills,
 }
 
+impl Default for Standstills {
+    fn default() -> Self {
+        Self::new(&StatusConfig::default())
+    }
+}
+
 impl Standstills {
-    /// The heads that are due and have been for too long, each with that time.
+    pub(crate) fn new(config: &StatusConfig) -> Self {
+        Self {
+            late_after_ms: config.late_after_ms,
+            at_ms: 0,
+            late_since: FixedMap::default(),
+            moved_at: FixedMap::default(),
+            moved_slowly_at: FixedMap::default(),
+            interfaces: None,
+        }
+    }
+
+    /// The heads that are due and have not moved for too long, each with that time. A head is left out if it only waits
+    /// for its turn, which shows in other messages that get through after a long wait.
     pub(super) fn stuck(
         &self,
         interface: &Interface,
         view: &LeaderView<'_>,
     ) -> impl Iterator<Item = (Head, u64)> {
         heads(interface).filter_map(|(head, is_due)| {
-            let still_ms = match self.0 {
+            let still_ms = match self.interfaces {
                 Some(_) => self.still_ms(interface.id, head)?,
-                None => head.recorded_still_ms(interface, view),
+                None => recorded_still_ms(head, interface, view),
             };
-            (is_due && still_ms >= STUCK_AFTER_MS).then_some((head, still_ms))
+            let dependency = dependency_at(interface, head.place);
+            let is_queued = self.moved_slowly_at.contains_key(&dependency);
+            (is_due && still_ms >= self.late_after_ms && !is_queued).then_some((head, still_ms))
         })
     }
 
+    /// The due heads that are too old, if their stage or receiver has had such heads for long enough.
+    pub(super) fn late(
+        &self,
+        interface: &Interface,
+        view: &LeaderView<'_>,
+    ) -> impl Iterator<Item = (Head, Delay)> {
+        let due = heads(interface).filter(|(_, is_due)| *is_due);
+        due.filter_map(|(head, _)| {
+            let delay = head.delay(interface, view, self.observed(interface, head, 0))?;
+            let since_ms = self
+                .late_since
+                .get(&dependency_at(interface, delay.place))?;
+            let has_lasted = self.at_ms - since_ms >= self.late_after_ms / FURTHER_DIVISOR;
+            (delay.age_ms >= self.late_after_ms && has_lasted).then_some((head, delay))
+        })
+    }
+
+    /// True if a stage or receiver has recently finished a message that others waited for.
+    pub(super) fn is_moving(&self, dependency: DependencyId) -> bool {
+        self.moved_at.contains_key(&dependency)
+    }
+
+    fn watched(&self, interface: InterfaceId) -> Option<&Watched> {
+        self.interfaces.as_ref()?.get(&interface)
+    }
+
     fn still_ms(&self, interface: InterfaceId, head: Head) -> Option<u64> {
-        let mut heads = self.0.as_ref()?.get(&interface)?.iter();
-        heads.find(|(known, _)| *known == head).map(|(_, ms)| *ms)
+        let mut heads = self.watched(interface)?.heads.iter();
+        Some(heads.find(|timed| timed.head == head)?.still_ms)
+    }
+
+    /// What is known about a head `elapsed_ms` after this sample.
+    fn observed(&self, interface: &Interface, head: Head, elapsed_ms: u64) -> Observed {
+        let watched = self.watched(interface.id);
+        let released = watched.filter(|watched| head.sequence <= watched.watermark);
+        let mut earlier_heads = released.into_iter().flat_map(|watched| &watched.heads);
+        let earlier = earlier_heads.find(|timed| timed.head.place == head.place);
+        let since_deferral_ms = if waits_for_deferral(interface) {
+            0
+        } else {
+            watched.map_or(u64::MAX, |watched| {
+                watched.since_deferral_ms.saturating_add(elapsed_ms)
+            })
+        };
+        let released_ms = earlier.map_or(0, |timed| timed.released_ms);
+        Observed {
+            released_ms: released_ms.saturating_add(elapsed_ms),
+            since_deferral_ms,
+        }
     }
 }
 
 impl Sampling {
+    pub(crate) fn new(earlier: Arc<Standstills>, elapsed_ms: u64, has_watched: bool) -> Self {
+        let at_ms = earlier.at_ms + elapsed_ms;
+        let within = |times: &FixedMap<DependencyId, u64>, kept_ms: u64| {
+            let mut times = times.clone();
+            times.retain(|_, then_ms| at_ms - *then_ms < kept_ms);
+            times
+        };
+        let sample = Standstills {
+            late_after_ms: earlier.late_after_ms,
+            at_ms,
+            late_since: FixedMap::default(),
+            moved_at: within(&earlier.moved_at, MOVING_MS),
+            moved_slowly_at: within(&earlier.moved_slowly_at, earlier.late_after_ms),
+            interfaces: None,
+        };
+        Self {
+            earlier,
+            elapsed_ms,
+            has_watched,
+            sample,
+        }
+    }
+
     pub(crate) fn add(&mut self, interface: &Interface, view: &LeaderView<'_>) {
-        let timed: Vec<_> = heads(interface)
-            .map(|(head, is_due)| {
-                let still_ms = match self.earlier.still_ms(interface.id, head) {
-                    Some(ms) if is_due => ms + self.elapsed_ms,
-                    Some(ms) => ms,
-                    None if self.has_watched || !is_due => 0,
-                    None => head.recorded_still_ms(interface, view),
-                };
-                (head, still_ms)
-            })
-            .collect();
-        let sample = self.sample.0.get_or_insert_default();
-        if !timed.is_empty() {
-            sample.insert(interface.id, timed);
-        }
-    }
-}
-
-impl Head {
-    fn recorded_still_ms(self, interface: &Interface, view: &LeaderView<'_>) -> u64 {
-        self.due_ms(interface, view)
-            .map_or(0, |due_ms| view.wall_time.0.saturating_sub(due_ms))
-    }
-
-    /// Since when it has been due at the earliest, by what the state records, in milliseconds since 1970.
-    pub(super) fn due_ms(self, interface: &Interface, view: &LeaderView<'_>) -> Option<u64> {
-        let mut due_ms = view.time_ms(interface.slot(self.sequence)?.last_progress());
-        if matches!(self.place, DeadLetterPlace::Destination(_))
-            && interface.numbered_destinations().count() == 1
-        {
-            due_ms = due_ms.max(view.time_ms(interface.activity.delivered_at));
-        }
-        Some(due_ms)
-    }
-}
-
-/// The first unreleased message, and each destination's next one. With each comes false during an intended wait.
-fn heads(interface: &Interface) -> impl Iterator<Item = (Head, bool)> {
-    let sequence = interface.watermark.next();
-    let unreleased = interface.slot(sequence).map(|slot| {
-        let place = DeadLetterPlace::Stage(slot.stage);
-        let is_due = !interface.is_work_stopped()
-            && matches!(interface.wait_of(slot), Some(Wait::Stage) | None);
-        (Head { place, sequence }, is_due)
-    });
-    let destinations = (0..=u8::MAX).zip(&interface.destinations);
-    let behind =
-        destinations.filter(|(_, destination)| destination.checkpoint < interface.watermark);
-    unreleased
-        .into_iter()
-        .chain(behind.map(|(number, destination)| {
-            let head = Head {
-                place: DeadLetterPlace::Destination(DestinationNumber(number)),
-                sequence: destination.checkpoint.next(),
+        let mut watched = Watched {
+            heads: Vec::new(),
+            watermark: interface.watermark,
+            since_deferral_ms: u64::MAX,
+        };
+        for (head, is_due) in heads(interface) {
+            let mut observed = self.earlier.observed(interface, head, self.elapsed_ms);
+            if !self.has_watched {
+                observed.released_ms = u64::MAX;
+            }
+            watched.since_deferral_ms = observed.since_deferral_ms;
+            let still_ms = match self.earlier.still_ms(interface.id, head) {
+                Some(ms) if is_due => ms + self.elapsed_ms,
+                Some(ms) => ms,
+                None if self.has_watched || !is_due => 0,
+                None => recorded_still_ms(head, interface, view),
             };
-            let is_held = interface.is_delivery_held()
-                || destination.is_held()
-                || destination.operator_hold().is_some()
-                || destination.ahead().is_some();
-            (head, !is_held)
-        }))
+            let delay = head.delay(interface, view, observed).filter(|_| is_due);
+            watched.heads.push(TimedHead {
+                head,
+                still_ms,
+                released_ms: observed.released_ms,
+                delay: delay.map(|delay| (delay.age_ms, dependency_at(interface, delay.place))),
+            });
+        }
+        self.time_dependencies(interface.id, &watched.heads);
+        let interfaces = self.sample.interfaces.get_or_insert_default();
+        if !watched.heads.is_empty() {
+            interfaces.insert(interface.id, watched);
+        }
+    }
+
+    fn time_dependencies(&mut self, interface: InterfaceId, heads: &[TimedHead]) {
+        let sample = &mut self.sample;
+        for (age_ms, dependency) in heads.iter().filter_map(|timed| timed.delay) {
+            if age_ms >= sample.late_after_ms {
+                let since_ms = self.earlier.late_since.get(&dependency).copied();
+                let since_ms = since_ms.unwrap_or(sample.at_ms);
+                sample.late_since.insert(dependency, since_ms);
+            }
+        }
+        let earlier = self.earlier.watched(interface).into_iter();
+        let moved = earlier
+            .flat_map(|watched| &watched.heads)
+            .filter(|earlier| heads.iter().all(|timed| timed.head != earlier.head));
+        for (age_ms, dependency) in moved.filter_map(|timed| timed.delay) {
+            sample.moved_at.insert(dependency, sample.at_ms);
+            if 2 * age_ms >= sample.late_after_ms {
+                sample.moved_slowly_at.insert(dependency, sample.at_ms);
+            }
+        }
+    }
+}
+
+fn recorded_still_ms(head: Head, interface: &Interface, view: &LeaderView<'_>) -> u64 {
+    head.due_ms(interface, view)
+        .map_or(0, |due_ms| view.wall_time.0.saturating_sub(due_ms))
 }

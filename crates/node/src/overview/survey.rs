@@ -6,7 +6,7 @@ use super::outages::{Casualties, conclude};
 use super::standstills::Standstills;
 use crate::fixed_map::FixedMap;
 use crate::leader::LeaderView;
-use crate::metrics::ProblemCount;
+use crate::metrics::{KeyHoldCounts, ProblemCount};
 use ordo_core::limits::DEAD_LETTER_GROUPS_LISTED;
 use ordo_core::{Activity, Incarnation, Interface, InterfaceConfig, InterfaceId, StageNumber};
 use ordo_wire::v1::{ProblemKind, Severity};
@@ -135,6 +135,17 @@ impl Survey {
         }
         counts
     }
+
+    /// The numbers of held keys, by what has caused their holds.
+    pub(crate) fn key_holds(&self) -> KeyHoldCounts {
+        let mut counts = KeyHoldCounts::default();
+        let findings = self.rows.iter().flat_map(|row| &row.findings);
+        for finding in findings.filter(|finding| finding.kind == ProblemKind::KeysHeld) {
+            counts.rejected += finding.rejected;
+            counts.failed += finding.count - finding.rejected;
+        }
+        counts
+    }
 }
 
 impl Row {
@@ -197,9 +208,10 @@ impl Row {
     pub(super) fn identify(&mut self) {
         for finding in &mut self.findings {
             let place = finding.place.map_or("", |place| place.name(&self.config));
-            finding.id = match &finding.outage {
-                Some(part) => ProblemId::of_dependency(part.dependency),
-                None => ProblemId::of(finding.kind, place, &finding.reason),
+            finding.id = match (&finding.outage, finding.receiver) {
+                (Some(part), _) => ProblemId::of_dependency(part.dependency),
+                (None, Some(receiver)) => ProblemId::of_slow_receiver(receiver),
+                (None, None) => ProblemId::of(finding.kind, place, &finding.reason),
             };
             finding.members.sort_unstable();
         }

@@ -1,5 +1,6 @@
 //! Problems and queries, from a state without a node.
 
+mod lateness;
 mod outages;
 
 use super::*;
@@ -62,9 +63,29 @@ fn unavailable(after_ms: u64, reason: &str) -> AnswerKind {
     }
 }
 
+fn complete() -> Outcome {
+    Outcome::Complete {
+        payload: None,
+        headers: Vec::new(),
+        destinations: Vec::new(),
+        key: None,
+    }
+}
+
+fn retry(reason: &str) -> Outcome {
+    Outcome::Retry {
+        reason: reason.to_owned(),
+        jitter: 0,
+    }
+}
+
 fn survey(cluster: &TestState) -> Survey {
+    survey_with(cluster, Arc::default())
+}
+
+fn survey_with(cluster: &TestState, standstills: Arc<Standstills>) -> Survey {
     let view = cluster.view();
-    let mut survey = Survey::new(&view, u64::MAX, Arc::default());
+    let mut survey = Survey::new(&view, u64::MAX, standstills);
     survey.casualties = Casualties::begin(&view);
     while survey.casualties.read_next(&view) {}
     for interface in cluster.state.interfaces_by_name("") {
@@ -254,7 +275,7 @@ fn each_condition_has_its_kind() {
     let severities: Vec<_> = problems(&cluster).iter().map(|it| it.severity).collect();
     assert!(severities.is_sorted_by(|a, b| a >= b), "{severities:?}");
     let counts = survey(&cluster).counts();
-    assert_eq!(counts.len(), 36);
+    assert_eq!(counts.len(), 37);
     let count = |kind| {
         let count = counts.iter().find(|it| it.kind == kind);
         count.map(|it| (it.problems, it.interfaces))
@@ -275,13 +296,7 @@ fn every_dead_letter_is_counted_once_as_parked_in_its_group_or_among_the_rest() 
     cluster.ingest("keyed", "patient");
     cluster.reject("keyed", 1, "no patient 17");
     cluster.now_ms += 30;
-    let complete = Outcome::Complete {
-        payload: None,
-        headers: Vec::new(),
-        destinations: Vec::new(),
-        key: None,
-    };
-    cluster.report("keyed", 2, complete);
+    cluster.report("keyed", 2, complete());
     assert_eq!(cluster.state.timings().stages["work"].sum_ms, 30);
     cluster.create("varied", one_stage());
     for sequence in 1..=DEAD_LETTER_GROUPS_LISTED + 5 {

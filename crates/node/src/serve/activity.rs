@@ -1,8 +1,8 @@
-//! Samples the cluster's activity and the messages that stand still, on every node.
+//! Samples the cluster's activity and the messages that wait, on every node.
 
 use crate::context::Context;
 use crate::leader::LeaderView;
-use crate::overview::{Reading, SAMPLE_EVERY, Sampling, Standstills};
+use crate::overview::{Reading, SAMPLE_EVERY, Sampling};
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,12 +40,8 @@ async fn sample(context: &Context) -> Option<()> {
             continue;
         }
         let standstills = &context.overview.standstills;
-        let sampling = Sampling {
-            earlier: standstills.borrow().clone(),
-            elapsed_ms: reading.steady_ms - std::mem::replace(&mut sampled_ms, reading.steady_ms),
-            has_watched: earlier.is_some(),
-            sample: Standstills::default(),
-        };
+        let elapsed_ms = reading.steady_ms - std::mem::replace(&mut sampled_ms, reading.steady_ms);
+        let sampling = Sampling::new(standstills.borrow().clone(), elapsed_ms, earlier.is_some());
         let visited =
             context.visit_interfaces((reading, sampling), |(sums, sampling), interface, view| {
                 sums.unreleased += interface.window();

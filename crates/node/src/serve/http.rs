@@ -76,8 +76,11 @@ impl Pages {
                 .is_some_and(|task| !task.is_finished());
             if !is_running {
                 cached.problems = Some(tokio::spawn(async move {
-                    let counts = context.survey().await.map(|survey| survey.counts());
-                    context.metrics.problems.show(&counts.unwrap_or_default());
+                    let survey = context.survey().await;
+                    let counts = survey.as_ref().map(|survey| survey.counts());
+                    let metrics = &context.metrics.problems;
+                    metrics.show(&counts.unwrap_or_default());
+                    metrics.show_key_holds(survey.map(|survey| survey.key_holds()));
                 }));
             }
             let problems = OptionFuture::from(cached.problems.as_mut());

@@ -214,6 +214,7 @@ fn buttons(problem: &Problem) -> Vec<Button> {
             ]
         }
         ("dead_letters" | "dead_letter_cap", _) => vec![dead_letters()],
+        ("messages_late", false) => vec![button("Show interfaces", "/interfaces", &deliveries)],
         ("no_workers", _) => vec![button("Show workers", "/clients", &[])],
         ("no_consumer" | "delivery_stuck", _) => {
             vec![button(

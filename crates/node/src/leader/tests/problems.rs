@@ -27,12 +27,9 @@ impl World {
 
     /// The same with a new sample, taken `elapsed_ms` after the `last` one.
     fn problems_after(&self, elapsed_ms: u64, last: &mut Option<Standstills>) -> Vec<ProblemKind> {
-        let mut sampling = Sampling {
-            has_watched: last.is_some(),
-            earlier: last.take().unwrap_or_default().into(),
-            elapsed_ms,
-            sample: Standstills::default(),
-        };
+        let has_watched = last.is_some();
+        let earlier = last.take().unwrap_or_default().into();
+        let mut sampling = Sampling::new(earlier, elapsed_ms, has_watched);
         sampling.add(self.interface(), &self.view());
         self.problems_with(last.insert(sampling.sample))
     }

@@ -13,13 +13,7 @@ fn process(cluster: &mut TestState, name: &str, reason: Option<&str>) {
         .0
         + 1;
     cluster.ingest(name, &sequence.to_string());
-    let complete = Outcome::Complete {
-        payload: None,
-        headers: Vec::new(),
-        destinations: Vec::new(),
-        key: None,
-    };
-    let outcome = reason.map_or(complete, |reason| Outcome::Reject {
+    let outcome = reason.map_or_else(complete, |reason| Outcome::Reject {
         reason: reason.to_owned(),
     });
     cluster.report(name, sequence, outcome);
@@ -121,4 +115,19 @@ fn held_keys_with_rare_reasons_share_one_problem() {
         sizes,
         [vec![1; DEAD_LETTER_GROUPS_LISTED], vec![3]].concat()
     );
+}
+
+#[test]
+fn held_keys_are_counted_by_whether_their_message_was_rejected() {
+    let mut cluster = cluster();
+    let by_key = InterfaceConfig {
+        hold_key: true,
+        ..one_stage()
+    };
+    cluster.create("ward", by_key);
+    (0..2).for_each(|_| process(&mut cluster, "ward", Some("invalid")));
+    cluster.ingest("ward", "cancellation");
+    cluster.report("ward", 3, retry("KeyError"));
+    let counts = survey(&cluster).key_holds();
+    assert_eq!((counts.rejected, counts.failed), (2, 1));
 }

@@ -122,6 +122,8 @@ public record Problem(
     MESSAGE_SUSPENDS_DESTINATION,
     /** The owners of two prefixes that cover a destination name different receivers. */
     RECEIVERS_DIFFER,
+    /** Messages are late because a stage or a receiver is slow, or is catching up. */
+    MESSAGES_LATE,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
   }
