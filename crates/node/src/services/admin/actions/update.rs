@@ -172,10 +172,14 @@ fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::Interface
             }
         }
     }
-    // One that becomes the first has no stage to be chained to.
-    for stage in given.stages.iter_mut().skip(1) {
+    for (index, stage) in given.stages.iter_mut().enumerate() {
         if let Some(existing) = same_name(&current.stages, stage) {
+            let chained = stage.chained;
             stage.fill_absent(existing);
+            // A stage that becomes the first has no stage to be chained to.
+            if index == 0 {
+                stage.chained = chained;
+            }
         }
     }
     if !is_of_format_1 {
@@ -311,6 +315,16 @@ mod tests {
         (given.on_failure, given.hold_key) = (None, false);
         (given.keep_payload_hours, given.keep_record_hours) = (0, 0);
         assert_eq!(updated(given), expected);
+    }
+
+    #[test]
+    fn final_rejections_survive_an_older_client() {
+        let mut expected = current();
+        expected.stages[0].set_on_reject(v1::OnReject::Final);
+        expected.destinations[0].set_on_reject(v1::OnReject::Final);
+        let mut given = current();
+        keep_unknown_settings(&mut given, expected.clone());
+        assert_eq!(given, expected);
     }
 
     #[test]
