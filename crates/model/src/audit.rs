@@ -155,6 +155,8 @@ pub struct AccountRow {
     pub undelivered: u64,
     /// Number of messages that are not released.
     pub unreleased: u64,
+    /// Number of messages among `failed`, `refused`, `undelivered` and `unreleased` whose rejection is final.
+    pub finally_rejected: u64,
     /// The first sequence without a record; 0 for none.
     pub missing_sequence: u64,
 }
@@ -287,6 +289,7 @@ impl Account {
             sum.passed += part.passed;
             sum.undelivered += part.undelivered;
             sum.unreleased += part.unreleased;
+            sum.finally_rejected += part.finally_rejected;
         }
     }
 
@@ -306,6 +309,7 @@ impl Account {
             passed: destination.passed,
             undelivered: destination.undelivered,
             unreleased: destination.unreleased,
+            finally_rejected: destination.finally_rejected,
             missing_sequence: self.missing,
         };
         self.destinations.iter().map(row).collect()
@@ -369,6 +373,7 @@ impl Row for AccountRow {
         ">parked",
         ">passed",
         ">waiting",
+        ">finally rejected",
         "",
     ];
 
@@ -391,6 +396,7 @@ impl Row for AccountRow {
             self.parked,
             self.passed,
             self.undelivered + self.unreleased,
+            self.finally_rejected,
         ];
         let texts = [self.interface.clone(), self.destination.clone(), sequences];
         let counts = counts.iter().map(ToString::to_string);

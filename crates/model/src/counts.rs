@@ -82,6 +82,8 @@ pub struct MessageCount {
     pub failed: u64,
     /// Copies: resends, reprocessed messages, redrives at the tail, and messages that were requeued behind those.
     pub resent: u64,
+    /// Messages among `failed` that a stage or a receiver has finally rejected.
+    pub finally_rejected: u64,
     /// False if records of this period may have expired.
     pub complete: bool,
 }
@@ -137,6 +139,7 @@ impl CountQuery {
                     sum.accepted += count.accepted;
                     sum.failed += count.failed;
                     sum.resent += count.resent;
+                    sum.finally_rejected += count.finally_rejected;
                     sum.complete = sum.from_ms >= complete_from_ms;
                 }
             }
@@ -223,25 +226,37 @@ fn invalid(field: &str, value: &str, allowed: &str) -> CallError {
 impl MessageCounts {
     /// The periods as a file for a spreadsheet.
     pub fn csv(&self) -> Vec<u8> {
-        let headings = MessageCount::HEADINGS
-            .iter()
-            .map(|heading| heading.trim_start_matches('>'));
-        let rows = self
-            .periods
-            .iter()
-            .map(|period| [period.cells(), vec![self.zone.clone()]].concat());
-        Format::Csv.file(&headings.chain(["zone"]).collect::<Vec<_>>(), rows)
+        /// Released columns keep their positions.
+        const ZONE_COLUMN: usize = 5;
+        let headings = MessageCount::HEADINGS.iter();
+        let mut headings: Vec<_> = headings
+            .map(|heading| heading.trim_start_matches('>'))
+            .collect();
+        headings.insert(ZONE_COLUMN, "zone");
+        let rows = self.periods.iter().map(|period| {
+            let mut cells = period.cells();
+            cells.insert(ZONE_COLUMN, self.zone.clone());
+            cells
+        });
+        Format::Csv.file(&headings, rows)
     }
 }
 
 impl Row for MessageCount {
-    const HEADINGS: &'static [&'static str] =
-        &["period", ">accepted", ">failed", ">resent", "records"];
+    const HEADINGS: &'static [&'static str] = &[
+        "period",
+        ">accepted",
+        ">failed",
+        ">resent",
+        "records",
+        ">finally rejected",
+    ];
 
     fn cells(&self) -> Vec<String> {
         let mut cells = vec![self.period.clone()];
         cells.extend([self.accepted, self.failed, self.resent].map(|count| count.to_string()));
         cells.push(if self.complete { "complete" } else { "expired" }.to_owned());
+        cells.push(self.finally_rejected.to_string());
         cells
     }
 }

@@ -21,6 +21,7 @@ pub mod declarations;
 pub mod delivery_result;
 pub mod destination;
 pub mod explanation;
+pub mod final_rejection;
 pub mod first_sequences;
 pub mod held;
 pub mod hold_confirmation;

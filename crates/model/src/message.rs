@@ -13,7 +13,8 @@ use utoipa::ToSchema;
 use super::command::{about, option};
 use super::delivery_result::DeliveryResult;
 use super::destination::{Destination, with_tries};
-use super::outcome::{Outcome, made_at_ms};
+use super::final_rejection::FinalRejection;
+use super::outcome::{Outcome, REJECTED, made_at_ms};
 use super::{bytes, contents, headers, instance, span, time, unless_zero, uuid, word};
 
 /// A message's whole history.
@@ -36,6 +37,8 @@ pub struct Message {
     pub outcome: Outcome,
     /// The result of this very sequence for each destination; empty with nodes before version 0.4.
     pub results: Vec<DeliveryResult>,
+    /// The final rejections of this very sequence. `status` and `results` count them as failures.
+    pub final_rejections: Vec<FinalRejection>,
     /// The stage that it is in, or failed in.
     pub stage: String,
     /// The turn that a decision names, so that it is refused if the state has changed since.
@@ -62,7 +65,7 @@ pub struct Message {
     pub edits: u32,
     /// The sequence that it redrives; 0 for none.
     pub redrive_of: u64,
-    /// The sequence of the discarded dead letter whose id it reuses; 0 for none.
+    /// The sequence of the discarded or finally rejected message whose id it reuses; 0 for none.
     pub corrects: u64,
     /// The delivered sequence that it sends again; 0 for none.
     pub resend_of: u64,
@@ -117,6 +120,7 @@ impl From<proto::Message> for Message {
         Self {
             outcome: Outcome::of(&wire),
             results: wire.results.iter().map(DeliveryResult::from).collect(),
+            final_rejections: FinalRejection::all(&wire),
             is_reprocessed: wire.is_reprocessed,
             made_at_ms: made_at_ms(&wire),
             status: word(wire.status().as_str_name(), "MESSAGE_STATUS_"),
@@ -171,6 +175,9 @@ impl Message {
 
     /// Describes the state of this sequence in a few words.
     pub fn standing(&self) -> String {
+        if self.outcome.status == REJECTED {
+            return self.final_standing();
+        }
         let mut text = format!("#{} {}", self.sequence, self.status);
         text.push_str(&self.late_rejections());
         if !self.stage.is_empty() {
@@ -237,7 +244,8 @@ impl Message {
 
     /// Sequence and turn, if it failed and waits for its release: an operator may decide about it.
     pub fn failed_turn(&self) -> Option<(u64, u32)> {
-        (self.status == "failed" && !self.released).then_some((self.sequence, self.turn))
+        (self.status == "failed" && !self.released && self.final_rejections.is_empty())
+            .then_some((self.sequence, self.turn))
     }
 }
 
@@ -246,7 +254,13 @@ impl Message {
     fn result_lines(&self) -> String {
         let mut lines = Vec::new();
         for result in &self.results {
-            let mut line = format!("{}: {}", result.destination, result.state);
+            let mut rejections = self.final_rejections.iter();
+            let state = if rejections.any(|rejection| rejection.concerns(&result.destination)) {
+                REJECTED
+            } else {
+                &result.state
+            };
+            let mut line = format!("{}: {state}", result.destination);
             if result.decided_at_ms > 0 {
                 line += &format!(" at {}", time(result.decided_at_ms));
             }
@@ -271,6 +285,14 @@ impl Message {
             }
         }
         lines.join("\n")
+    }
+
+    fn rejection_lines(&self) -> String {
+        let lines = self
+            .final_rejections
+            .iter()
+            .map(|rejection| one_line(&rejection.text()).into_owned());
+        lines.collect::<Vec<_>>().join("\n")
     }
 
     /// Destinations for which it is the next message.
@@ -388,6 +410,7 @@ impl Card for Message {
             ("key", contents(&self.key, self.withheld)),
             ("outcome", self.outcome.text.clone()),
             ("status", self.standing()),
+            ("finally rejected", self.rejection_lines()),
             ("results", self.result_lines()),
             (
                 "released",

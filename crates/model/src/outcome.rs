@@ -4,16 +4,21 @@ use ordo_client::proto::{self, MessageEventKind, MessageStatus};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::final_rejection::FinalRejection;
 use crate::word;
 
 /// Destinations that a sentence names for one status.
 const NAMED_MAX: usize = 3;
+
+/// The status of a message that stands finally rejected.
+pub const REJECTED: &str = "rejected";
 
 /// What has become of a message, including its redrives, resends and corrections.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = MessageOutcome)]
 pub struct Outcome {
     /// A status of a message: `delivered` only if every destination has it, and otherwise `partly_delivered` if one has.
+    /// `rejected` if it stands finally rejected for every destination.
     /// `continued` if a copy was made of which the outcome is unknown, as with nodes before version 0.3.
     pub status: String,
     /// Says it for people; empty if the message's own `status` says it all.
@@ -31,7 +36,8 @@ pub struct Outcome {
 pub struct DestinationOutcome {
     /// Name of the destination.
     pub destination: String,
-    /// `delivered` if it has accepted the message or any copy. Otherwise the status of the newest copy.
+    /// `delivered` if it has accepted the message or any copy. Otherwise the status of the newest copy, or `rejected`
+    /// if that is this very sequence and is finally rejected.
     pub status: String,
     /// The sequence that has this status.
     pub sequence: u64,
@@ -42,14 +48,15 @@ pub struct DestinationOutcome {
 impl Outcome {
     /// The outcome of a message as a node has described it.
     pub fn of(message: &proto::Message) -> Self {
+        let rejections = FinalRejection::all(message);
         let of = |outcome: &proto::MessageOutcome| DestinationOutcome {
             destination: outcome.destination.clone(),
-            status: status_word(outcome.status()),
+            status: outcome_word(message, &rejections, outcome),
             sequence: outcome.sequence,
             corrected: outcome.corrected,
         };
         let continued_as = continued_as(message);
-        let (status, text) = summary(message, continued_as);
+        let (status, text) = summary(message, &rejections, continued_as);
         Self {
             status,
             text,
@@ -62,6 +69,22 @@ impl Outcome {
 
 fn status_word(status: MessageStatus) -> String {
     word(status.as_str_name(), "MESSAGE_STATUS_")
+}
+
+fn outcome_word(
+    message: &proto::Message,
+    rejections: &[FinalRejection],
+    outcome: &proto::MessageOutcome,
+) -> String {
+    let is_rejected = outcome.sequence == message.sequence
+        && rejections
+            .iter()
+            .any(|rejection| rejection.concerns(&outcome.destination));
+    if is_rejected {
+        REJECTED.to_owned()
+    } else {
+        status_word(outcome.status())
+    }
 }
 
 /// The copy that an event made, or the earlier sequence from which the event's message was made.
@@ -80,7 +103,11 @@ fn continued_as(message: &proto::Message) -> u64 {
         .unwrap_or(0)
 }
 
-fn summary(message: &proto::Message, continued_as: u64) -> (String, String) {
+fn summary(
+    message: &proto::Message,
+    rejections: &[FinalRejection],
+    continued_as: u64,
+) -> (String, String) {
     use MessageStatus::{Cancelled, Delivered, Failed, Filtered, Parked, Pending, Ready, Skipped};
     let own = message.status();
     let outcomes = &message.outcomes;
@@ -94,10 +121,18 @@ fn summary(message: &proto::Message, continued_as: u64) -> (String, String) {
         let text = format!("continued as #{continued_as}; see there for the outcome");
         return ("continued".to_owned(), text);
     }
+    let is_rejected = |outcome| outcome_word(message, rejections, outcome) == REJECTED;
+    if !rejections.is_empty() && outcomes.iter().all(is_rejected) {
+        let places: Vec<_> = rejections.iter().map(FinalRejection::place).collect();
+        return (
+            REJECTED.to_owned(),
+            format!("{REJECTED} {}", places.join(", ")),
+        );
+    }
     let is_own = |outcome: &proto::MessageOutcome| {
         (outcome.sequence, outcome.status()) == (message.sequence, own)
     };
-    if outcomes.iter().all(is_own) {
+    if rejections.is_empty() && outcomes.iter().all(is_own) {
         return (status_word(own), String::new());
     }
     let is_edit = |event: &proto::MessageEvent| event.kind() == MessageEventKind::Edited;
@@ -107,7 +142,10 @@ fn summary(message: &proto::Message, continued_as: u64) -> (String, String) {
     };
     if is_new_version && own != Delivered && continued_as == 0 && outcomes.iter().all(is_earlier) {
         let status = status_word(own);
-        let text = format!("{status}; an earlier version was {}", sentence(message));
+        let text = format!(
+            "{status}; an earlier version was {}",
+            sentence(message, rejections)
+        );
         return (status, text);
     }
     let has = |status: &MessageStatus| outcomes.iter().any(|outcome| outcome.status() == *status);
@@ -117,7 +155,7 @@ fn summary(message: &proto::Message, continued_as: u64) -> (String, String) {
         (Some(_), true) => "partly_delivered".to_owned(),
         (Some(status), false) => status_word(status),
     };
-    let mut text = sentence(message);
+    let mut text = sentence(message, rejections);
     if own != Delivered
         && outcomes
             .iter()
@@ -129,13 +167,14 @@ fn summary(message: &proto::Message, continued_as: u64) -> (String, String) {
 }
 
 /// Formats as `delivered as #2`, or `delivered to lab; skipped for billing`.
-fn sentence(message: &proto::Message) -> String {
+fn sentence(message: &proto::Message, rejections: &[FinalRejection]) -> String {
+    let word_of = |outcome| outcome_word(message, rejections, outcome);
     let mut parts: Vec<(&proto::MessageOutcome, Vec<&str>)> = Vec::new();
     for outcome in &message.outcomes {
-        let same = (outcome.status, outcome.sequence);
+        let same = (word_of(outcome), outcome.sequence);
         match parts
             .iter_mut()
-            .find(|(other, _)| (other.status, other.sequence) == same)
+            .find(|(other, _)| (word_of(*other), other.sequence) == same)
         {
             Some((_, names)) => names.push(&outcome.destination),
             None => parts.push((outcome, vec![outcome.destination.as_str()])),
@@ -148,10 +187,11 @@ fn sentence(message: &proto::Message) -> String {
         )
     });
     let texts = parts.iter().map(|(outcome, names)| {
-        let mut text = status_word(outcome.status());
+        let mut text = word_of(*outcome);
         if parts.len() > 1 {
             text += match outcome.status() {
                 MessageStatus::Delivered => " to ",
+                _ if text == REJECTED && rejections[0].stage.is_empty() => " by ",
                 _ => " for ",
             };
             text += &match names.len() {

@@ -74,6 +74,10 @@ impl WatchEvent {
         if self.may_come && self.kind == "skipped" {
             text.push_str("; it may still be delivered");
         }
+        // Any other failure or refusal leaves a dead letter, which may still come.
+        if !self.may_come && (self.kind == "failed" || self.reason == "refused") {
+            text.push_str("; the rejection is final");
+        }
         text
     }
 }

@@ -8,7 +8,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::delivery_result::{DeliveryResult, ReceiverAnswer, decider};
-use crate::outcome::{Outcome, is_edited_for, made_at_ms};
+use crate::final_rejection::FinalRejection;
+use crate::outcome::{Outcome, REJECTED, is_edited_for, made_at_ms};
 use crate::{headers, uuid, word};
 
 /// A kept header, as a column.
@@ -63,7 +64,7 @@ pub struct ListedMessage {
     /// What has become of it in the end.
     pub outcome: Outcome,
     /// That outcome in one word, or for a copy its own: `delivered`, `failed`, `filtered`, `cancelled`, `parked`, `waiting`, `partly_delivered`,
-    /// `continued`, `skipped`, or `rejected` (by a receiver, after it had counted as delivered).
+    /// `continued`, `skipped`, or `rejected` (finally, or by a receiver after it had counted as delivered).
     pub state: String,
     /// What else there is to say, such as `in validate: no PID segment`; may be empty.
     pub detail: String,
@@ -106,7 +107,14 @@ impl ListedMessage {
         let ((state, cause), text) = match wanted.find(|result| result.is_rejected_late()) {
             Some(late) => {
                 let cause = format!("by {} after its delivery", late.destination);
-                (("rejected".to_owned(), cause), "")
+                ((REJECTED.to_owned(), cause), "")
+            }
+            None if word == REJECTED => {
+                let causes: Vec<_> = FinalRejection::all(&wire)
+                    .iter()
+                    .map(FinalRejection::text)
+                    .collect();
+                ((REJECTED.to_owned(), causes.join("; ")), "")
             }
             None => (state(&wire, word), text),
         };

@@ -6,7 +6,8 @@ use crate::calls::response_size::ResponseSize;
 use crate::leader::LeaderView;
 use crate::queries::Reader;
 use ordo_core::{
-    DestinationNumber, DestinationSet, Interface, InterfaceId, Record, Sequence, Slot, Status,
+    DestinationNumber, DestinationSet, EventKind, GivenUp, Interface, InterfaceId, Record,
+    Sequence, Slot, Status,
 };
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
@@ -30,6 +31,8 @@ struct Part {
     numbers: DestinationSet,
     /// The account of those that are not finished.
     account: v1::AccountForMessagesResponse,
+    /// Refused messages, each with the index of its destination's account. Only a history says if a refusal was final.
+    refused: Vec<(Sequence, usize)>,
 }
 
 impl Reader {
@@ -42,7 +45,7 @@ impl Reader {
             let look = move |interface: &Interface, _: &LeaderView<'_>| Part::of(interface, after);
             let part = self.read_interface(&request.interface, request.stale_ok, look);
             let part = part.await?;
-            if part.account.from_sequence > part.finished.0 {
+            if part.account.from_sequence > part.finished.0 && part.refused.is_empty() {
                 return Ok(part.account);
             }
             let read = move |store: &StateStore| part.with_records(store);
@@ -141,16 +144,31 @@ impl Part {
         store: &StateStore,
     ) -> Result<v1::AccountForMessagesResponse, StoreError> {
         let mut part = self.account;
+        let mut refused = self.refused;
         for sequence in (part.from_sequence..=self.finished.0).map(Sequence) {
             match store.record(self.interface, sequence)? {
                 Some(record) => {
-                    for (number, account) in self.numbers.numbers().zip(&mut part.destinations) {
+                    let accounts = self.numbers.numbers().zip(&mut part.destinations);
+                    for (index, (number, account)) in accounts.enumerate() {
                         count_record(account, (sequence, number), &record);
+                        refused.extend(
+                            record
+                                .rejected
+                                .contains(number)
+                                .then_some((sequence, index)),
+                        );
                     }
                 }
                 None if part.missing_sequence == 0 => part.missing_sequence = sequence.0,
                 None => {}
             }
+        }
+        for (sequence, index) in refused {
+            let account = &mut part.destinations[index];
+            let is_final = store.events(self.interface, sequence)?.iter().any(|event| {
+                event.kind == EventKind::RejectionFinal && event.place == account.destination
+            });
+            account.finally_rejected += u64::from(is_final);
         }
         Ok(part)
     }
@@ -167,6 +185,7 @@ impl Part {
         let through = Sequence(from.0.saturating_add(ACCOUNTED_AT_ONCE - 1)).min(last);
         let finished = interface.finished_through().min(through);
         let mut destinations = Vec::new();
+        let mut refused = Vec::new();
         for (number, destination) in interface.numbered_destinations() {
             let mut account = DestinationAccount {
                 destination: interface.destination_name(number).to_owned(),
@@ -177,6 +196,9 @@ impl Part {
                 if let Some(slot) = interface.slot(sequence) {
                     let released = (destination.checkpoint, interface.watermark);
                     count_slot(&mut account, (sequence, number), slot, released);
+                    if slot.rejected.contains(number) {
+                        refused.push((sequence, destinations.len()));
+                    }
                 }
             }
             destinations.push(account);
@@ -185,6 +207,7 @@ impl Part {
             interface: interface.id,
             finished,
             numbers: interface.all_destinations(),
+            refused,
             account: v1::AccountForMessagesResponse {
                 from_sequence: from.0,
                 through_sequence: through.0,
@@ -202,9 +225,11 @@ fn count_slot(
     slot: &Slot,
     (checkpoint, watermark): (Sequence, Sequence),
 ) {
+    let is_meant = sequence.0 > account.since_sequence && slot.destinations.contains(number);
+    account.finally_rejected += u64::from(is_meant && slot.given_up() == Some(GivenUp::Rejected));
     if sequence > watermark {
         account.unreleased += 1;
-    } else if sequence.0 <= account.since_sequence || !slot.destinations.contains(number) {
+    } else if !is_meant {
         account.passed += 1;
     } else if sequence > checkpoint {
         account.undelivered += 1;
@@ -233,6 +258,7 @@ fn count_record(
         account.parked += 1;
     } else {
         count(account, record.status);
+        account.finally_rejected += u64::from(record.is_finally_rejected());
     }
 }
 

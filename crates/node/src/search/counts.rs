@@ -2,7 +2,9 @@
 
 use super::gaps::latest_ms;
 use super::walk::{Visit, Walk};
-use ordo_core::{DestinationNumber, Interface, InterfaceId, Sequence, Undelivered, WallTime};
+use ordo_core::{
+    DestinationNumber, EventKind, Interface, InterfaceId, Sequence, Undelivered, WallTime,
+};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::limits::COUNT_PERIODS_MAX;
 use ordo_wire::status::Failure;
@@ -22,6 +24,8 @@ struct Counting {
     response: v1::CountMessagesResponse,
     /// Finished sequences, with their interface's [`Interface::time_disorder_ms`].
     unread: Vec<(InterfaceId, RangeInclusive<u64>, u64)>,
+    /// Failed messages with their periods. Their histories say whether they were finally rejected.
+    failed: Vec<(InterfaceId, Sequence, usize)>,
     read: usize,
 }
 
@@ -41,6 +45,7 @@ pub(crate) async fn count(
         now: walk.reader.read(true, |view| view.wall_time).await?,
         response: v1::CountMessagesResponse::default(),
         unread: Vec::new(),
+        failed: Vec::new(),
         read: 0,
     };
     counting.response.counts = vec![v1::MessageCount::default(); periods];
@@ -95,6 +100,7 @@ impl Counting {
                             && sequence == destination.checkpoint.next()
                 });
             self.add(
+                (interface.id, sequence),
                 slot.listed_at(sequence),
                 slot.origin() != sequence,
                 has_failed,
@@ -122,24 +128,45 @@ impl Counting {
                 continue;
             }
             self.read += sequences.len();
-            for (_, record) in store.records(id, &sequences)? {
+            for (sequence, record) in store.records(id, &sequences)? {
                 let has_failed = record
                     .undelivered_anywhere()
                     .any(|why| why == Undelivered::Failed);
-                self.add(record.listed_at(), record.derived, has_failed);
+                self.add(
+                    (id, sequence),
+                    record.listed_at(),
+                    record.derived,
+                    has_failed,
+                );
             }
+        }
+        self.read += self.failed.len();
+        for (id, sequence, period) in self.failed.drain(..) {
+            let events = store.events(id, sequence)?;
+            let is_final = events
+                .iter()
+                .any(|event| event.kind == EventKind::RejectionFinal);
+            self.response.counts[period].finally_rejected += u64::from(is_final);
         }
         Ok(self)
     }
 
     /// A copy from below feature level 5 has no time, and is not counted.
-    fn add(&mut self, at: Option<WallTime>, is_copy: bool, has_failed: bool) {
+    fn add(
+        &mut self,
+        (id, sequence): (InterfaceId, Sequence),
+        at: Option<WallTime>,
+        is_copy: bool,
+        has_failed: bool,
+    ) {
         let period = at.and_then(|at| {
             self.boundaries_ms
                 .partition_point(|boundary| *boundary <= at.0)
                 .checked_sub(1)
         });
-        if let Some(count) = period.and_then(|period| self.response.counts.get_mut(period)) {
+        if let Some(period) = period
+            && let Some(count) = self.response.counts.get_mut(period)
+        {
             if !is_copy {
                 count.accepted += 1;
             }
@@ -148,6 +175,7 @@ impl Counting {
             }
             if has_failed {
                 count.failed += 1;
+                self.failed.push((id, sequence, period));
             }
         }
     }

@@ -8,7 +8,8 @@ use ordo_client::proto::{
 use ordo_client::{Admin, CallError, MessageSelector, Reason};
 use ordo_model::DeadLetterRow;
 use ordo_model::delivery_result::DeliveryResult;
-use ordo_model::outcome::{Outcome, is_edited_for};
+use ordo_model::final_rejection::FinalRejection;
+use ordo_model::outcome::{Outcome, REJECTED, is_edited_for};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -195,7 +196,13 @@ fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: b
     });
     let destinations: Vec<_> = destinations.collect();
     let related = found.related.iter().map(|other| {
-        let status = ordo_model::word(other.status().as_str_name(), "MESSAGE_STATUS_");
+        let status = if other.status() == MessageStatus::Delivered
+            || FinalRejection::all(other).is_empty()
+        {
+            ordo_model::word(other.status().as_str_name(), "MESSAGE_STATUS_")
+        } else {
+            REJECTED.to_owned()
+        };
         let is_superseded = other.status() != MessageStatus::Delivered;
         let continued_as = is_superseded.then(|| Outcome::of(other).continued_as);
         (other.sequence, status, continued_as)
@@ -314,6 +321,33 @@ mod tests {
                 html(true, true).contains(">Edit<"),
                 status != MessageStatus::Pending
             );
+        }
+    }
+
+    #[test]
+    fn a_final_rejection_offers_a_repair_and_no_decision_about_a_dead_letter() {
+        for (kind, offer) in [
+            (MessageEventKind::Rejected, ">Reprocess<"),
+            (MessageEventKind::DeliveryRejected, ">Resend to "),
+        ] {
+            let mut found = found(MessageStatus::Failed, false);
+            found.dead_letters.clear();
+            let message = &mut found.message;
+            let event = |kind: MessageEventKind| MessageEvent {
+                kind: kind.into(),
+                ..message.events[0].clone()
+            };
+            message.events = [kind, MessageEventKind::RejectionFinal].map(event).into();
+            message.outcomes = vec![ordo_client::proto::MessageOutcome {
+                destination: MARKUP.to_owned(),
+                sequence: message.sequence,
+                ..Default::default()
+            }];
+            let html = render(page(found, None, true, true));
+            assert!(html.contains("Finally rejected") && html.contains(offer));
+            for wrong in ["Dead letter.", ">Redrive", ">Skip<", ">Cancel the message"] {
+                assert!(!html.contains(wrong), "{wrong}");
+            }
         }
     }
 

@@ -38,7 +38,7 @@ pub struct Filters {
     /// Match this outcome of the sequence itself, for --destination or else for any. `failed`: in a stage, or rejected
     /// by the receiver. `parked`: its key was held. `waiting`: in a stage, or not yet acknowledged.
     /// `unacknowledged`: it was sent, and the last attempt got no reply. `rejected`: the receiver refused it, also after
-    /// its delivery.
+    /// its delivery, or a stage finally rejected it.
     #[arg(long, value_parser = outcomes())]
     outcome: Option<OutcomeFilter>,
     /// Match this message key, given as text or as `hex:` followed by hexadecimal digits.

@@ -6,8 +6,8 @@ use crate::calls::convert::messages::was_delivered;
 use crate::calls::convert::results::Note;
 use ordo_core::limits::NAME_BYTES_MAX;
 use ordo_core::{
-    Attempts, Destination, DestinationNumber, EventRow, Header, IndexKey, InterfaceConfig,
-    MessageKey, Record, Sequence, Slot, Status, Undelivered, WallTime,
+    Attempts, Destination, DestinationNumber, DestinationSet, EventRow, GivenUp, Header, IndexKey,
+    InterfaceConfig, MessageKey, Record, Sequence, Slot, Status, Undelivered, WallTime,
 };
 use ordo_wire::request::{check_bytes, message_key_of};
 use ordo_wire::status::Failure;
@@ -128,6 +128,9 @@ impl Criteria {
     ) -> bool {
         self.destinations(config, destinations, sequence)
             .any(|(number, _, name)| {
+                if record.is_finally_rejected() {
+                    return self.admits_rejection_in_stage(record.destinations, number);
+                }
                 let attempts = record
                     .settlement(number)
                     .map(|settlement| settlement.attempts)
@@ -150,6 +153,11 @@ impl Criteria {
     ) -> bool {
         let mut all = self.destinations(config, destinations, sequence);
         all.any(|(number, ..)| record.lacks_settlement(number))
+    }
+
+    /// A stage's final rejection counts for each destination that the message was still meant for.
+    fn admits_rejection_in_stage(&self, meant: DestinationSet, number: DestinationNumber) -> bool {
+        self.outcome == Some(Outcome::Rejected) && meant.contains(number)
     }
 
     fn admits_attempts(&self, attempts: Attempts) -> bool {
@@ -193,6 +201,9 @@ impl Criteria {
     ) -> bool {
         let fits = |(number, destination, _): (DestinationNumber, &Destination, &str)| {
             if self.is_by_reply() {
+                if slot.given_up() == Some(GivenUp::Rejected) {
+                    return self.admits_rejection_in_stage(slot.destinations, number);
+                }
                 // An error that is followed by another attempt is no rejection yet.
                 let is_repeated = sequence > destination.checkpoint && !destination.is_held();
                 let attempts = slot.attempts_at(sequence, number, destination);

@@ -163,7 +163,7 @@ classify! {
     ListClientsResponse { clients workers consumers more }
     GetPipelineResponse { interface stages ready unreleased counted destinations head_stage problems }
     CountMessagesResponse { counts next_cursor complete_from_ms }
-    MessageCount { accepted failed resent }
+    MessageCount { accepted failed resent finally_rejected }
     GetActivityResponse { samples interval_ms }
     Problem {
         id kind severity stage destination reason interfaces waiting count since_ms examples dead_letter_group cause
@@ -197,6 +197,7 @@ classify! {
     ReceiverAhead { incarnation sequence kept lost through_sequence unrelated }
     DestinationAccount {
         destination delivered failed refused filtered cancelled parked passed undelivered unreleased since_sequence
+        finally_rejected
     }
     AuditRow { number at_ms actor why action interface detail hash }
     MessageEvent { kind at_ms place reason related_sequence code }

@@ -22,6 +22,7 @@ const CALLS_MAX: usize = 400;
 
 type Form = [(String, String)];
 
+/// Without a destination in the target, the message is sent to all.
 pub(super) async fn one(
     visitor: &Visitor,
     target: &Target,
@@ -29,14 +30,9 @@ pub(super) async fn one(
 ) -> Result<Action, Failure> {
     let interface = target.read_interface(visitor).await?;
     let destination = target.destination_in(&interface)?;
-    let sequence = match target.sequence {
-        Some(sequence) if destination.is_some() || repair.kind == RepairKind::Resend => sequence,
-        _ => {
-            return Err(Failure::invalid(
-                "The address has to name a sequence and a destination.",
-            ));
-        }
-    };
+    let sequence = target
+        .sequence
+        .ok_or_else(|| Failure::invalid("The address has to name a sequence."))?;
     let admin = masked(visitor);
     let kind = repair.kind;
     repair
@@ -236,7 +232,7 @@ const fn words(kind: RepairKind) -> (&'static str, &'static str) {
         ),
         _ => (
             "Resend",
-            "Each message is sent with the bytes that its destination accepted before. It does not pass the stages again.",
+            "Each message is sent with the bytes that its destination was sent before. It does not pass the stages again.",
         ),
     }
 }

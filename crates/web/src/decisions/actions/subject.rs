@@ -255,7 +255,7 @@ impl Subject {
                 ("Reason", destination.reason.clone()),
                 ("Waiting behind it", number(*behind)),
             ]),
-            State::Delivered => facts.push(("State", "delivered".to_owned())),
+            State::Delivered => facts.push(("State", "sent".to_owned())),
             State::Unreleased(message) => {
                 let message = ordo_model::Message::from(message.clone());
                 facts.push(("State", message.standing()));
