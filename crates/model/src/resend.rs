@@ -4,6 +4,7 @@
 
 mod before_level_6;
 mod execution;
+mod plain;
 mod report;
 mod selection;
 mod sentences;
@@ -20,6 +21,7 @@ use ordo_client::{Admin, CallError, Reason, Uuid};
 use ordo_core::FeatureLevel;
 use ordo_wire::status::Failure;
 
+pub use self::plain::PlainResend;
 pub use self::report::{Report, Step, reason_text};
 use self::selection::{Matches, in_scope, interfaces_of};
 use crate::browse::Filter;

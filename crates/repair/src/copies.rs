@@ -219,7 +219,10 @@ impl Planner<'_> {
         // message.
         let is_guarded = self.request.kind() == RepairKind::Reprocess
             && self.request.selection() != RepairSelection::Named;
-        let decision = standings.iter().filter_map(Standing::decision).min();
+        let decision = standings
+            .iter()
+            .filter_map(Standing::decision)
+            .min_by_key(|reason| rank(*reason));
         let mut copies = Vec::new();
         let mut reasons = Vec::new();
         let mut warnings = Vec::new();
@@ -265,7 +268,7 @@ impl Planner<'_> {
         let response = &mut self.plan.response;
         let reason = reasons
             .into_iter()
-            .min()
+            .min_by_key(|reason| rank(*reason))
             .unwrap_or(RepairReason::NoDestination);
         if copies.is_empty() {
             note(&mut response.left_out, reason, sequence);
@@ -273,16 +276,26 @@ impl Planner<'_> {
         }
         let misses_edit =
             self.request.kind() == RepairKind::Edit && reason == RepairReason::NotDelivered;
-        if reason < RepairReason::NotDelivered
+        if rank(reason).0 < RepairReason::NotDelivered
             || matches!(reason, RepairReason::HistoryExpired | RepairReason::Parked)
             || misses_edit
         {
             note(&mut response.partly_left_out, reason, sequence);
         }
-        if let Some(warning) = warnings.into_iter().min() {
+        if let Some(warning) = warnings.into_iter().min_by_key(|reason| rank(*reason)) {
             note(&mut response.outdated, warning, sequence);
         }
         copies
+    }
+}
+
+/// Orders reasons by importance. That is the order of their numbers, except for the reasons of final rejections.
+const fn rank(reason: RepairReason) -> (RepairReason, RepairReason) {
+    match reason {
+        RepairReason::FinallyRejected | RepairReason::RejectedInStage => {
+            (RepairReason::Dismissed, reason)
+        }
+        _ => (reason, reason),
     }
 }
 

@@ -258,9 +258,13 @@ fn of_contents<'a>(
     // Canceling or discarding a replacement leaves the repair incomplete, and is a difference. A redriven message
     // replaces nothing, so giving it up is an ordinary decision about a dead letter.
     let is_replacement = member.details.resend_of.is_some();
-    // A redriven message may be getting its route and key for the first time. Those count as differences only if the
-    // destination is held for this check, which shows that an operator wants to review the result.
-    let is_strict = is_replacement || target.state.extension.repair_hold.is_some();
+    // A message that is redriven, or that a stage had finally rejected, may be getting its route and key for the first
+    // time. Those count as differences only if the destination is held for this check, which shows that an operator
+    // wants to review the result.
+    let was_rejected = before
+        .last()
+        .is_some_and(|earlier| earlier.member.is_rejected_in_stage());
+    let is_strict = is_replacement && !was_rejected || target.state.extension.repair_hold.is_some();
     let has_new_key = || {
         let key = member.message.key.as_ref();
         let replaced = before.iter().rfind(|earlier| {

@@ -7,8 +7,8 @@ use crate::originals::bytes_of;
 use ordo_core::limits::{DESTINATIONS_MAX, EDITS_MAX};
 use ordo_core::{
     BodyId, DeadLetterKey, Destination, DestinationNumber, DestinationSet, Details, EventRow,
-    FailCause, IndexKey, Interface, InterfaceConfig, InterfaceId, MessageKey, RepairBasis, Repairs,
-    ResendMessage, Sequence, Status, WaitingCopy, WallTime,
+    FailCause, GivenUp, IndexKey, Interface, InterfaceConfig, InterfaceId, MessageKey, RepairBasis,
+    Repairs, ResendMessage, Sequence, Status, WaitingCopy, WallTime,
 };
 use ordo_storage::StateStore;
 use ordo_wire::status::Failure;
@@ -126,6 +126,13 @@ impl Snapshot {
             backlog: interface.backlog(),
             targets: targets.collect(),
         }
+    }
+}
+
+impl Member {
+    /// True if a stage has finally rejected the message.
+    pub(super) fn is_rejected_in_stage(&self) -> bool {
+        self.details.given_up == Some(GivenUp::Rejected)
     }
 }
 

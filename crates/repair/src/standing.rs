@@ -292,9 +292,12 @@ impl<'a> Standing<'a> {
         self.withdrawal() == Some(RepairReason::Discarded)
     }
 
-    /// True if the message stands finally rejected, and its sender has not corrected it since.
+    /// True if the message stands finally rejected, dismissed or not, and its sender has not corrected it since.
     pub(super) fn is_finally_rejected(&self) -> bool {
-        self.withdrawal() == Some(RepairReason::FinallyRejected)
+        matches!(
+            self.state,
+            State::FinallyRejected | State::FinalRejectionDismissed
+        ) && !self.is_corrected()
     }
 
     /// Returns why the message must not be sent unless an operator names it: it was corrected, canceled or discarded,
@@ -480,30 +483,25 @@ impl<'a> Standing<'a> {
         &self,
         request: &v1::RepairMessagesRequest,
     ) -> Option<Result<Approval<'a>, RepairReason>> {
-        let warning = self.withdrawal();
         let is_wanted = match request.selection() {
-            RepairSelection::Named => !self.is_corrected(),
-            RepairSelection::Rejected | RepairSelection::NotAccepted => self.is_finally_rejected(),
+            RepairSelection::Named => true,
+            RepairSelection::Rejected => self.state == State::FinallyRejected,
             _ => false,
         };
-        if !is_wanted
-            || !matches!(
-                self.state,
-                State::FinallyRejected | State::FinalRejectionDismissed
-            )
-        {
+        if !is_wanted || !self.is_finally_rejected() {
             return None;
         }
         let approval = match request.kind() {
-            RepairKind::Reprocess => Ok(self.newest),
-            RepairKind::Resend | RepairKind::Edit if self.newest.status == Status::Ready => {
-                self.kept(self.newest)
+            RepairKind::Resend | RepairKind::Edit if self.newest.is_rejected_in_stage() => {
+                Err(RepairReason::RejectedInStage)
             }
-            RepairKind::Resend | RepairKind::Edit => Err(RepairReason::RejectedInStage),
+            RepairKind::Resend => self.kept(self.newest),
+            RepairKind::Reprocess | RepairKind::Edit => Ok(self.newest),
             _ => return None,
         };
         Some(approval.and_then(|source| {
             self.check_contents(request)?;
+            let warning = Some(RepairReason::FinallyRejected);
             Ok(Approval { source, warning })
         }))
     }
@@ -629,7 +627,12 @@ fn settled_state(member: &Member, target: &Target, events: &[&EventRow]) -> Opti
             }
             Some(_) => State::Dismissed,
         })
-    } else if has(EventKind::RejectionFinal) {
+    } else if member.is_rejected_in_stage()
+        || number.is_some_and(|number| member.rejected.contains(number))
+            && events
+                .iter()
+                .any(|event| event.kind == EventKind::RejectionFinal && event.place == target.name)
+    {
         Some(if has(EventKind::Dismissed) {
             State::FinalRejectionDismissed
         } else {

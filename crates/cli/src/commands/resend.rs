@@ -12,7 +12,7 @@ use ordo_client::proto::{
 use ordo_model::ORDER_UNKNOWN;
 use ordo_model::browse::Filter;
 use ordo_model::resend::{
-    Repair, RepairPlan, Selected, has_level_8, newest_version, time_range_of,
+    PlainResend, Repair, RepairPlan, Selected, has_level_8, newest_version, time_range_of,
 };
 use serde_json::json;
 
@@ -33,7 +33,8 @@ const RANGE_MAX: u64 = 10_000;
     after_help = "The messages get new sequences at the tail, in their original order. A message can be resent \
                   only while its payload is kept; see `ordo interface update --keep-payload`.\n\n\
                   Give either sequences, or filters as in `ordo message list`. Filters leave out what an operator has \
-                  withdrawn or replaced. If more than 200,000 messages match, the command fails and changes nothing. \
+                  withdrawn or replaced, and without `--outcome rejected` what is finally rejected. \
+                  If more than 200,000 messages match, the command fails and changes nothing. \
                   Repeating the command with its --plan-id continues it, and sends nothing twice."
 )]
 pub struct Args {
@@ -61,7 +62,7 @@ pub struct Args {
     /// After a message without a key, those are all later ones. Needs feature level 6.
     #[arg(long)]
     repeat_later: bool,
-    /// Edit one delivered message: send it with the payload in this file, or - for standard input. It passes no stage.
+    /// Edit one delivered or finally rejected message: send it with the payload in this file, or - for standard input. It passes no stage.
     /// Needs feature level 6 and the role reader. With --reprocess and feature level 7, it takes the place of the original
     /// and passes all stages.
     #[arg(
@@ -134,10 +135,29 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         prefix: args.prefix.clone().unwrap_or_default(),
         ..args.filters.filter()?
     };
-    if is_planned || args.first.is_none() {
-        args.expected.check(&admin, &interface).await?;
+    let has_filters = args.filters != Filters::default();
+    if let Some(first) = args.first
+        && !is_planned
+        && !has_filters
+    {
+        let through = args.through.unwrap_or(first);
+        let destination = args.destination.first().map_or("default", String::as_str);
+        let sequences = (first..=through).take(RANGE_MAX as usize).collect();
+        let plain = PlainResend::of(&admin, &interface, sequences, destination).await;
+        // Only a repair sends a finally rejected message. A range leaves such messages out, because it may cover them by accident.
+        if first != through || plain.left_out.is_none() {
+            let request = ResendMessagesRequest {
+                interface,
+                destination: destination.to_owned(),
+                from_sequence: first,
+                through_sequence: through,
+                sequences: Vec::new(),
+            };
+            return range(&admin, output, request, plain).await;
+        }
     }
-    let plan = match (args.first, args.filters != Filters::default()) {
+    args.expected.check(&admin, &interface).await?;
+    let plan = match (args.first, has_filters) {
         (None, false) if args.missing => {
             if repair.destinations.is_empty() {
                 repair.destinations.push("default".to_owned());
@@ -151,9 +171,6 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             plan
         }
         (None, false) if args.finish => RepairPlan::unfinished(&admin, &filter).await?,
-        (Some(first), false) if !is_planned => {
-            return range(&admin, output, &args, interface, first).await;
-        }
         (Some(first), false) => {
             let through = args.through.unwrap_or(first);
             let last = first.saturating_add(RANGE_MAX - 1);
@@ -250,38 +267,30 @@ async fn edited(
 async fn range(
     admin: &Admin,
     output: Output,
-    args: &Args,
-    interface: String,
-    from: u64,
+    request: ResendMessagesRequest,
+    plain: PlainResend,
 ) -> Result<()> {
-    let destination = args.destination.first().map_or("default", String::as_str);
-    let through = args.through.unwrap_or(from);
-    let request = ResendMessagesRequest {
-        interface: interface.clone(),
-        destination: destination.to_owned(),
+    let ResendMessagesRequest {
+        interface,
+        destination,
         from_sequence: from,
         through_sequence: through,
-        sequences: Vec::new(),
-    };
-    let sequences = (from..=through).take(RANGE_MAX as usize).collect();
-    let selected = Selected {
-        interface: interface.clone(),
-        sequences,
-        ..Selected::default()
-    };
-    let repair = Repair {
-        destinations: vec![destination.to_owned()],
-        ..RepairKind::Resend.into()
-    };
-    let plan = RepairPlan::for_warnings(admin, vec![selected], repair).await;
-    let mut warnings = plan.risks_without_moves();
-    warnings.extend(plan.outdated());
+        ..
+    } = request.clone();
+    let mut warnings = plain.plan.risks_without_moves();
+    warnings.extend(plain.plan.outdated());
+    warnings.extend(plain.left_out.clone());
     let answer = admin.resend_messages(request).await?;
     let first = answer.first_sequence;
     let mut sentence = match answer.messages {
-        0 => bail!(NotFound(format!(
-            "{interface}: no message in this range was delivered to {destination}; nothing was resent"
-        ))),
+        0 => {
+            if let Some(left_out) = &plain.left_out {
+                crate::output::note(left_out);
+            }
+            bail!(NotFound(format!(
+                "{interface}: no message in this range was delivered to {destination}; nothing was resent"
+            )))
+        }
         1 => format!("{interface}: resending 1 message to {destination} as #{first}"),
         count => format!(
             "{interface}: resending {count} messages to {destination} in order, as #{first} to #{}",

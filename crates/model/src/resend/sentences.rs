@@ -267,7 +267,7 @@ impl RepairPlan {
         });
         let discarded: Later = |counts| (counts.later_discarded, &counts.later_discarded_sequences);
         sentences.extend(self.about_later(discarded, |name, count, which| {
-            format!("{name} will never get {} of the same keys that an operator has discarded{which}. A canceled order can come back that way.", counted(count, "later message"))
+            format!("{name} does not get {} of the same keys that a stage or the receiver has finally rejected, or an operator has discarded{which}. A canceled order can come back that way. If a message was finally rejected only for lack of an earlier one, send it again too.", counted(count, "later message"))
         }));
         if self.total(|counts| counts.unknown_order) > 0 {
             sentences.push(ORDER_UNKNOWN.to_owned());

@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 use ordo_client::proto::RepairKind;
 use ordo_client::{Header, MessageSelector, proto};
 use ordo_model::Message;
-use ordo_model::resend::{Repair, RepairPlan, Report, Selected, outdated};
+use ordo_model::resend::{PlainResend, Repair, RepairPlan, Report, Selected, outdated};
 use ordo_model::search::{MessageContents, SearchResults};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -360,7 +360,7 @@ struct MessagesResent {
     overtaken_by_key: u64,
     /// True if later records have expired, so that `overtaken_by_key` may be too low.
     is_order_unknown: bool,
-    /// Says which of the messages are outdated.
+    /// Says which of the messages are outdated, and which are left out because they were finally rejected.
     warnings: Vec<String>,
 }
 
@@ -374,16 +374,10 @@ async fn resend_messages(
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
     let range = (body.from_sequence.max(1)..=body.through_sequence).take(SEQUENCES_MAX);
     let sequences = range.chain(body.sequences.iter().copied()).collect();
-    let destinations =
-        vec![ordo_wire::request::destination_or_default(&body.destination).to_owned()];
-    let warnings = outdated(
-        &admin,
-        &body.interface,
-        sequences,
-        RepairKind::Resend,
-        destinations,
-    )
-    .await;
+    let destination = ordo_wire::request::destination_or_default(&body.destination);
+    let plain = PlainResend::of(&admin, &body.interface, sequences, destination).await;
+    let mut warnings = plain.plan.outdated();
+    warnings.extend(plain.left_out);
     let request = proto::ResendMessagesRequest {
         interface: body.interface,
         destination: body.destination,

@@ -4,5 +4,6 @@ mod advice;
 mod ledger;
 mod procedure;
 mod property;
+mod rejections;
 mod results;
 mod ward;

@@ -1,0 +1,71 @@
+//! The warnings for `ResendMessages`, the call without an id, which sends only what its destination has accepted.
+
+use std::collections::BTreeSet;
+
+use ordo_client::Admin;
+use ordo_client::proto::{RepairKind, RepairReason};
+use ordo_wire::units::counted;
+
+use super::sentences::named;
+use super::{Repair, RepairPlan, Selected};
+
+/// What a plain resend is about to do.
+#[derive(Debug)]
+pub struct PlainResend {
+    /// The plan for the sequences that are not finally rejected. It is only good for warnings.
+    pub plan: RepairPlan,
+    /// Names the finally rejected sequences, which the call leaves out; `None` if there are none.
+    pub left_out: Option<String>,
+}
+
+impl PlainResend {
+    /// Plans until no finally rejected sequence is left, because a response names only the first 1,000.
+    pub async fn of(
+        admin: &Admin,
+        interface: &str,
+        mut sequences: Vec<u64>,
+        destination: &str,
+    ) -> Self {
+        let mut rejected = BTreeSet::new();
+        loop {
+            let selected = Selected {
+                interface: interface.to_owned(),
+                sequences: sequences.clone(),
+                ..Selected::default()
+            };
+            let repair = Repair {
+                destinations: vec![destination.to_owned()],
+                ..RepairKind::Resend.into()
+            };
+            let plan = RepairPlan::for_warnings(admin, vec![selected], repair).await;
+            rejected.extend(final_rejections(&plan));
+            let before = sequences.len();
+            sequences.retain(|sequence| !rejected.contains(sequence));
+            if sequences.len() == before {
+                let count = rejected.len() as u64;
+                let left_out = (count > 0).then(|| {
+                    format!(
+                        "Left out, because they were finally rejected: {}{}. To send them, use `ordo resend` with \
+                         --repeat-later, and with --reprocess if a stage has rejected them.",
+                        counted(count, "message"),
+                        named(rejected.iter().map(|sequence| (interface, *sequence)), count)
+                    )
+                });
+                return Self { plan, left_out };
+            }
+        }
+    }
+}
+
+fn final_rejections(plan: &RepairPlan) -> impl Iterator<Item = u64> {
+    let responses = plan.parts.iter().map(|part| &part.response);
+    responses
+        .flat_map(|response| response.outdated.iter().chain(&response.left_out))
+        .filter(|finding| {
+            matches!(
+                finding.reason(),
+                RepairReason::FinallyRejected | RepairReason::RejectedInStage
+            )
+        })
+        .flat_map(|finding| finding.sequences.iter().copied())
+}
