@@ -82,6 +82,8 @@ async def test_options_that_an_older_leader_would_ignore_are_refused(client, mon
     chain = ["s", ordo.StageConfig("t", chained=True)]
     configs = keeping, ordo.InterfaceConfig(keep_original=True), ordo.InterfaceConfig(managed_by="x")
     configs += (ordo.InterfaceConfig(keep_id_hours=25), ordo.InterfaceConfig(breaker_failures=2))
+    configs += (ordo.InterfaceConfig(stages=[ordo.StageConfig("s", on_reject=ordo.OnReject.FINAL)]),)
+    configs += (ordo.InterfaceConfig(destinations=[ordo.DestinationConfig("d", on_reject=ordo.OnReject.FINAL)]),)
     options = {"held": True}, {"first_sequence": 2}, {"first_sequence_pending": True}, {"stages": chain}
     for option in [*options, {"safe": True}, *({"config": config} for config in configs)]:
         with pytest.raises(ordo.RefusedError) as raised:
@@ -93,6 +95,17 @@ async def test_options_that_an_older_leader_would_ignore_are_refused(client, mon
         await admin.update_interface("a", keeping, config_version=created.config_version)
     with pytest.raises(ordo.RefusedError, match="by its reason needs feature level"):
         await admin.end_delivery_hold("a", reason="")
+
+
+async def test_an_update_keeps_final_rejections_unless_it_sets_on_reject(client: ordo.Client) -> None:
+    def config(on_reject: ordo.OnReject | None) -> ordo.InterfaceConfig:
+        stage, to = ordo.StageConfig("s", on_reject=on_reject), ordo.DestinationConfig("d", on_reject=on_reject)
+        return ordo.InterfaceConfig(stages=[stage], destinations=[to], keep_payload_hours=1, keep_original=True)
+
+    interface = await client.admin.create_interface("a", config(ordo.OnReject.FINAL))
+    for given, expected in (None, ordo.OnReject.FINAL), (ordo.OnReject.FAIL, None):
+        interface = await client.admin.update_interface("a", config(given), config_version=interface.config_version)
+        assert interface.config.stages[0].on_reject is interface.config.destinations[0].on_reject is expected
 
 
 async def test_a_first_sequence_can_be_pending_and_a_hold_is_ended_by_its_reason(client: ordo.Client) -> None:

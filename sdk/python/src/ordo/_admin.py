@@ -12,7 +12,7 @@ from . import _pb as pb
 from . import _values as values
 from ._cluster import Cluster, Kind
 from ._connection import Metadata, R
-from ._enums import Reason
+from ._enums import OnReject, Reason
 from ._errors import Failure, RefusedError
 from ._model import (
     ClusterStatus,
@@ -47,6 +47,7 @@ _LIVE_LEVEL = 6
 _MASK_LEVEL = 6
 _KEPT_IDS_LEVEL = 7
 _BREAKER_LEVEL = 8
+_FINAL_REJECTIONS_LEVEL = 9
 _KEEP_ID_HOURS_DEFAULT = 24
 
 
@@ -128,6 +129,9 @@ class Admin:
         return interface
 
     async def _check_config(self, config: pb.InterfaceConfig) -> None:
+        policies = [stage.on_reject for stage in config.stages] + [to.on_reject for to in config.destinations]
+        if OnReject.FINAL.value in policies:
+            await self._require_level("on_reject = final", _FINAL_REJECTIONS_LEVEL)
         if config.breaker_failures:
             await self._require_level("breaker_failures, which safe sets,", _BREAKER_LEVEL)
         if config.kept_headers.names:

@@ -116,6 +116,14 @@ class FailureAction(_Open):
     HOLD_KEY = 5
 
 
+class OnReject(_Open):
+    """What a rejection leads to. FINAL skips the message without a dead letter or a hold, and needs feature level 9."""
+
+    UNSPECIFIED = 0
+    FAIL = 1
+    FINAL = 2
+
+
 class MessageStatus(_Open):
     """Where a message is in its life."""
 
@@ -163,6 +171,7 @@ class MessageEventKind(_Open):
     REJECTED_LATE = 27
     DISMISSED = 28
     REPROCESSED = 29
+    REJECTION_FINAL = 30
 
 
 class DeadLetterCause(_Open):

@@ -23,6 +23,7 @@ from ._enums import (
     MessageEventKind,
     MessageStatus,
     NodeRole,
+    OnReject,
     ProblemKind,
     Severity,
     SkipReason,
@@ -52,6 +53,8 @@ class StageConfig:
     pause_ms_max: int = 0
     chained: bool | None = None
     """A worker may run it on the uncommitted result of the stage before it. With None, an update keeps the value."""
+    on_reject: OnReject | None = None
+    """FINAL needs kept payloads and originals. With None, an update keeps the value."""
 
 
 @dataclass(frozen=True)
@@ -62,6 +65,8 @@ class DestinationConfig:
     on_failure: FailurePolicy | None = None
     max_losses: int | None = None
     halt_after_failures: int | None = None
+    on_reject: OnReject | None = None
+    """FINAL is not for a receiver that rejects messages during outages. With None, an update keeps the value."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -69,6 +69,7 @@ public final class Admin {
   private static final int LIVE_LEVEL = 6;
   private static final int KEPT_IDS_LEVEL = 7;
   private static final int BREAKER_LEVEL = 8;
+  private static final int FINAL_REJECTIONS_LEVEL = 9;
 
   private final Caller caller;
 
@@ -509,6 +510,9 @@ public final class Admin {
 
   private ordo.v1.Admin.InterfaceConfig checked(InterfaceConfig config) {
     var converted = ConfigMapping.toWire(config);
+    if (ConfigMapping.hasFinalRejections(converted)) {
+      requireLevel("an onReject of FINAL", FINAL_REJECTIONS_LEVEL);
+    }
     if (config.breakerFailures() > 0) {
       requireLevel("breakerFailures, which safe() sets,", BREAKER_LEVEL);
     }

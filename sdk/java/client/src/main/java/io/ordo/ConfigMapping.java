@@ -4,11 +4,14 @@ import com.google.protobuf.FieldMask;
 import io.ordo.admin.DestinationConfig;
 import io.ordo.admin.FailurePolicy;
 import io.ordo.admin.InterfaceConfig;
+import io.ordo.admin.OnReject;
 import io.ordo.admin.OptionalSetting;
 import io.ordo.admin.StageConfig;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
+import java.util.Set;
+import java.util.stream.Stream;
 import ordo.v1.Admin.FailureAction;
 
 /**
@@ -49,7 +52,17 @@ final class ConfigMapping {
     if (config.getBreakerFailures() != current.getBreakerFailures()) {
       mask.addPaths("breaker_failures");
     }
+    if (hasFinalRejections(config) || hasFinalRejections(current)) {
+      mask.addPaths("stages.on_reject").addPaths("destinations.on_reject");
+    }
     return mask.build();
+  }
+
+  static boolean hasFinalRejections(ordo.v1.Admin.InterfaceConfig config) {
+    return Stream.concat(
+            config.getStagesList().stream().map(ordo.v1.Admin.StageConfig::getOnReject),
+            config.getDestinationsList().stream().map(ordo.v1.Admin.DestinationConfig::getOnReject))
+        .anyMatch(ordo.v1.Admin.OnReject.ON_REJECT_FINAL::equals);
   }
 
   private static int keepIdHours(ordo.v1.Admin.InterfaceConfig config) {
@@ -69,12 +82,27 @@ final class ConfigMapping {
     wire.setManagedBy((config.hasManagedBy() ? config : current).getManagedBy());
     wire.setKeepIdHours((config.hasKeepIdHours() ? config : current).getKeepIdHours());
     wire.setBreakerFailures((config.hasBreakerFailures() ? config : current).getBreakerFailures());
-    // The first stage is never chained.
-    for (int index = 1; index < wire.getStagesCount(); index++) {
-      var stage = wire.getStages(index);
+    for (int index = 0; index < wire.getStagesCount(); index++) {
+      var stage = wire.getStages(index).toBuilder();
       for (var before : current.getStagesList()) {
-        if (!stage.hasChained() && before.getName().equals(stage.getName())) {
-          wire.setStages(index, stage.toBuilder().setChained(before.getChained()));
+        if (before.getName().equals(stage.getName())) {
+          // The first stage is never chained.
+          if (index > 0 && !stage.hasChained()) {
+            stage.setChained(before.getChained());
+          }
+          if (!stage.hasOnReject()) {
+            stage.setOnRejectValue(before.getOnRejectValue());
+          }
+        }
+      }
+      wire.setStages(index, stage);
+    }
+    for (int index = 0; index < wire.getDestinationsCount(); index++) {
+      var destination = wire.getDestinations(index);
+      for (var before : current.getDestinationsList()) {
+        if (!destination.hasOnReject() && before.getName().equals(destination.getName())) {
+          wire.setDestinations(
+              index, destination.toBuilder().setOnRejectValue(before.getOnRejectValue()));
         }
       }
     }
@@ -136,18 +164,34 @@ final class ConfigMapping {
     if (stage.chained() || stage.specified().contains(OptionalSetting.CHAINED)) {
       wire.setChained(stage.chained());
     }
+    toWire(stage.onReject(), stage.specified()).ifPresent(wire::setOnReject);
     return wire.build();
   }
 
   private static ordo.v1.Admin.DestinationConfig toWire(DestinationConfig destination) {
-    return ordo.v1.Admin.DestinationConfig.newBuilder()
-        .setName(destination.name())
-        .setMaxAttempts(count("maxAttempts", destination.maxAttempts()))
-        .setMaxInFlight(count("maxInFlight", destination.maxInFlight()))
-        .setOnFailure(toWire(destination.onFailure()))
-        .setMaxLosses(count("maxLosses", destination.maxLosses()))
-        .setHaltAfterFailures(count("haltAfterFailures", destination.haltAfterFailures()))
-        .build();
+    var wire =
+        ordo.v1.Admin.DestinationConfig.newBuilder()
+            .setName(destination.name())
+            .setMaxAttempts(count("maxAttempts", destination.maxAttempts()))
+            .setMaxInFlight(count("maxInFlight", destination.maxInFlight()))
+            .setOnFailure(toWire(destination.onFailure()))
+            .setMaxLosses(count("maxLosses", destination.maxLosses()))
+            .setHaltAfterFailures(count("haltAfterFailures", destination.haltAfterFailures()));
+    toWire(destination.onReject(), destination.specified()).ifPresent(wire::setOnReject);
+    return wire.build();
+  }
+
+  /** Returns nothing if an update is to keep the current value. */
+  private static Optional<ordo.v1.Admin.OnReject> toWire(
+      OnReject onReject, Set<OptionalSetting> specified) {
+    return switch (onReject) {
+      case FAIL ->
+          specified.contains(OptionalSetting.ON_REJECT)
+              ? Optional.of(ordo.v1.Admin.OnReject.ON_REJECT_FAIL)
+              : Optional.empty();
+      case FINAL -> Optional.of(ordo.v1.Admin.OnReject.ON_REJECT_FINAL);
+      case UNKNOWN -> Optional.empty();
+    };
   }
 
   private static ordo.v1.Admin.FailurePolicy toWire(FailurePolicy policy) {
@@ -209,6 +253,7 @@ final class ConfigMapping {
         .deadline(Duration.ofMillis(stage.getDeadlineMs()))
         .pauseMax(shortTime(stage.getPauseMsMax()))
         .chained(stage.getChained())
+        .onReject(fromWire(stage.getOnReject()))
         .build();
   }
 
@@ -222,7 +267,14 @@ final class ConfigMapping {
         .maxInFlight(destination.getMaxInFlight())
         .maxLosses(destination.getMaxLosses())
         .haltAfterFailures(destination.getHaltAfterFailures())
+        .onReject(fromWire(destination.getOnReject()))
         .build();
+  }
+
+  private static OnReject fromWire(ordo.v1.Admin.OnReject onReject) {
+    return onReject == ordo.v1.Admin.OnReject.ON_REJECT_UNSPECIFIED
+        ? OnReject.FAIL
+        : AdminMapping.named(onReject, "ON_REJECT_", OnReject.UNKNOWN);
   }
 
   private static FailurePolicy fromWire(ordo.v1.Admin.FailurePolicy policy) {

@@ -9,6 +9,7 @@ import io.ordo.admin.FailurePolicy;
 import io.ordo.admin.InterfaceConfig;
 import io.ordo.admin.MessageEvent;
 import io.ordo.admin.MessageInfo;
+import io.ordo.admin.OnReject;
 import io.ordo.admin.Problem;
 import java.util.UUID;
 import ordo.v1.Admin.DeadLetterCause;
@@ -26,6 +27,7 @@ class AdminMappingTest {
   @Test
   void everyValueOfTheProtocolHasAConstant() {
     assertComplete(FailureAction.values(), "FAILURE_ACTION_", FailurePolicy.Action.UNKNOWN);
+    assertComplete(ordo.v1.Admin.OnReject.values(), "ON_REJECT_", OnReject.UNKNOWN);
     assertComplete(NodeRole.values(), "NODE_ROLE_", ClusterStatus.Role.UNKNOWN);
     assertComplete(ProblemKind.values(), "PROBLEM_KIND_", Problem.Kind.UNKNOWN);
     assertComplete(Severity.values(), "SEVERITY_", Problem.Severity.UNKNOWN);

@@ -15,6 +15,7 @@ import io.ordo.admin.InterfaceConfig;
 import io.ordo.admin.InterfaceInfo;
 import io.ordo.admin.MessageEvent;
 import io.ordo.admin.MessageInfo;
+import io.ordo.admin.OnReject;
 import io.ordo.admin.OperatorHold;
 import io.ordo.admin.Ownership;
 import io.ordo.admin.Ownerships;
@@ -27,6 +28,7 @@ import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Function;
 import java.util.stream.IntStream;
 import java.util.stream.LongStream;
 import org.junit.jupiter.api.Test;
@@ -137,6 +139,29 @@ class AdminTest extends SharedServerTest {
         .matches(it -> !it.stages().get(1).chained() && it.keptHeaders().isEmpty())
         .matches(it -> it.keepIds().toHours() <= 24)
         .matches(it -> !it.keepOriginal() && it.managedBy().isEmpty());
+  }
+
+  @Test
+  void anUpdateKeepsFinalRejectionsUnlessItSetsOnReject() {
+    Function<OnReject, InterfaceConfig.Builder> with =
+        onReject ->
+            InterfaceConfig.builder()
+                .safe()
+                .stage(StageConfig.named("a").onReject(onReject).build())
+                .destinations(List.of(DestinationConfig.named("d").onReject(onReject).build()));
+    Function<InterfaceInfo, List<OnReject>> policies =
+        it ->
+            List.of(
+                it.config().stages().get(0).onReject(),
+                it.config().destinations().get(0).onReject());
+    InterfaceInfo created = admin.createInterface(name, with.apply(OnReject.FINAL).build());
+    var plain = InterfaceConfig.builder().safe().stages("a").destinations("d");
+    InterfaceInfo kept = admin.updateInterface(name, created.configVersion(), plain.build());
+    assertThat(policies.apply(kept)).containsOnly(OnReject.FINAL);
+    kept = admin.updateInterfaceLive(name, it -> plain.window(5000));
+    assertThat(policies.apply(kept)).containsOnly(OnReject.FINAL);
+    InterfaceInfo reset = admin.updateInterfaceLive(name, it -> with.apply(OnReject.FAIL));
+    assertThat(policies.apply(reset)).containsOnly(OnReject.FAIL);
   }
 
   @Test

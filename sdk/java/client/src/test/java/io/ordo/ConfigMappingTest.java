@@ -4,7 +4,10 @@ import static com.google.common.base.CaseFormat.LOWER_CAMEL;
 import static com.google.common.base.CaseFormat.UPPER_UNDERSCORE;
 import static org.assertj.core.api.Assertions.assertThat;
 
+import io.ordo.admin.DestinationConfig;
+import io.ordo.admin.FailurePolicy;
 import io.ordo.admin.InterfaceConfig;
+import io.ordo.admin.OnReject;
 import io.ordo.admin.StageConfig;
 import java.lang.reflect.Field;
 import java.lang.reflect.Method;
@@ -27,10 +30,13 @@ class ConfigMappingTest {
 
   @Test
   void everySettingThatTheProgramHasSetIsSentEvenWithItsDefault() throws Exception {
-    StageConfig stage = StageConfig.named("a").chained(false).build().toBuilder().build();
+    StageConfig stage =
+        StageConfig.named("a").onReject(OnReject.FAIL).chained(false).build().toBuilder().build();
+    var destination = DestinationConfig.named("d").onReject(OnReject.FAIL).build().toBuilder();
     var cleared =
         plain
             .stage(stage)
+            .destinations(List.of(destination.build()))
             .keptHeaders()
             .keepOriginal(false)
             .managedBy("")
@@ -56,6 +62,14 @@ class ConfigMappingTest {
     var wire = ConfigMapping.toWire(plain.stages(List.of(of02, of03)).build());
     assertThat(wire.getStagesList().stream().map(it -> it.hasChained()))
         .containsExactly(false, true);
+    var read = ConfigMapping.fromWire(wire).stages().get(0).specified();
+    var of07 = new StageConfig("a", 0, 0, zero, zero, zero, zero, zero, zero, false, read);
+    var destination = new DestinationConfig("d", 0, 0, FailurePolicy.skip(), 0, 0);
+    wire =
+        ConfigMapping.toWire(
+            plain.stages(List.of(of07)).destinations(List.of(destination)).build());
+    assertThat(wire.getStages(0)).matches(it -> it.hasChained() && !it.hasOnReject());
+    assertThat(wire.getDestinations(0).hasOnReject()).isFalse();
   }
 
   @Test
@@ -63,7 +77,8 @@ class ConfigMappingTest {
     var usual = ConfigMapping.toWire(plain.keepIds(Duration.ofHours(24)).build());
     var longer = ConfigMapping.toWire(plain.keepIds(Duration.ofHours(25)).build());
     assertThat(ConfigMapping.mask(usual, usual).getPathsList()).doesNotContain("keep_id_hours");
-    assertThat(ConfigMapping.mask(usual, usual).getPathsList()).doesNotContain("breaker_failures");
+    assertThat(ConfigMapping.mask(usual, usual).getPathsList())
+        .doesNotContain("breaker_failures", "stages.on_reject", "destinations.on_reject");
     assertThat(ConfigMapping.mask(longer, usual).getPathsList()).contains("keep_id_hours");
     assertThat(ConfigMapping.mask(usual, longer).getPathsList()).contains("keep_id_hours");
   }

@@ -1,6 +1,9 @@
 package io.ordo.admin;
 
+import java.util.Arrays;
+import java.util.List;
 import java.util.Objects;
+import java.util.Set;
 
 /**
  * The settings of a destination. Zero selects the default.
@@ -11,6 +14,8 @@ import java.util.Objects;
  * @param onFailure what a rejected message does to later ones; default skip
  * @param maxLosses the lost consumers after which a delivery counts as rejected; default never
  * @param haltAfterFailures the rejections in a row that hold the destination; default never
+ * @param onReject what the receiver's rejection leads to; default {@link OnReject#FAIL}
+ * @param specified the optional settings that an update sends even if they have their default
  */
 public record DestinationConfig(
     String name,
@@ -18,9 +23,36 @@ public record DestinationConfig(
     int maxInFlight,
     FailurePolicy onFailure,
     int maxLosses,
-    int haltAfterFailures) {
+    int haltAfterFailures,
+    OnReject onReject,
+    Set<OptionalSetting> specified) {
   /** Equal to {@code skip()}. Only its identity tells that nobody has chosen it. */
   private static final FailurePolicy DEFAULT_POLICY = FailurePolicy.skip();
+
+  /** Copies the set. Null stands for an empty set, and for {@link OnReject#FAIL}. */
+  public DestinationConfig {
+    onReject = Objects.requireNonNullElse(onReject, OnReject.FAIL);
+    specified = specified == null ? Set.of() : Set.copyOf(specified);
+  }
+
+  /** Creates settings that do not specify {@link #onReject}. */
+  public DestinationConfig(
+      String name,
+      int maxAttempts,
+      int maxInFlight,
+      FailurePolicy onFailure,
+      int maxLosses,
+      int haltAfterFailures) {
+    this(
+        name,
+        maxAttempts,
+        maxInFlight,
+        onFailure,
+        maxLosses,
+        haltAfterFailures,
+        OnReject.FAIL,
+        Set.of());
+  }
 
   /** Returns a builder for a destination with default settings. */
   public static Builder named(String name) {
@@ -35,7 +67,25 @@ public record DestinationConfig(
     builder.onFailure = onFailure;
     builder.maxLosses = maxLosses;
     builder.haltAfterFailures = haltAfterFailures;
+    builder.onReject = onReject;
+    builder.specified = specified;
     return builder;
+  }
+
+  /** Compares the values of the settings, whether or not they are {@link #specified}. */
+  @Override
+  public boolean equals(Object other) {
+    return other instanceof DestinationConfig that && values().equals(that.values());
+  }
+
+  @Override
+  public int hashCode() {
+    return values().hashCode();
+  }
+
+  private List<Object> values() {
+    return Arrays.asList(
+        name, maxAttempts, maxInFlight, onFailure, maxLosses, haltAfterFailures, onReject);
   }
 
   @SuppressWarnings("ReferenceEquality")
@@ -52,6 +102,8 @@ public record DestinationConfig(
     private FailurePolicy onFailure = DEFAULT_POLICY;
     private int maxLosses;
     private int haltAfterFailures;
+    private OnReject onReject = OnReject.FAIL;
+    private Set<OptionalSetting> specified = Set.of();
 
     private Builder(String name) {
       this.name = Objects.requireNonNull(name, "name");
@@ -87,10 +139,24 @@ public record DestinationConfig(
       return this;
     }
 
+    /** Sets {@link DestinationConfig#onReject()}. Without this call, an update keeps the value. */
+    public Builder onReject(OnReject onReject) {
+      this.onReject = Objects.requireNonNull(onReject, "onReject");
+      specified = Set.of(OptionalSetting.ON_REJECT);
+      return this;
+    }
+
     /** Returns the configuration. */
     public DestinationConfig build() {
       return new DestinationConfig(
-          name, maxAttempts, maxInFlight, onFailure, maxLosses, haltAfterFailures);
+          name,
+          maxAttempts,
+          maxInFlight,
+          onFailure,
+          maxLosses,
+          haltAfterFailures,
+          onReject,
+          specified);
     }
   }
 }

@@ -72,6 +72,8 @@ public record MessageEvent(Kind kind, Optional<Instant> time, String place, Stri
     DISMISSED,
     /** Its original went through the stages again. */
     REPROCESSED,
+    /** The rejection before this event is final, and left no dead letter. */
+    REJECTION_FINAL,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
   }

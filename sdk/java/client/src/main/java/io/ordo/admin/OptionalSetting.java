@@ -17,5 +17,7 @@ public enum OptionalSetting {
   /** {@link InterfaceConfig#keepIds()}. */
   KEEP_IDS,
   /** {@link InterfaceConfig#breakerFailures()}. */
-  BREAKER_FAILURES
+  BREAKER_FAILURES,
+  /** {@link StageConfig#onReject()} and {@link DestinationConfig#onReject()}. */
+  ON_REJECT
 }

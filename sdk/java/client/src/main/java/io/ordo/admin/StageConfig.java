@@ -2,6 +2,7 @@ package io.ordo.admin;
 
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.EnumSet;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
@@ -21,6 +22,7 @@ import java.util.Set;
  * @param chained whether a worker that also has the stage before may run this one at once, on a
  *     result that is not committed yet; not for the first stage or one with side effects; needs
  *     feature level 4
+ * @param onReject what a worker's rejection leads to; default {@link OnReject#FAIL}
  * @param specified the optional settings that an update sends even if they have their default
  */
 public record StageConfig(
@@ -34,10 +36,40 @@ public record StageConfig(
     Duration deadline,
     Duration pauseMax,
     boolean chained,
+    OnReject onReject,
     Set<OptionalSetting> specified) {
-  /** Copies the set. Null stands for an empty one. */
+  /** Copies the set. Null stands for an empty set, and for {@link OnReject#FAIL}. */
   public StageConfig {
+    onReject = Objects.requireNonNullElse(onReject, OnReject.FAIL);
     specified = specified == null ? Set.of() : Set.copyOf(specified);
+  }
+
+  /** Creates settings that do not specify {@link #onReject}. */
+  public StageConfig(
+      String name,
+      int maxAttempts,
+      int maxLosses,
+      Duration lease,
+      Duration backoff,
+      Duration backoffMax,
+      Duration workMax,
+      Duration deadline,
+      Duration pauseMax,
+      boolean chained,
+      Set<OptionalSetting> specified) {
+    this(
+        name,
+        maxAttempts,
+        maxLosses,
+        lease,
+        backoff,
+        backoffMax,
+        workMax,
+        deadline,
+        pauseMax,
+        chained,
+        OnReject.FAIL,
+        withoutOnReject(specified));
   }
 
   /** Creates settings that specify {@link #chained}. */
@@ -91,6 +123,13 @@ public record StageConfig(
         Set.of());
   }
 
+  /** A caller may pass on the set of a stage that it has read, which must not reset the setting. */
+  private static Set<OptionalSetting> withoutOnReject(Set<OptionalSetting> specified) {
+    return specified != null && specified.contains(OptionalSetting.CHAINED)
+        ? Set.of(OptionalSetting.CHAINED)
+        : Set.of();
+  }
+
   /** Returns a builder for a stage with default settings. */
   public static Builder named(String name) {
     return new Builder(name);
@@ -108,7 +147,8 @@ public record StageConfig(
     builder.deadline = deadline;
     builder.pauseMax = pauseMax;
     builder.chained = chained;
-    builder.specified = specified;
+    builder.onReject = onReject;
+    builder.specified.addAll(specified);
     return builder;
   }
 
@@ -134,7 +174,8 @@ public record StageConfig(
         workMax,
         deadline,
         pauseMax,
-        chained);
+        chained,
+        onReject);
   }
 
   /** Builds a {@link StageConfig}, which describes the settings. */
@@ -149,7 +190,8 @@ public record StageConfig(
     private Duration deadline = Duration.ZERO;
     private Duration pauseMax = Duration.ZERO;
     private boolean chained;
-    private Set<OptionalSetting> specified = Set.of();
+    private OnReject onReject = OnReject.FAIL;
+    private final Set<OptionalSetting> specified = EnumSet.noneOf(OptionalSetting.class);
 
     private Builder(String name) {
       this.name = Objects.requireNonNull(name, "name");
@@ -206,7 +248,14 @@ public record StageConfig(
     /** Sets {@link StageConfig#chained()}. Without this call, an update keeps the value. */
     public Builder chained(boolean chained) {
       this.chained = chained;
-      specified = Set.of(OptionalSetting.CHAINED);
+      specified.add(OptionalSetting.CHAINED);
+      return this;
+    }
+
+    /** Sets {@link StageConfig#onReject()}. Without this call, an update keeps the value. */
+    public Builder onReject(OnReject onReject) {
+      this.onReject = Objects.requireNonNull(onReject, "onReject");
+      specified.add(OptionalSetting.ON_REJECT);
       return this;
     }
 
@@ -223,6 +272,7 @@ public record StageConfig(
           deadline,
           pauseMax,
           chained,
+          onReject,
           specified);
     }
   }
