@@ -31,7 +31,8 @@ pub struct Settings {
     /// default 0, no limit), `deadline_ms` (how long a message may be deferred; default and maximum 30d),
     /// `pause_ms_max` (longest pause between retries while a dependency is unavailable; default 5m), `chained` (`true`
     /// lets a worker run it at once on the uncommitted result of the stage before it; not for stages with side effects;
-    /// default false).
+    /// default false), `on_reject` (`final` skips a message that a worker rejects, without a dead letter or a hold; needs
+    /// --keep-payload, --keep-original and feature level 9; default `fail`).
     ///
     /// Times are in milliseconds or take a unit, such as 30s, 1.5h or 14d. The value `default` resets a key.
     #[arg(long = "stage", value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<proto::StageConfig>::parse)]
@@ -42,7 +43,8 @@ pub struct Settings {
     /// Keys: `max_attempts` (default 3), `max_in_flight` (unacknowledged deliveries; default 1,000), `on_failure`
     /// (policy for rejected messages: any --on-failure value, or `hold key`; default `skip`), `max_losses` (consumers
     /// lost with the same message in flight before it counts as rejected; default 0, no limit), `halt_after_failures`
-    /// (consecutive failures before a failure hold begins; default 0, never). The value `default` resets a key.
+    /// (consecutive failures before a failure hold begins; default 0, never), `on_reject` (as for a stage; `final` is not
+    /// for a receiver that rejects messages during outages). The value `default` resets a key.
     #[arg(long = "destination", value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<proto::DestinationConfig>::parse)]
     destinations: Vec<Spec<proto::DestinationConfig>>,
     /// Maximum number of messages that are accepted but not yet released. Default: 100,000.
