@@ -7,7 +7,7 @@ mod remedies;
 mod sentences;
 
 pub use check::{Check, CheckState};
-pub use problem::{Example, Problem, Severity};
+pub use problem::{Example, OutageShare, Problem, Severity, without_outage};
 pub use remedies::Remedy;
 
 use std::cmp::Reverse;
@@ -137,6 +137,11 @@ impl Attention {
             .count() as u64
     }
 
+    /// The problems as people see them; see [`Problem::shown`].
+    fn shown(&self) -> Vec<Problem> {
+        self.problems.iter().filter_map(Problem::shown).collect()
+    }
+
     /// Describes the nodes and the interfaces in one line.
     pub fn summary(&self) -> String {
         let nodes = self.cluster.nodes.len() as u64;
@@ -171,9 +176,10 @@ impl Attention {
 
     /// Formats it for a terminal.
     pub fn text(&self) -> String {
-        let printed = self.problems.iter().take(PRINTED_MAX);
+        let shown = self.shown();
+        let printed = shown.iter().take(PRINTED_MAX);
         let mut parts: Vec<String> = printed.map(paragraph).collect();
-        let more = (self.problems.len() - parts.len()) as u64 + self.problems_omitted;
+        let more = (shown.len() - parts.len()) as u64 + self.problems_omitted;
         if more > 0 {
             parts.push(format!(
                 "and {}; use --prefix or -o json to see others",

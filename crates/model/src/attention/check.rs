@@ -50,11 +50,12 @@ impl From<&Attention> for Check {
             Some(Severity::Warning) => CheckState::Warning,
             Some(Severity::Critical) => CheckState::Critical,
         };
-        let others = attention.problems.len().saturating_sub(1) as u64 + attention.problems_omitted;
+        let shown = attention.shown();
+        let others = shown.len().saturating_sub(1) as u64 + attention.problems_omitted;
         let worst = if state == CheckState::Ok {
             None
         } else {
-            attention.problems.first()
+            shown.first()
         };
         let text = match worst {
             None => attention.summary(),

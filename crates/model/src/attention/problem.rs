@@ -8,6 +8,9 @@ use super::remedies::{self, Remedy};
 use super::sentences::sentence;
 use crate::word;
 
+const ALL_IN_OUTAGE: &str =
+    "All of these messages failed in an outage, whose problem has the commands for them.";
+
 /// How bad a problem is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -63,6 +66,9 @@ pub struct Problem {
     /// Number of dead letters, held keys, expired orders, late rejections or messages that failed in an outage;
     /// 0 for other kinds.
     pub count: u64,
+    /// For held keys and dead letters: the part of the three numbers above that the problem of an outage has too. The
+    /// sentence and the commands leave it out.
+    pub in_outage: OutageShare,
     /// When it began, in milliseconds since 1970; 0 if that is unknown.
     pub since_ms: u64,
     /// The first five affected interfaces.
@@ -79,6 +85,28 @@ pub struct Problem {
     pub commands: Vec<Remedy>,
     /// The anchor of its section in the manual's troubleshooting page.
     pub troubleshooting: &'static str,
+}
+
+/// The part of a problem's numbers that is due to messages which failed in an outage.
+#[derive(Clone, Copy, Debug, Default, Serialize, ToSchema)]
+pub struct OutageShare {
+    /// Number of held keys or dead letters.
+    pub count: u64,
+    /// Number of messages that wait behind them.
+    pub waiting: u64,
+    /// Number of interfaces on which the problem has no others.
+    pub interfaces: u64,
+}
+
+/// What is left of a problem without the messages of an outage; `None` if it has no others.
+pub fn without_outage(problem: &proto::Problem) -> Option<proto::Problem> {
+    let share = problem.in_outage.unwrap_or_default();
+    (share.count == 0 || share.count < problem.count).then(|| proto::Problem {
+        count: problem.count - share.count,
+        waiting: problem.waiting.saturating_sub(share.waiting),
+        interfaces: problem.interfaces.saturating_sub(share.interfaces),
+        ..problem.clone()
+    })
 }
 
 /// An interface that a problem affects.
@@ -100,6 +128,8 @@ impl Problem {
     /// Converts a problem that was found at `now_ms` among the interfaces with `prefix`.
     pub fn new(wire: proto::Problem, prefix: &str, now_ms: u64) -> Self {
         let kind = wire.kind();
+        let share = wire.in_outage.unwrap_or_default();
+        let own = without_outage(&wire);
         let examples = wire.examples.iter().map(|example| Example {
             interface: example.interface.clone(),
             sequence: example.sequence,
@@ -113,14 +143,22 @@ impl Problem {
                 proto::Severity::Critical => Severity::Critical,
             },
             kind: word(kind.as_str_name(), "PROBLEM_KIND_"),
-            sentence: sentence(&wire, now_ms),
+            sentence: sentence(own.as_ref().unwrap_or(&wire), now_ms),
             details: Vec::new(),
             cause: match kind {
                 ProblemKind::DeadLetters => word(wire.cause().as_str_name(), "DEAD_LETTER_CAUSE_"),
                 _ => String::new(),
             },
-            advice: remedies::advice(&wire).to_owned(),
-            commands: remedies::of(&wire, prefix),
+            advice: own
+                .as_ref()
+                .map_or(ALL_IN_OUTAGE, remedies::advice)
+                .to_owned(),
+            commands: own.map_or_else(Vec::new, |own| remedies::of(&own, prefix)),
+            in_outage: OutageShare {
+                count: share.count,
+                waiting: share.waiting,
+                interfaces: share.interfaces,
+            },
             troubleshooting: match kind {
                 ProblemKind::DeadLetters if remedies::is_of_error_queue(&wire.reason) => {
                     "messages-are-on-a-bridges-error-queue"
@@ -140,6 +178,19 @@ impl Problem {
             dead_letter_group: wire.dead_letter_group,
             last_failed_at_ms: wire.last_failed_at_ms,
         }
+    }
+
+    /// The problem as people see it, for whom the messages of an outage are listed only with that. It is `None` if it has
+    /// no other messages.
+    pub fn shown(&self) -> Option<Self> {
+        let share = self.in_outage;
+        (share.count == 0 || share.count < self.count).then(|| Self {
+            count: self.count - share.count,
+            waiting: self.waiting.saturating_sub(share.waiting),
+            interfaces: self.interfaces.saturating_sub(share.interfaces),
+            in_outage: OutageShare::default(),
+            ..self.clone()
+        })
     }
 }
 

@@ -105,6 +105,9 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
         ProblemKind::NoWorkers => "Start a worker for this stage.",
         ProblemKind::HeadHeld => "Later messages wait until it is retried or skipped.",
         ProblemKind::KeysHeld => "Only later messages with the same key wait.",
+        ProblemKind::DeadLetters if problem.in_outage.is_some() => {
+            "Others with the same reason failed in an outage, and a command for these would take them along. Send those first."
+        }
         ProblemKind::DeadLetterCap => {
             "Redrive or discard dead letters, or raise the limit with `ordo interface update`."
         }
@@ -297,6 +300,7 @@ impl Commands<'_> {
                 self.dismiss_overdue(),
             ],
             ProblemKind::RejectedLate => self.late_rejections(),
+            ProblemKind::DeadLetters if self.problem.in_outage.is_some() => Vec::new(),
             ProblemKind::DeadLetters => self.dead_letters(),
             ProblemKind::DeadLetterCap => {
                 vec![self.for_first("List its dead letters", "dlq list", " --limit 20")]

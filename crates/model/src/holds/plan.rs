@@ -170,6 +170,9 @@ impl HoldSelection {
                 "problem {id} has no failed message to {}; `ordo held --problem {id}` lists what it has",
                 action.word()
             ),
+            "" if holds.problem.in_outage.is_some() => format!(
+                "the holds of problem {id} began in an outage, and are resolved with its problem; see `ordo status`"
+            ),
             "" => {
                 format!("the holds of problem {id} have just ended or changed; see `ordo status`")
             }

@@ -48,6 +48,9 @@ pub(super) struct Finding {
     pub(super) receiver: Option<DependencyId>,
     /// The number of its held keys that began with a rejection.
     pub(super) rejected: u64,
+    /// The parts of `count` and `waiting` that are due to an outage. Those messages are not among the `members`.
+    pub(super) count_in_outage: u64,
+    pub(super) waiting_in_outage: u64,
     /// True for the hold of a message that a failing dependency already counts.
     pub(super) is_symptom: bool,
     /// True if an unavailable receiver has said so itself.
@@ -90,6 +93,8 @@ impl Finding {
             outage: None,
             receiver: None,
             rejected: 0,
+            count_in_outage: 0,
+            waiting_in_outage: 0,
             is_symptom: false,
             has_answered: false,
         }

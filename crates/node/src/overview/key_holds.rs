@@ -8,7 +8,7 @@ use ordo_core::{
 };
 use ordo_wire::v1::ProblemKind;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Held keys of one scope that are grouped: as many as an interface has by default, at most. Any others are only counted.
 pub(super) const HOLDS_EXAMINED_MAX: usize = 100_000;
@@ -19,9 +19,18 @@ impl Examination<'_> {
     /// that are being redriven. A group thus counts what its commands act on.
     pub(super) fn add_dead_letters(&self, found: &mut Vec<Finding>) {
         let interface = self.interface;
+        let outages = found.iter().filter(|finding| finding.outage.is_some());
+        let casualties: Vec<Member> = outages.flat_map(|it| &it.members).copied().collect();
+        let in_outage = casualties.iter().map(|member| member.at).collect();
+        let mut casualties_by_group = BTreeMap::<_, u64>::new();
+        let plain = casualties.iter().filter(|member| member.generation == 0);
+        for dead_letter in plain.filter_map(|member| interface.dead_letters.get(member.at)) {
+            let group = dead_letter.group().id(&interface.config);
+            *casualties_by_group.entry(group).or_default() += 1;
+        }
         let mut holding = BTreeMap::new();
         for scope in interface.hold_scopes() {
-            found.extend(self.held_keys(scope, &mut holding));
+            found.extend(self.held_keys(scope, &in_outage, &mut holding));
         }
         let parked = interface.hold_scopes().flat_map(|destination| {
             let keys = interface.holds(destination).keys();
@@ -64,12 +73,16 @@ impl Examination<'_> {
                 place: Some(group.place),
                 reason: Reason::Group(group.id, group.cause),
                 last_failed_at_ms: group.last_failed_at.0,
+                count_in_outage: count.min(casualties_by_group.remove(&group.id).unwrap_or(0)),
                 ..finding.counting(count)
             });
         }
         others = others.saturating_sub(holding.values().sum());
         if others > 0 {
-            found.push(Finding::new(ProblemKind::DeadLetters, 0, 0).counting(others));
+            found.push(Finding {
+                count_in_outage: others.min(casualties_by_group.values().sum()),
+                ..Finding::new(ProblemKind::DeadLetters, 0, 0).counting(others)
+            });
         }
     }
 
@@ -78,6 +91,7 @@ impl Examination<'_> {
     fn held_keys(
         &self,
         scope: Option<DestinationNumber>,
+        in_outage: &BTreeSet<DeadLetterKey>,
         holding: &mut BTreeMap<DeadLetterGroupId, u64>,
     ) -> Vec<Finding> {
         let interface = self.interface;
@@ -94,7 +108,7 @@ impl Examination<'_> {
             };
             let failed = interface.dead_letters.get(at);
             let group = failed.map(DeadLetterSummary::group);
-            let finding = groups.entry(group).or_insert_with(empty);
+            let (finding, _) = groups.entry(group).or_insert_with(|| (empty(), at));
             finding.count += 1;
             finding.rejected += u64::from(failed.is_some_and(|failed| {
                 matches!(
@@ -102,37 +116,44 @@ impl Examination<'_> {
                     FailCause::Rejected | FailCause::DeliveryRejected
                 )
             }));
-            finding.waiting += interface.parked_count(scope, key) as u64;
+            let parked = interface.parked_count(scope, key) as u64;
+            finding.waiting += parked;
             finding.since_ms = finding.since_ms.min(self.view.time_ms(held.since));
-            finding.members.push(Member {
-                generation: held.generation,
-                at,
-            });
+            if in_outage.contains(&at) {
+                finding.count_in_outage += 1;
+                finding.waiting_in_outage += parked;
+            } else {
+                let generation = held.generation;
+                finding.members.push(Member { generation, at });
+            }
         }
         let mut groups: Vec<_> = groups.into_iter().collect();
-        groups.sort_by_key(|(_, finding)| Reverse(finding.count));
+        groups.sort_by_key(|(_, (finding, _))| Reverse(finding.count));
         let mut found = Vec::new();
         let mut rest = empty().counting(holds.len().saturating_sub(HOLDS_EXAMINED_MAX) as u64);
-        for (group, finding) in groups {
+        for (group, (finding, first)) in groups {
             let id = group.map(|group| group.id(&interface.config));
             holding.extend(id.map(|id| (id, finding.count)));
             if let Some(id) = id
                 && found.len() < self.groups_max
             {
+                let example = finding.members.first().map_or(first, |member| member.at);
                 found.push(Finding {
                     place: interface.dead_letter_group(id).map(|group| group.place),
-                    reason: Reason::DeadLetter(finding.members[0].at, id),
+                    reason: Reason::DeadLetter(example, id),
                     ..finding
                 });
             } else {
                 rest.count += finding.count;
                 rest.rejected += finding.rejected;
                 rest.waiting += finding.waiting;
+                rest.count_in_outage += finding.count_in_outage;
+                rest.waiting_in_outage += finding.waiting_in_outage;
                 rest.since_ms = rest.since_ms.min(finding.since_ms);
                 rest.members.extend(finding.members);
             }
         }
-        if rest.members.is_empty() {
+        if rest.since_ms == u64::MAX {
             rest.since_ms = 0;
         }
         found.extend((rest.count > 0).then_some(rest));

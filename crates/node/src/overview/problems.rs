@@ -35,6 +35,10 @@ struct Group<'a> {
     /// The one whose reason is shown.
     shown: (&'a Row, &'a Finding),
     examples: Vec<(&'a Row, &'a Finding)>,
+    /// The examples that have only messages of an outage.
+    examples_in_outage: Vec<(&'a Row, &'a Finding)>,
+    in_outage: v1::OutageShare,
+    first_name: &'a str,
     last_name: &'a str,
     interfaces: u64,
     waiting: u64,
@@ -106,10 +110,13 @@ impl Row {
 }
 
 impl<'a> Group<'a> {
-    const fn new(row: &'a Row, finding: &'a Finding) -> Self {
+    fn new(row: &'a Row, finding: &'a Finding) -> Self {
         Self {
             shown: (row, finding),
             examples: Vec::new(),
+            examples_in_outage: Vec::new(),
+            in_outage: v1::OutageShare::default(),
+            first_name: &row.name,
             last_name: "",
             interfaces: 0,
             waiting: 0,
@@ -143,8 +150,16 @@ impl<'a> Group<'a> {
         }
         self.has_answered |= finding.has_answered;
         self.is_symptom &= finding.is_symptom;
-        if self.examples.len() < EXAMPLES_MAX {
-            self.examples.push((row, finding));
+        self.in_outage.count += finding.count_in_outage;
+        self.in_outage.waiting += finding.waiting_in_outage;
+        let examples = if finding.count > 0 && finding.count_in_outage == finding.count {
+            self.in_outage.interfaces += 1;
+            &mut self.examples_in_outage
+        } else {
+            &mut self.examples
+        };
+        if examples.len() < EXAMPLES_MAX {
+            examples.push((row, finding));
         }
         self.last_name = &row.name;
         self.interfaces += 1;
@@ -177,8 +192,12 @@ impl<'a> Group<'a> {
             turn: finding.head.1,
             instance: Instance::new(row.id.0, row.incarnation.0).to_string(),
         };
-        let first_name = self.examples.first().map_or("", |(row, _)| &*row.name);
-        let pairs = first_name.chars().zip(self.last_name.chars());
+        let examples = if self.examples.is_empty() {
+            &self.examples_in_outage
+        } else {
+            &self.examples
+        };
+        let pairs = self.first_name.chars().zip(self.last_name.chars());
         let shared = pairs.take_while(|(first, last)| first == last);
         let mut problem = v1::Problem {
             id: finding.id.to_string(),
@@ -189,7 +208,8 @@ impl<'a> Group<'a> {
             count: self.count,
             since_ms: self.since_ms.unwrap_or(0),
             last_failed_at_ms: self.last_failed_at_ms,
-            examples: self.examples.iter().map(example).collect(),
+            examples: examples.iter().map(example).collect(),
+            in_outage: (self.in_outage.count > 0).then_some(self.in_outage),
             common_prefix: shared.map(|(dead_letter, _)| dead_letter).collect(),
             has_answered: self.has_answered,
             ..v1::Problem::default()

@@ -9,9 +9,9 @@ use super::link;
 pub(super) type MayOperate<'a> = &'a dyn Fn(&str) -> bool;
 
 #[derive(Serialize)]
-pub(super) struct ProblemView<'a> {
+pub(super) struct ProblemView {
     #[serde(flatten)]
-    problem: &'a Problem,
+    problem: Problem,
     tone: &'static str,
     headline: String,
     buttons: Vec<Button>,
@@ -25,21 +25,25 @@ struct Button {
     changes: bool,
 }
 
-impl<'a> ProblemView<'a> {
-    pub(super) fn all(problems: &'a [Problem], may_operate: MayOperate) -> Vec<Self> {
-        let view = |problem: &'a Problem| {
+impl ProblemView {
+    pub(super) fn all(problems: &[Problem], may_operate: MayOperate) -> Vec<Self> {
+        let view = |problem: Problem| {
             let mut examples = problem.examples.iter();
             let may_change = examples.any(|example| may_operate(&example.interface));
-            let mut buttons = buttons(problem);
+            let mut buttons = buttons(&problem);
             buttons.retain(|button| may_change || !button.changes);
             Self {
-                problem,
                 tone: tone(problem.severity),
-                headline: headline(problem),
+                headline: headline(&problem),
+                problem,
                 buttons,
             }
         };
-        problems.iter().map(view).collect()
+        problems
+            .iter()
+            .filter_map(Problem::shown)
+            .map(view)
+            .collect()
     }
 }
 

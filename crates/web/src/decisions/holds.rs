@@ -4,6 +4,7 @@ use axum::http::Uri;
 use axum::response::Response;
 use ordo_client::proto::{self, ListHeldRequest, ListHeldResponse, ListProblemsRequest, Role};
 use ordo_client::{Admin, CallError};
+use ordo_model::attention::without_outage;
 use ordo_model::holds::{HOLDS_MAX, HoldReason, HoldSelection, Holds, is_decidable, is_outage};
 use ordo_model::resume::PlanError;
 use ordo_model::{HeldRow, Selection, reasons, release_command, word};
@@ -133,6 +134,7 @@ fn group_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_js
         .problems
         .iter()
         .filter(|problem| is_decidable(problem.kind()))
+        .filter_map(without_outage)
     {
         let mut examples = problem.examples.iter();
         let may_operate = examples.any(|example| may(Role::Operator, &example.interface));

@@ -118,6 +118,15 @@ async fn one_command_sends_the_casualties(place: Place, halts: &str) {
     );
     let listed = shell.json(command(&outage, "held")).await;
     assert_eq!(listed.as_array().unwrap().len(), 10, "{listed}");
+    // The JSON counts the outage's messages by their reason too, but only the outage has commands for them.
+    let dead_letters =
+        "ordo status | grep -v 'interfaces (' | grep -c -e 'dead letter.*KeyError' -e 'held key'";
+    assert_eq!(shell.ok(dead_letters).await.trim(), "1");
+    let status = shell.json("ordo status").await;
+    let problems = status["problems"].as_array().unwrap().iter();
+    let mut keys = problems.filter(|it| it["kind"] == "keys_held" && it["in_outage"]["count"] == 1);
+    let skip = format!("ordo resolve --problem {} skip", keys.next().unwrap()["id"]);
+    shell.says(&skip, 3, "began in an outage").await;
     let retry = command(&outage, "retry");
     shell
         .says(

@@ -104,6 +104,8 @@ fn held_keys_with_rare_reasons_share_one_problem() {
     );
     for length in 1..=DEAD_LETTER_GROUPS_LISTED + 3 {
         process(&mut cluster, "ward", Some(&"x".repeat(length)));
+        // Valid messages keep the failures from counting as an outage.
+        (0..4).for_each(|_| process(&mut cluster, "ward", None));
     }
     let row = survey(&cluster).rows.remove(0);
     let held = row

@@ -167,8 +167,9 @@ classify! {
     GetActivityResponse { samples interval_ms }
     Problem {
         id kind severity stage destination reason interfaces waiting count since_ms examples dead_letter_group cause
-        common_prefix last_failed_at_ms can_be_repaired dependency has_answered restartable_group
+        common_prefix last_failed_at_ms can_be_repaired dependency has_answered restartable_group in_outage
     }
+    OutageShare { count waiting interfaces }
     ProblemExample { interface sequence turn instance }
     InterfaceTotals { interfaces troubled paused draining unreleased backlog dead_letters }
     InterfaceStatus { interface problem problems oldest_waiting_at_ms }
