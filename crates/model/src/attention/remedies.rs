@@ -15,6 +15,9 @@ use crate::resume::KEEP_OPERATOR_HOLD;
 /// How the reason begins if a gateway has refused a message for its size.
 const OVERSIZED: &str = "limited to";
 
+/// What a purpose says about a command that keeps the order of keys by sending messages twice.
+const REPEATING: &str = ", and repeat the later delivered messages of their keys";
+
 /// A command that can be run as it is.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Remedy {
@@ -365,7 +368,9 @@ impl Commands<'_> {
     /// A retry gives a stage the same contents again, which does not help if an earlier stage has spoiled them.
     fn restart(&self) -> Option<Remedy> {
         let group = option("group", &self.problem.restartable_group);
-        let purpose = "Only if an earlier stage gave them wrong contents, fix it and preview a run from their originals";
+        let purpose = &format!(
+            "Only if an earlier stage gave them wrong contents, fix it, then preview how to run their originals again{REPEATING}"
+        );
         let options = format!("{group} --from-original --repeat-later --dry-run");
         (!group.is_empty()).then(|| self.for_all(purpose, "dlq redrive", &options))
     }
@@ -373,6 +378,15 @@ impl Commands<'_> {
     const fn in_order(&self) -> &'static str {
         if self.problem.can_be_repaired {
             " --repeat-later"
+        } else {
+            ""
+        }
+    }
+
+    /// What [`Self::in_order`] adds to a command's purpose.
+    const fn repeating(&self) -> &'static str {
+        if self.problem.can_be_repaired {
+            REPEATING
         } else {
             ""
         }
@@ -526,7 +540,9 @@ impl Commands<'_> {
         };
         if self.problem.count > 0 {
             offer(
-                "Once the cause is fixed, send the failed messages (--dry-run shows the effect on order)",
+                &format!(
+                    "Once the cause is fixed, send the failed messages{REPEATING} (--dry-run shows the effect on order)"
+                ),
                 HoldAction::Retry,
             );
         }
@@ -568,7 +584,10 @@ impl Commands<'_> {
             let oldest = format!(" {}{destination}{instance}", self.first.sequence);
             remedies.extend([
                 self.for_first(
-                    "Once the cause is fixed, preview their resend",
+                    &format!(
+                        "Once the cause is fixed, preview how to resend them{}",
+                        self.repeating()
+                    ),
                     "resend",
                     &format!("{list}{}{instance} --dry-run", self.in_order()),
                 ),
@@ -591,7 +610,7 @@ impl Commands<'_> {
             0 => group,
             at_ms => format!("{group} --as-counted {at_ms}"),
         };
-        let dlq = |purpose, command, more: &str| {
+        let dlq = |purpose: &str, command, more: &str| {
             self.for_all(purpose, command, &format!("{group}{more}"))
         };
         let mut remedies = vec![dlq("List them", "dlq list", " --limit 20")];
@@ -611,7 +630,10 @@ impl Commands<'_> {
             return remedies;
         }
         remedies.push(dlq(
-            "Once the cause is fixed, redrive them (--dry-run shows the effect on order)",
+            &format!(
+                "Once the cause is fixed, redrive them{} (--dry-run shows the effect on order)",
+                self.repeating()
+            ),
             "dlq redrive",
             &format!("{}{instance}", self.in_order()),
         ));

@@ -52,7 +52,7 @@ pub struct HoldPlan {
     #[serde(skip)]
     pub(super) redrive: Option<RepairPlan>,
     #[serde(skip)]
-    kind: ProblemKind,
+    pub(super) kind: ProblemKind,
 }
 
 /// A hold as it was read. Its key is not included.
@@ -77,6 +77,8 @@ pub struct PlannedHold {
     pub reason_id: String,
     /// True if it is sent as by `ordo dlq redrive --repeat-later`.
     pub redriven: bool,
+    #[serde(skip)]
+    origin: u64,
 }
 
 /// What became of a plan. `selected` is the sum of `resolved`, `failed`, `unknown` and `unfinished`.
@@ -253,6 +255,7 @@ impl HoldPlan {
             generation: held.generation,
             behind: held.behind,
             redriven: held.is_dead_letter,
+            origin: held.origin,
         });
         Self {
             decision,
@@ -295,13 +298,45 @@ impl HoldPlan {
             error: None,
             noun: self.noun(),
         };
-        let record = |place: usize, result| {
-            progress();
-            outcome.record(&self.holds[place], result)
-        };
-        let unstarted = calls::run(self.holds.len(), CALLS_MAX, decide, record).await;
-        outcome.unfinished = unstarted + self.omitted;
+        let mut is_stopped = false;
+        for round in self.rounds() {
+            let record = |index: usize, result| {
+                progress();
+                is_stopped |= outcome.record(&self.holds[round[index]], result);
+                is_stopped
+            };
+            calls::run(round.len(), CALLS_MAX, |index| decide(round[index]), record).await;
+            if is_stopped {
+                break;
+            }
+        }
+        outcome.unfinished = outcome.left() - outcome.failed - outcome.unknown;
         outcome
+    }
+
+    /// The indexes of the holds, in groups whose decisions may be in flight together. A decision about a key requeues
+    /// messages at the tail, so each group has at most one of those for an interface, and they come in order of origin.
+    fn rounds(&self) -> Vec<Vec<usize>> {
+        let requeues = |place: &usize| {
+            let hold = &self.holds[*place];
+            hold.generation > 0
+                && !hold.redriven
+                && (self.decision == HoldAction::Retry || hold.behind > 0)
+        };
+        let (mut ordered, others): (Vec<_>, Vec<_>) = (0..self.holds.len()).partition(requeues);
+        let interface = |place: &usize| &self.holds[*place].interface;
+        ordered.sort_by_key(|place| {
+            let hold = &self.holds[*place];
+            (&hold.interface, hold.origin, hold.sequence)
+        });
+        let mut rounds = vec![others];
+        for of_interface in ordered.chunk_by(|a, b| interface(a) == interface(b)) {
+            rounds.resize_with(rounds.len().max(of_interface.len()), Vec::new);
+            for (round, place) in rounds.iter_mut().zip(of_interface) {
+                round.push(*place);
+            }
+        }
+        rounds
     }
 }
 
@@ -313,7 +348,7 @@ const fn effects(kind: ProblemKind, action: HoldAction) -> [&'static str; 3] {
         }
         (kind, HoldAction::Retry) if is_outage(kind) => {
             "A failed message that blocks its interface or destination is retried in place. Any other is requeued at \
-             the tail, followed by the later messages of its key."
+             the tail in order of origin, and the later messages of its key follow it, also those that were delivered."
         }
         (kind, HoldAction::Skip) if is_outage(kind) => {
             "The messages behind each failed one continue without it. Those of a held key are requeued at the tail \

@@ -7,7 +7,7 @@ use ordo_client::{Admin, CallError, Reason};
 use ordo_wire::status::Failure;
 
 use super::plan::decide;
-use super::{HoldAction, HoldPlan, Holds, PlannedHold};
+use super::{HoldAction, HoldPlan, Holds, PlannedHold, is_outage};
 use crate::resend::{Repair, RepairPlan, Selected, reason_text};
 use crate::{instance, refused};
 
@@ -33,9 +33,10 @@ impl HoldPlan {
         let mut selected = Vec::new();
         // The repair takes an interface's other failures too. If dead letter 5 and the held message 8 have the same key,
         // a retry of 8 in place would overtake 5.
+        let sends_outage = is_outage(self.kind) && self.decision == HoldAction::Retry;
         let by_interface = self.holds.chunk_by_mut(|a, b| a.interface == b.interface);
         for hold in by_interface
-            .filter(|holds| holds.iter().any(|hold| hold.redriven))
+            .filter(|holds| sends_outage && needs_repair(holds))
             .flatten()
         {
             // The message that blocks a destination is no dead letter yet.
@@ -96,6 +97,14 @@ impl HoldPlan {
         });
         Redriven(results.collect())
     }
+}
+
+/// True if decisions about single holds cannot send an interface's messages in order of origin. For example, if 1 and 2
+/// hold their keys and 3 is parked behind 1, such decisions would send 1, 3 and 2.
+fn needs_repair(holds: &[PlannedHold]) -> bool {
+    let keys = || holds.iter().filter(|hold| hold.generation > 0);
+    holds.iter().any(|hold| hold.redriven)
+        || keys().count() > 1 && keys().any(|hold| hold.behind > 0)
 }
 
 impl Redriven {

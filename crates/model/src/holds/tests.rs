@@ -171,3 +171,21 @@ async fn an_unknown_outcome_stops_the_work_and_is_not_hidden_by_later_errors() {
     );
     assert!(matches!(outcome.error, Some(CallError::OutcomeUnknown(_))));
 }
+
+#[tokio::test]
+async fn the_keys_of_one_interface_are_retried_one_at_a_time_in_order_of_origin() {
+    let held = [3, 1, 2].map(|origin| Held {
+        origin,
+        ..key("ward", 9, "")
+    });
+    let plan = plan_of(held.into(), 0, HoldAction::Retry);
+    let steps = std::cell::RefCell::new(Vec::new());
+    let decide = async |place: usize| {
+        steps.borrow_mut().push(place);
+        tokio::task::yield_now().await;
+        steps.borrow_mut().push(place);
+        Ok(())
+    };
+    assert_eq!(plan.run_with(&decide, &|| {}).await.resolved, 3);
+    assert_eq!(steps.into_inner(), [1, 1, 2, 2, 0, 0]);
+}

@@ -379,6 +379,7 @@ fn held_key(
         sequence: held.failed.0,
         key: key_to_proto(Some(key)),
         since_ms: held.since.0,
+        origin: failed.as_ref().map_or(0, |failed| failed.body.origin().0),
         reason: failed.map_or_else(String::new, |dead_letter| dead_letter.reason),
         behind: interface.parked_count(scope, key) as u64,
         generation: held.generation,

@@ -77,7 +77,7 @@ classify! {
     }
     Held {
         interface sequence destination since_ms ends_in_ms reason behind turn generation expired_orders ahead instance
-        receiver_behind is_dead_letter is_excused
+        receiver_behind is_dead_letter is_excused origin
         [key]
     }
     StoredItem { payload_bytes [key payload] }
