@@ -295,6 +295,22 @@ groups:
           summary: "Interfaces with messages that failed during an outage, and have not been sent again: {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-dependency-is-failing
 
+      - alert: OrdoFailureBurst
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="failure_burst"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Interfaces whose messages wait for a circuit breaker that one interface has opened: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#one-interface-fails-many-messages
+
+      - alert: OrdoManyRejections
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="many_rejections"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Interfaces with final rejections that have to be sent again or dismissed: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#many-messages-were-rejected
+
       - alert: OrdoReceiverUnreachable
         expr: max by (job, kind) (ordo_problem_interfaces{kind="destination_unreachable"}) > 0
         for: 5m

@@ -56,6 +56,8 @@ const CASES = {
   OrdoQuarantine: [kind("quarantined")],
   OrdoDependencyFailing: [kind("dependency_failing")],
   OrdoFailedInOutage: [kind("failed_in_outage")],
+  OrdoFailureBurst: [kind("failure_burst")],
+  OrdoManyRejections: [kind("many_rejections")],
   OrdoReceiverUnreachable: [kind("destination_unreachable")],
   OrdoMessageSuspendsDestination: [kind("message_suspends_destination")],
   OrdoReceiversDiffer: [kind("receivers_differ")],

@@ -45,6 +45,8 @@ pub struct HeldRow {
     pub dead_letters: u64,
     /// In the list of a problem: true if the message has not failed, but waits for a failing dependency.
     pub excused: bool,
+    /// In the list of a problem: true if the message was finally rejected, and is neither sent again nor dismissed.
+    pub final_rejection: bool,
     /// Numbers of interfaces that are held since a restore. One row stands for all of them.
     pub ingest_held: u64,
     /// Number of interfaces whose delivery is held since a restore.
@@ -100,6 +102,9 @@ impl From<proto::Held> for HeldRow {
             let options = destination_option(&wire.destination) + " --repeat-later" + &instance;
             let sequence = format!(" {}", wire.sequence);
             crate::command::about("dlq redrive", &wire.interface, &sequence, &options)
+        } else if wire.is_final_rejection {
+            // Only the command of its problem keeps it in order with the interface's other failed messages.
+            String::new()
         } else if wire.is_excused {
             // It names no turn, which each probe raises.
             let destination = destination_option(&wire.destination);
@@ -148,6 +153,7 @@ impl From<proto::Held> for HeldRow {
             expired_orders: wire.expired_orders,
             dead_letters: wire.is_dead_letter.into(),
             excused: wire.is_excused,
+            final_rejection: wire.is_final_rejection,
             ahead,
             ..Self::default()
         }
@@ -281,6 +287,7 @@ impl Row for HeldRow {
     fn cells(&self) -> Vec<String> {
         let until = match self.ends_in_ms {
             0 if self.excused => "a retry passes".to_owned(),
+            0 if self.final_rejection => "sent or dismissed".to_owned(),
             0 => "resolved by an operator".to_owned(),
             ms => format!("skipped in {}", span(ms)),
         };

@@ -1,7 +1,7 @@
 //! The holds that a problem consists of, their reasons, and one decision about all of them.
 
+mod batches;
 mod plan;
-mod redrive;
 
 pub use plan::{HoldAction, HoldFailure, HoldOutcome, HoldPlan, PlannedHold};
 
@@ -71,12 +71,15 @@ pub const fn is_decidable(kind: ProblemKind) -> bool {
     ) || is_outage(kind)
 }
 
-/// Returns true if such a problem is about a dependency. Beside holds, it then has plain dead letters and messages that
-/// wait for the circuit breaker.
+/// Returns true if such a problem is about a dependency. Beside holds, it then has plain dead letters, final rejections
+/// and messages that wait for the circuit breaker.
 pub const fn is_outage(kind: ProblemKind) -> bool {
     matches!(
         kind,
-        ProblemKind::DependencyFailing | ProblemKind::FailedInOutage
+        ProblemKind::DependencyFailing
+            | ProblemKind::FailureBurst
+            | ProblemKind::FailedInOutage
+            | ProblemKind::ManyRejections
     )
 }
 
@@ -122,6 +125,13 @@ impl HoldSelection {
                 } else {
                     holds.omitted += 1;
                 }
+            }
+            // There can be a million final rejections, which are not read only to be counted.
+            if holds.omitted > 0 && holds.problem.final_rejections > 0 && self.reason_id.is_empty()
+            {
+                let unread = holds.problem.count.saturating_sub(holds.held.len() as u64);
+                holds.omitted = holds.omitted.max(unread);
+                return Ok(holds);
             }
             let has_more = |last: &Held| heads.keys().next_back() >= Some(&last.interface);
             let Some(last) = last.filter(has_more) else {

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 
 use anyhow::{Error, Result};
 use ordo_client::Admin;
-use ordo_client::proto::{Held, Interface, ListProblemsRequest, ProblemKind};
+use ordo_client::proto::{Held, Interface, ListProblemsRequest};
 use ordo_model::command::option;
-use ordo_model::holds::HoldSelection;
+use ordo_model::holds::{HoldAction, HoldSelection, is_outage};
 use ordo_model::query::no_such_prefix;
 use ordo_model::resume::PlanError;
 
@@ -26,8 +26,8 @@ pub struct Args {
     /// List the holds of all interfaces. This is the default.
     #[arg(long, conflicts_with_all = ["prefix", "prefix_option", "problem"])]
     all: bool,
-    /// List only the holds of this problem, as shown by `ordo status`. For an outage: the messages that failed in it, and
-    /// the first that waits on each interface.
+    /// List only the holds of this problem, as shown by `ordo status`. For an outage: the messages that failed or were
+    /// finally rejected in it, and the first that waits on each interface.
     #[arg(long, value_name = "ID", value_parser = args::not_blank)]
     problem: Option<String>,
     /// With --problem: only the holds with this reason, as shown by `ordo resolve --dry-run`.
@@ -60,6 +60,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let has_holds = held.iter().any(|held| {
         !held.is_dead_letter
             && !held.is_excused
+            && !held.is_final_rejection
             && held.expired_orders == 0
             && held.ahead.is_none()
             && held.receiver_behind.is_none()
@@ -84,7 +85,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     } else {
         shorten_receivers_ahead(&mut held, &prefix)
     };
-    let rows = held.into_iter().map(HeldRow::from).chain(dead_letters);
+    let problem_id = args.problem.as_deref().unwrap_or_default();
+    let rows = held.into_iter().map(|held| row_of(held, problem_id));
+    let rows = rows.chain(dead_letters);
     let rows = restore
         .into_iter()
         .chain(by_operator)
@@ -108,6 +111,20 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     )
 }
 
+/// A final rejection gets the command that sends all failed messages of its problem on its interface.
+fn row_of(held: Held, problem_id: &str) -> HeldRow {
+    let mut row = HeldRow::from(held);
+    if row.final_rejection {
+        let selection = HoldSelection {
+            problem_id: problem_id.to_owned(),
+            interface: row.interface.clone(),
+            ..HoldSelection::default()
+        };
+        row.command = selection.command(HoldAction::Retry).unwrap_or_default();
+    }
+    row
+}
+
 /// Points to the messages that wait for a circuit breaker. They need no operator, so they are not listed as holds, and a
 /// failure to find them does not fail the command.
 async fn note_outages(admin: &Admin, prefix: &str) {
@@ -119,7 +136,7 @@ async fn note_outages(admin: &Admin, prefix: &str) {
         return;
     };
     for problem in listed.problems {
-        if problem.kind() == ProblemKind::DependencyFailing && problem.waiting > 0 {
+        if is_outage(problem.kind()) && problem.waiting > 0 {
             output::note(&format!(
                 "messages wait for a failing dependency; see `ordo held --problem {}{}`",
                 problem.id,

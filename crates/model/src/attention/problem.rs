@@ -66,7 +66,9 @@ pub struct Problem {
     /// Number of dead letters, held keys, expired orders, late rejections or messages that failed in an outage;
     /// 0 for other kinds.
     pub count: u64,
-    /// For held keys and dead letters: the part of the three numbers above that the problem of an outage has too. The
+    /// Number of final rejections among `count`.
+    pub final_rejections: u64,
+    /// For held keys and dead letters: the part of `interfaces`, `waiting` and `count` that the problem of an outage has too. The
     /// sentence and the commands leave it out.
     pub in_outage: OutageShare,
     /// When it began, in milliseconds since 1970; 0 if that is unknown.
@@ -174,6 +176,7 @@ impl Problem {
             interfaces: wire.interfaces,
             waiting: wire.waiting,
             count: wire.count,
+            final_rejections: wire.final_rejections,
             since_ms: wire.since_ms,
             dead_letter_group: wire.dead_letter_group,
             last_failed_at_ms: wire.last_failed_at_ms,
@@ -199,6 +202,8 @@ const fn troubleshooting(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Quarantined => "quarantine",
         ProblemKind::DependencyFailing | ProblemKind::FailedInOutage => "a-dependency-is-failing",
+        ProblemKind::FailureBurst => "one-interface-fails-many-messages",
+        ProblemKind::ManyRejections => "many-messages-were-rejected",
         ProblemKind::DestinationUnreachable | ProblemKind::MessageSuspendsDestination => {
             "a-receiver-is-unreachable"
         }

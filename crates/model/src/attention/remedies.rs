@@ -1,5 +1,7 @@
 //! The commands that examine or fix a problem of interfaces. Each selects only what the problem affects.
 
+mod dependency;
+
 use ordo_client::proto::{self, ProblemKind};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -46,6 +48,16 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
     match problem.kind() {
         ProblemKind::DependencyFailing if problem.waiting > 0 => {
             "Fix the cause. The waiting messages use no attempts, and are retried automatically."
+        }
+        ProblemKind::DependencyFailing if problem.final_rejections > 0 => {
+            "Fix the cause. No circuit breaker holds back a final rejection, so until then messages keep being rejected."
+        }
+        ProblemKind::FailureBurst => {
+            "Check what this interface's sender is sending. The waiting messages are retried automatically."
+        }
+        ProblemKind::ManyRejections => {
+            "The reasons show whether the messages or their check were at fault. They stay listed, and their interfaces' \
+             payloads do not expire, until they are sent or dismissed."
         }
         ProblemKind::DependencyFailing if problem.destination.is_empty() => {
             "Fix the cause. Until then, every message fails that no circuit breaker holds back."
@@ -224,7 +236,10 @@ impl Commands<'_> {
                     .collect()
             }
             ProblemKind::KeysHeld => self.decide_all(),
-            ProblemKind::DependencyFailing | ProblemKind::FailedInOutage => self.of_outage(),
+            ProblemKind::DependencyFailing
+            | ProblemKind::FailureBurst
+            | ProblemKind::FailedInOutage
+            | ProblemKind::ManyRejections => self.of_outage(),
             ProblemKind::HeadHeld | ProblemKind::DestinationHeld if !self.is_single => {
                 self.decide_all()
             }
@@ -524,35 +539,6 @@ impl Commands<'_> {
             interface: only.unwrap_or_default(),
             reason_id: String::new(),
         }
-    }
-
-    /// The list comes first, because neither decision is right before someone knows the cause.
-    fn of_outage(&self) -> Vec<Remedy> {
-        let mut selection = self.selection();
-        if selection.interface.starts_with('-') {
-            selection.prefix = std::mem::take(&mut selection.interface);
-        }
-        let list = format!("ordo held{}", self.group());
-        let mut remedies = vec![Remedy::new("List the messages with their reasons", list)];
-        let mut offer = |purpose: &str, action: HoldAction| {
-            let command = selection.command(action);
-            remedies.extend(command.map(|command| Remedy::new(purpose, command)));
-        };
-        if self.problem.count > 0 {
-            offer(
-                &format!(
-                    "Once the cause is fixed, send the failed messages{REPEATING} (--dry-run shows the effect on order)"
-                ),
-                HoldAction::Retry,
-            );
-        }
-        if self.problem.waiting > 0 {
-            offer(
-                "Only if the waiting messages are really bad, let them fail",
-                HoldAction::Bypass,
-            );
-        }
-        remedies
     }
 
     /// The decisions about all holds of the problem, and their list.

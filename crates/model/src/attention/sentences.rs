@@ -105,6 +105,15 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
                 dependency(problem)
             )
         }
+        ProblemKind::FailureBurst => format!(
+            "{who} {wait} for the circuit breaker of {}{lasting}, which fails many messages of one interface while others pass",
+            dependency(problem)
+        ),
+        ProblemKind::ManyRejections => format!(
+            "{who} {have} {} from a time when {} rejected unusually many",
+            counted(problem.count, "finally rejected message"),
+            dependency(problem)
+        ),
         ProblemKind::FailedInOutage => format!(
             "{who} {have} {} that failed during an outage of {}",
             counted(problem.count, "message"),
@@ -194,6 +203,7 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
 /// Formats as `stage enrich`, `stage enrich for lab/*`, `receiver lis:2575` or `destination lab`.
 fn dependency(problem: &proto::Problem) -> String {
     match (problem.stage.as_str(), problem.dependency.as_str()) {
+        ("", "") if problem.destination.is_empty() => "a removed stage or destination".to_owned(),
         ("", "") => format!("destination {}", problem.destination),
         ("", receiver) => format!("receiver {receiver}"),
         (stage, "") => format!("stage {stage}"),

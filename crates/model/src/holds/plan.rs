@@ -17,13 +17,19 @@ pub(super) const CALLS_MAX: usize = 64;
 /// Most failures that an outcome names.
 const FAILURES_MAX: usize = 100;
 
+const DISMISSAL_EFFECTS: [&str; 3] = [
+    "The finally rejected messages leave the status, and nothing is sent.",
+    "Their records and payloads expire as usual. Until then, `ordo resend` can send one that is named.",
+    "The problem's other messages, and those rejected since the list was read, are left alone.",
+];
+
 /// What to do with the failed message of each hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum HoldAction {
     /// Try it again.
     Retry,
-    /// Continue without it, and keep it as a dead letter.
+    /// Continue without it, and keep it as a dead letter. If final rejections are selected, only dismiss those.
     Skip,
     /// For messages that wait for a failing dependency: try them without the circuit breaker, so that bad ones fail.
     Bypass,
@@ -48,9 +54,9 @@ pub struct HoldPlan {
     pub reasons: Vec<HoldReason>,
     /// What the decision does to the order of messages, for people.
     pub effects: Vec<String>,
-    /// Sends those of `holds` that are `redriven`.
+    /// They send those of `holds` that are `redriven`.
     #[serde(skip)]
-    pub(super) redrive: Option<RepairPlan>,
+    pub(super) repairs: Vec<RepairPlan>,
     #[serde(skip)]
     pub(super) kind: ProblemKind,
 }
@@ -75,8 +81,13 @@ pub struct PlannedHold {
     pub behind: u64,
     /// The id of its reason.
     pub reason_id: String,
-    /// True if it is sent as by `ordo dlq redrive --repeat-later`.
+    /// True if a repair sends it, as `ordo dlq redrive` or `ordo resend` does with `--repeat-later`.
     pub redriven: bool,
+    /// True if it is a final rejection.
+    pub final_rejection: bool,
+    /// The index of the repair that covers its interface.
+    #[serde(skip)]
+    pub(super) repair: Option<usize>,
     #[serde(skip)]
     origin: u64,
 }
@@ -103,6 +114,8 @@ pub struct HoldOutcome {
     pub error: Option<CallError>,
     #[serde(skip)]
     noun: &'static str,
+    #[serde(skip)]
+    is_dismissal: bool,
 }
 
 /// A hold whose call ended with an error.
@@ -123,14 +136,6 @@ impl HoldAction {
             Self::Retry => "retry",
             Self::Skip => "skip",
             Self::Bypass => "bypass",
-        }
-    }
-
-    /// What it does, to be followed by a number of holds or messages.
-    pub const fn verb(self) -> &'static str {
-        match self {
-            Self::Retry | Self::Skip => self.word(),
-            Self::Bypass => "bypass the circuit breaker for",
         }
     }
 
@@ -155,6 +160,10 @@ impl HoldSelection {
             return Err(PlanError::WrongKind(format!(
                 "problem {id} is about expired orders, which are finished or abandoned; see `ordo order`"
             )));
+        }
+        // An outage's held messages may be valid, so the command that dismisses its rejections must not skip them.
+        if action == HoldAction::Skip && holds.held.iter().any(|held| held.is_final_rejection) {
+            holds.held.retain(|held| held.is_final_rejection);
         }
         if !holds.held.is_empty() {
             let all = holds.held.iter_mut();
@@ -195,9 +204,24 @@ impl Holds {
 }
 
 impl HoldPlan {
-    /// What the elements of `holds` are called. A bypass covers all that waits in one place of an interface.
-    pub const fn noun(&self) -> &'static str {
+    /// True if the plan dismisses final rejections.
+    pub fn is_dismissal(&self) -> bool {
+        self.decision == HoldAction::Skip && self.holds.iter().any(|hold| hold.final_rejection)
+    }
+
+    /// What it does, to be followed by a number of its [`Self::noun`].
+    pub fn verb(&self) -> &'static str {
         match self.decision {
+            HoldAction::Skip if self.is_dismissal() => "dismiss",
+            HoldAction::Retry | HoldAction::Skip => self.decision.word(),
+            HoldAction::Bypass => "bypass the circuit breaker for",
+        }
+    }
+
+    /// What the elements of `holds` are called. A bypass covers all that waits in one place of an interface.
+    pub fn noun(&self) -> &'static str {
+        match self.decision {
+            HoldAction::Skip if self.is_dismissal() => "final rejection",
             HoldAction::Bypass => "queue",
             HoldAction::Retry if is_outage(self.kind) => "failed message",
             HoldAction::Retry | HoldAction::Skip => "hold",
@@ -220,11 +244,7 @@ impl HoldPlan {
             )
             .add_to(&mut failed);
         }
-        let mut risks = self
-            .redrive
-            .as_ref()
-            .map(RepairPlan::warnings)
-            .unwrap_or_default();
+        let mut risks: Vec<_> = self.repairs.iter().flat_map(RepairPlan::warnings).collect();
         if !failed.is_empty() && self.decision == HoldAction::Retry {
             risks.extend(
                 RepairPlan::of_plain_redrive(admin, failed, false)
@@ -245,6 +265,11 @@ impl HoldPlan {
             let hold = (held.sequence, &held.destination, held.turn, held.generation);
             (held.instance.as_str(), instance::step((decision, hold)))
         }));
+        let has_rejections = holds.held.iter().any(|held| held.is_final_rejection);
+        let effects = match decision {
+            HoldAction::Skip if has_rejections => DISMISSAL_EFFECTS,
+            _ => effects(holds.problem.kind(), decision),
+        };
         let planned = holds.held.into_iter().map(|held| PlannedHold {
             reason_id: reason_id(&held.reason),
             interface: held.interface,
@@ -254,7 +279,10 @@ impl HoldPlan {
             turn: held.turn,
             generation: held.generation,
             behind: held.behind,
-            redriven: held.is_dead_letter,
+            redriven: held.is_dead_letter
+                || held.is_final_rejection && decision == HoldAction::Retry,
+            final_rejection: held.is_final_rejection,
+            repair: None,
             origin: held.origin,
         });
         Self {
@@ -265,10 +293,8 @@ impl HoldPlan {
             interfaces,
             behind,
             reasons,
-            effects: effects(holds.problem.kind(), decision)
-                .map(str::to_owned)
-                .into(),
-            redrive: None,
+            effects: effects.map(str::to_owned).into(),
+            repairs: Vec::new(),
             kind: holds.problem.kind(),
         }
     }
@@ -277,8 +303,8 @@ impl HoldPlan {
     /// a refusal, and stops if the cluster does not answer.
     pub async fn run(&mut self, admin: &Admin, progress: &(dyn Fn() + Sync)) -> HoldOutcome {
         // The dead letters go first, since a held destination would otherwise send later messages before them.
-        let redriven = self.run_redrive(admin).await;
-        let decide = |place: usize| redriven.decide(admin, &self.holds[place], self.decision);
+        let batches = self.run_batches(admin).await;
+        let decide = |place: usize| batches.decide(admin, &self.holds[place], self.decision);
         self.run_with(decide, progress).await
     }
 
@@ -297,6 +323,7 @@ impl HoldPlan {
             failures: Vec::new(),
             error: None,
             noun: self.noun(),
+            is_dismissal: self.is_dismissal(),
         };
         let mut is_stopped = false;
         for round in self.rounds() {
@@ -466,6 +493,7 @@ impl HoldOutcome {
     pub fn sentence(&self) -> String {
         let done = match self.decision {
             HoldAction::Retry => "retried",
+            HoldAction::Skip if self.is_dismissal => "dismissed",
             HoldAction::Skip => "skipped",
             HoldAction::Bypass => "bypassed the circuit breaker for",
         };

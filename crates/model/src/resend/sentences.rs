@@ -291,7 +291,7 @@ impl RepairPlan {
     }
 
     /// Warns that messages without a key make it repeat what may be about other patients.
-    fn keyless_repeats(&self) -> Vec<String> {
+    pub(crate) fn keyless_repeats(&self) -> Vec<String> {
         if self.without_key() == 0 || self.repair.kind == RepairKind::Redrive {
             return Vec::new();
         }

@@ -120,6 +120,8 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         | ProblemKind::RepairUnchecked
         | ProblemKind::KeysHeld
         | ProblemKind::FailedInOutage
+        | ProblemKind::FailureBurst
+        | ProblemKind::ManyRejections
         | ProblemKind::OrdersExpired
         | ProblemKind::DeadLetters
         | ProblemKind::Silent => Severity::Warning,

@@ -1,5 +1,5 @@
-//! Makes one problem of a dependency's outage: of the messages that wait for its circuit breaker, and of its
-//! *casualties*, which have failed for good.
+//! Makes one problem of a dependency's outage: of the messages that wait for its circuit breaker, of its
+//! *casualties*, which have failed for good, and of its listed final rejections.
 //!
 //! Each interface contributes its own part, so a caller's scope limits the counts and the reason as for any problem.
 //! Whether the outage goes on is known only when all parts are there; see [`conclude`].
@@ -12,8 +12,8 @@ use crate::fixed_map::FixedMap;
 use crate::ids::DestinationKey;
 use crate::leader::LeaderView;
 use ordo_core::{
-    DeadLetterKey, DeadLetterPlace, DependencyId, DestinationNumber, Interface, InterfaceId,
-    Sequence, Trouble,
+    Breaker, DeadLetterKey, DeadLetterPlace, DependencyId, DestinationNumber, Interface,
+    InterfaceId, RejectionPlace, Sequence, Trouble,
 };
 use ordo_wire::v1::{self, ProblemKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,16 @@ use std::collections::{BTreeMap, BTreeSet};
 const UNRESOLVED_MIN: usize = 10;
 /// The only stage of the interface in which the gateway stores refused frames.
 const REFUSED_STAGE: &str = "refused";
+
+/// The kinds of a dependency's problem. It has the last one that applies on any interface, and none while its messages
+/// have waited or been listed only briefly.
+const KINDS: [ProblemKind; 5] = [
+    ProblemKind::Unspecified,
+    ProblemKind::ManyRejections,
+    ProblemKind::FailedInOutage,
+    ProblemKind::FailureBurst,
+    ProblemKind::DependencyFailing,
+];
 
 /// The casualties of all breakers, by interface. They are collected one breaker at a time.
 #[derive(Default)]
@@ -47,12 +57,16 @@ pub(super) struct OutagePart {
     pub(super) reasons: Vec<(Reason, bool)>,
     /// The waiting messages. They become members if the dependency is failing.
     excused: Vec<Member>,
+    /// The number of its listed final rejections. There can be a million, so they are not among the members.
+    pub(super) rejections: u64,
 }
 
 impl Casualties {
     pub(crate) fn begin(view: &LeaderView<'_>) -> Self {
         let breakers = view.state.breakers().iter();
-        let listing = breakers.filter(|(_, breaker)| breaker.casualties().next().is_some());
+        let listing = breakers.filter(|(_, breaker)| {
+            breaker.casualties().next().is_some() || breaker.is_failing(view.cluster_time())
+        });
         Self {
             unread: listing.map(|(dependency, _)| dependency).collect(),
             ..Self::default()
@@ -97,12 +111,12 @@ impl Parts {
     fn of(
         &mut self,
         dependency: DependencyId,
-        place: DeadLetterPlace,
+        place: Option<DeadLetterPlace>,
     ) -> &mut (Finding, OutagePart) {
         self.0.entry(dependency).or_insert_with(|| {
             let finding = Finding {
-                place: Some(place),
-                ..Finding::new(ProblemKind::FailedInOutage, 0, 0)
+                place,
+                ..Finding::new(ProblemKind::Unspecified, 0, 0)
             };
             (
                 finding,
@@ -110,6 +124,7 @@ impl Parts {
                     dependency,
                     reasons: Vec::new(),
                     excused: Vec::new(),
+                    rejections: 0,
                 },
             )
         })
@@ -144,6 +159,7 @@ impl Examination<'_> {
         {
             self.add_casualties(&mut parts, casualties);
         }
+        self.add_rejections(&mut parts);
         parts.0.into_values().map(|(finding, part)| Finding {
             outage: Some(Box::new(part)),
             ..finding
@@ -160,13 +176,19 @@ impl Examination<'_> {
             DeadLetterPlace::Stage(_) => (None, self.interface.last_sequence),
             DeadLetterPlace::Destination(number) => (Some(number), self.interface.watermark),
         };
-        let (finding, part) = parts.of(trouble.dependency, place);
+        let (finding, part) = parts.of(trouble.dependency, Some(place));
         if part.excused.is_empty() {
             finding.since_ms = self.view.time_ms(trouble.since);
             finding.head = (sequence, 0);
         }
         if self.has_lasted(finding) {
-            finding.kind = ProblemKind::DependencyFailing;
+            let breaker = self.view.state.breakers().get(trouble.dependency);
+            let kind = if breaker.is_some_and(Breaker::is_confined) {
+                ProblemKind::FailureBurst
+            } else {
+                ProblemKind::DependencyFailing
+            };
+            raise(&mut finding.kind, kind);
         }
         finding.waiting += last.0.saturating_sub(sequence.0) + 1;
         part.reasons
@@ -185,7 +207,9 @@ impl Examination<'_> {
         // A message that was retried in place and failed again is listed twice.
         let mut unresolved: BTreeMap<DeadLetterKey, (&Casualty, u64)> = casualties
             .iter()
-            .filter(|casualty| interface.is_unresolved(casualty.at))
+            .filter(|casualty| {
+                interface.is_unresolved(casualty.at) && !interface.is_listed(casualty.at)
+            })
             .map(|casualty| (casualty.at, (casualty, 0)))
             .collect();
         if unresolved.is_empty() {
@@ -209,13 +233,42 @@ impl Examination<'_> {
             let Some((place, reason)) = self.failure_of(at) else {
                 continue;
             };
-            let (finding, part) = parts.of(casualty.dependency, place);
+            let (finding, part) = parts.of(casualty.dependency, Some(place));
+            raise(&mut finding.kind, ProblemKind::FailedInOutage);
             if self.casualties.failing.contains(&casualty.dependency) {
                 finding.kind = ProblemKind::DependencyFailing;
             }
             finding.count += 1;
             finding.members.push(Member { generation, at });
             part.reasons.push((reason, casualty.is_current));
+        }
+    }
+
+    /// A new listing is no problem yet, because it is withdrawn if the tries that were under way pass.
+    fn add_rejections(&self, parts: &mut Parts) {
+        let config = &self.interface.config;
+        for (dependency, alarm) in &self.interface.final_rejections.alarms {
+            let place = match &alarm.place {
+                RejectionPlace::Stage(name) => {
+                    config.stage_number(name).map(DeadLetterPlace::Stage)
+                }
+                RejectionPlace::Destination(name) => config
+                    .destination_number(name)
+                    .map(DeadLetterPlace::Destination),
+            };
+            let (finding, part) = parts.of(*dependency, place);
+            let since_ms = self.view.time_ms(alarm.since);
+            if self.has_lasted(&Finding::new(ProblemKind::ManyRejections, since_ms, 0)) {
+                raise(&mut finding.kind, ProblemKind::ManyRejections);
+                if self.casualties.failing.contains(dependency) {
+                    finding.kind = ProblemKind::DependencyFailing;
+                }
+            }
+            finding.count += alarm.listed;
+            part.rejections = alarm.listed;
+            let is_current = finding.kind == ProblemKind::DependencyFailing;
+            let reason = Reason::Text(alarm.reason.as_str().into());
+            part.reasons.push((reason, is_current));
         }
     }
 
@@ -241,33 +294,47 @@ fn rejects_on_purpose(interface: &Interface) -> bool {
         || matches!(&interface.config.stages[..], [only] if only.name == REFUSED_STAGE)
 }
 
+/// Replaces a kind by another one, if that comes later in [`KINDS`].
+fn raise(kind: &mut ProblemKind, other: ProblemKind) {
+    let rank = |wanted: ProblemKind| KINDS.iter().position(|kind| *kind == wanted);
+    if rank(other) > rank(*kind) {
+        *kind = other;
+    }
+}
+
 /// Gives all findings about one dependency the same kind.
 ///
 /// For example, interface A has waited for a minute, B for a second, and C has only a casualty. All three belong to the
 /// failing dependency. Without A, the wait of B is no problem yet, and C has failed in an outage that is over.
 pub(super) fn conclude(rows: &mut [Row]) {
-    let failing: BTreeSet<DependencyId> = rows
-        .iter()
-        .flat_map(|row| &row.findings)
-        .filter(|finding| finding.kind == ProblemKind::DependencyFailing)
-        .filter_map(|finding| Some(finding.outage.as_ref()?.dependency))
-        .collect();
+    let mut kinds = BTreeMap::new();
+    for finding in rows.iter().flat_map(|row| &row.findings) {
+        if let Some(part) = &finding.outage {
+            raise(kinds.entry(part.dependency).or_default(), finding.kind);
+        }
+    }
     for row in rows {
         let mut counted = Vec::new();
         row.findings.retain_mut(|finding| {
             let Some(part) = &mut finding.outage else {
                 return true;
             };
-            if failing.contains(&part.dependency) {
-                finding.kind = ProblemKind::DependencyFailing;
+            finding.kind = kinds[&part.dependency];
+            if finding.kind == ProblemKind::DependencyFailing {
                 counted.extend(finding.members.iter().map(|member| member.at));
+            }
+            if matches!(
+                finding.kind,
+                ProblemKind::DependencyFailing | ProblemKind::FailureBurst
+            ) {
                 finding.members.append(&mut part.excused);
             } else {
                 finding.waiting = 0;
                 finding.since_ms = 0;
                 part.reasons.retain(|(_, is_current)| !is_current);
             }
-            !finding.members.is_empty()
+            finding.kind != ProblemKind::Unspecified
+                && (part.rejections > 0 || !finding.members.is_empty())
         });
         for finding in &mut row.findings {
             let destination = match (finding.kind, finding.place) {

@@ -8,7 +8,9 @@ use crate::fixed_map::FixedMap;
 use crate::leader::LeaderView;
 use crate::metrics::{KeyHoldCounts, ProblemCount};
 use ordo_core::limits::DEAD_LETTER_GROUPS_LISTED;
-use ordo_core::{Activity, Incarnation, Interface, InterfaceConfig, InterfaceId, StageNumber};
+use ordo_core::{
+    Activity, DependencyId, Incarnation, Interface, InterfaceConfig, InterfaceId, StageNumber,
+};
 use ordo_wire::v1::{ProblemKind, Severity};
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -229,6 +231,13 @@ impl Row {
     pub(crate) fn members(&self, id: ProblemId) -> &[Member] {
         let finding = self.findings.iter().find(|finding| finding.id == id);
         finding.map_or(&[], |finding| &finding.members)
+    }
+
+    /// The dependency of a problem that counts final rejections in this interface.
+    pub(crate) fn rejecting_dependency(&self, id: ProblemId) -> Option<DependencyId> {
+        let finding = self.findings.iter().find(|finding| finding.id == id)?;
+        let part = finding.outage.as_ref()?;
+        (part.rejections > 0).then_some(part.dependency)
     }
 
     /// Number of its problems.

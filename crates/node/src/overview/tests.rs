@@ -275,7 +275,7 @@ fn each_condition_has_its_kind() {
     let severities: Vec<_> = problems(&cluster).iter().map(|it| it.severity).collect();
     assert!(severities.is_sorted_by(|a, b| a >= b), "{severities:?}");
     let counts = survey(&cluster).counts();
-    assert_eq!(counts.len(), 37);
+    assert_eq!(counts.len(), 39);
     let count = |kind| {
         let count = counts.iter().find(|it| it.kind == kind);
         count.map(|it| (it.problems, it.interfaces))
@@ -310,16 +310,15 @@ fn every_dead_letter_is_counted_once_as_parked_in_its_group_or_among_the_rest() 
     let found = problems(&cluster);
     let numbers = |it: &v1::Problem| (it.kind(), it.interfaces, it.waiting, it.count);
     let expected = [
-        (ProblemKind::DependencyFailing, 2, 0, 38),
         (ProblemKind::KeysHeld, 1, 1, 1),
         (ProblemKind::DeadLetters, 1, 0, 4),
         (ProblemKind::DeadLetters, 1, 0, 2),
     ];
-    assert_eq!(found[..4].iter().map(numbers).collect::<Vec<_>>(), expected);
-    assert_eq!((&*found[3].stage, &*found[2].stage), ("work", ""));
+    assert_eq!(found[..3].iter().map(numbers).collect::<Vec<_>>(), expected);
+    assert_eq!((&*found[2].stage, &*found[1].stage), ("work", ""));
     let (listed, total) = problems_of(&survey(&cluster).rows, None, 1);
     assert_eq!(listed[0].problem, found[0]);
-    assert_eq!((listed.len(), total), (1, DEAD_LETTER_GROUPS_LISTED + 3));
+    assert_eq!((listed.len(), total), (1, DEAD_LETTER_GROUPS_LISTED + 2));
 }
 
 #[test]

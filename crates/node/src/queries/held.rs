@@ -2,6 +2,7 @@
 //! left open, and keys.
 
 mod of_problem;
+mod rejections;
 
 use super::Reader;
 use crate::calls::arguments::limit_of;

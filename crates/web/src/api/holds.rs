@@ -141,7 +141,8 @@ struct HoldsResolved {
 /// Retry or skip all holds of a problem
 ///
 /// Each decision names the turn or generation that this call has read. For an outage, `retry` also redrives its dead
-/// letters, and needs the `plan_id` of a dry run if it cannot keep the order of their keys.
+/// letters, and needs the `plan_id` of a dry run if it cannot keep the order of their keys. If the problem has final
+/// rejections, `retry` sends them too, and `skip` dismisses only them.
 #[utoipa::path(post, path = "/api/v1/holds/resolve", tag = "holds", request_body = ResolveHolds,
     responses((status = 200, description = "The result.", body = HoldsResolved),
         (status = 207, description = "Some holds may remain.", body = HoldsResolved)))]
@@ -187,6 +188,7 @@ async fn resolve_all(caller: Caller, body: ResolveHolds) -> BulkAnswer<HoldsReso
         return Err(Problem::new(StatusCode::CONFLICT, text));
     }
     plan.effects.extend(risks);
+    plan.effects.extend(plan.rejection_warnings());
     let outcome = if body.dry_run {
         None
     } else {

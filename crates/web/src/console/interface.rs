@@ -121,7 +121,7 @@ fn mark(problems: &[Problem], place: Place) -> Option<Mark> {
 
 fn place_of(problem: &Problem) -> Option<Place<'_>> {
     Some(match problem.kind.as_str() {
-        "dead_letters" | "failed_in_outage" => return None,
+        "dead_letters" | "failed_in_outage" | "many_rejections" => return None,
         "keys_held" if problem.destination.is_empty() => Place::Release,
         _ if !problem.stage.is_empty() => Place::Stage(&problem.stage),
         _ if !problem.destination.is_empty() => Place::Destination(&problem.destination),

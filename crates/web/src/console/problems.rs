@@ -138,7 +138,7 @@ fn buttons(problem: &Problem) -> Vec<Button> {
     match (problem.kind.as_str(), only.is_some()) {
         _ if problem.interfaces == 0 => vec![button("Show the nodes", "/cluster", &[])],
         ("destination_unreachable" | "destination_retrying", _) => vec![resume("Retry now")],
-        ("dependency_failing" | "failed_in_outage", _) => {
+        ("dependency_failing" | "failure_burst" | "failed_in_outage" | "many_rejections", _) => {
             let mut buttons = vec![button("Show messages", "/holds", &its_holds)];
             if problem.waiting > 0 {
                 buttons.push(button(
@@ -146,6 +146,10 @@ fn buttons(problem: &Problem) -> Vec<Button> {
                     "/actions/bypass-breaker",
                     &its_holds,
                 ));
+            }
+            if problem.final_rejections > 0 {
+                let label = "Dismiss the rejected";
+                buttons.push(button(label, "/actions/skip-holds", &its_holds));
             }
             if problem.count > 0 {
                 buttons.push(button(

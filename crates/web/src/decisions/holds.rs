@@ -150,6 +150,7 @@ fn group_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_js
                 "holds": holds,
                 "is_outage": is_outage(problem.kind()),
                 "has_failed": problem.count > 0,
+                "has_rejections": problem.final_rejections > 0,
                 "has_waiting": problem.waiting > 0,
                 "may_operate": may_operate,
             })

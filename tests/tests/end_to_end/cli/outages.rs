@@ -12,6 +12,7 @@ case $order in
     invalid*) echo no test code >&2; exit 65 ;;
     misjudged) echo wrong type >&2; exit 69 ;;
 esac
+if [ -e broken ] && [ "$order" = crash ]; then echo KeyError >&2; exit 1; fi
 if [ -e broken ]; then echo KeyError >&2; exit 65; fi
 echo "$order" >>"$1"
 echo "$order"
@@ -164,6 +165,72 @@ async fn one_command_sends_the_holds_and_dead_letters_of_an_outage_in_order() {
             Place::Destination,
             "--destination default,halt_after_failures=3"
         ),
+    );
+}
+
+async fn final_rejections_are_sent_or_dismissed(place: Place) {
+    let settings = "on_reject=final,max_attempts=1";
+    let options = match place {
+        Place::Stage => "--keep-payload 1d --keep-original --hold-key".to_owned(),
+        Place::Destination => format!(
+            "--keep-payload 1d --keep-original --destination default,on_failure=hold-key,{settings}"
+        ),
+    };
+    let names = ["only", "mixed", "invalid"];
+    let (shell, _clients) = site(place, &names.map(|name| (name, options.as_str()))).await;
+    if place == Place::Stage {
+        for name in names {
+            let update = format!("ordo interface update {name} --stage check,{settings}");
+            shell.ok(&update).await;
+        }
+    }
+    let send = "send() { echo $2 | ordo produce $1 --key $3; }";
+    let orders = "for n in 1 2 3 4; do send only $n $n; send invalid $n $n; done";
+    let mixed = "send mixed 1 A; send mixed crash B; send mixed 3 C; send mixed 4 A";
+    shell.ok(&format!("touch broken; {send}; {orders}")).await;
+    // The message that crashes has to be the tenth failure, which begins the outage.
+    for name in ["only", "invalid"] {
+        let has_rejections = format!("ordo interface show {name} | grep '4 skipped'");
+        shell.until(&has_rejections).await;
+    }
+    shell.ok(&format!("{send}; {mixed}")).await;
+    let outage = problem(&shell, "dependency_failing", 12).await;
+    assert_eq!(outage["final_rejections"], 11, "{outage}");
+    let listed = shell.json(command(&outage, "held")).await;
+    assert_eq!(listed.as_array().unwrap().len(), 12, "{listed}");
+    assert_eq!(listed[0]["final_rejection"], true, "{listed}");
+
+    let cancellations = "send only cancel 1; send mixed cancel A; send mixed parked B";
+    shell
+        .ok(&format!("rm broken; {send}; {cancellations}"))
+        .await;
+    shell
+        .until("grep -q cancel only && grep -q cancel mixed")
+        .await;
+    let skip = command(&outage, "skip").replace("resolve", "resolve invalid");
+    shell
+        .says(&skip, 0, "dismissed 4 of 4 final rejections")
+        .await;
+    let (status, printed, warnings) = shell.run(command(&outage, "retry")).await;
+    assert!(
+        status == 0 && printed.contains("retried 8 of 8"),
+        "{printed}{warnings}"
+    );
+    assert!(warnings.contains("sent them again"), "{warnings}");
+    assert_eq!(received(&shell, "only").await, "cancel 1 2 3 4 cancel");
+    assert_eq!(
+        received(&shell, "mixed").await,
+        "cancel 1 crash 3 4 cancel parked"
+    );
+    assert_eq!(received(&shell, "invalid").await, "");
+    shell.until("ordo status --check").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_final_rejections_of_an_outage_are_sent_in_order_with_its_dead_letters() {
+    tokio::join!(
+        final_rejections_are_sent_or_dismissed(Place::Stage),
+        final_rejections_are_sent_or_dismissed(Place::Destination)
     );
 }
 

@@ -21,8 +21,8 @@ const EXACT_SHOWN_MAX: usize = 5;
 #[derive(Debug, clap::Args)]
 pub struct Bulk {
     /// Retry or skip all holds of this problem, as shown by `ordo status`, each at the turn or generation that is read
-    /// first. For an outage, retry sends the messages that failed in it, and bypass lets the waiting ones fail. An
-    /// interface's name or --prefix narrows them.
+    /// first. For an outage, retry sends the messages that failed in it, and bypass lets the waiting ones fail. If the
+    /// problem has final rejections, retry sends them too, and skip dismisses only them. An interface's name or --prefix narrows them.
     #[arg(long, value_name = "ID", global = true, value_parser = args::not_blank)]
     problem: Option<String>,
     /// With --problem: only the interfaces whose names start with this prefix.
@@ -133,7 +133,7 @@ fn preview(plan: &HoldPlan) -> String {
     let count = plan.holds.len();
     let mut sentence = format!(
         "would {} {} in {}, with {} behind them",
-        plan.decision.verb(),
+        plan.verb(),
         counted(count as u64, plan.noun()),
         counted(plan.interfaces, "interface"),
         counted(plan.behind, "message")

@@ -133,3 +133,68 @@ fn held_keys_are_counted_by_whether_their_message_was_rejected() {
     let counts = survey(&cluster).key_holds();
     assert_eq!((counts.rejected, counts.failed), (2, 1));
 }
+
+/// A configuration in which the stage's rejections are final.
+fn with_final_rejections() -> InterfaceConfig {
+    let mut config = one_stage();
+    config.stages[0].on_reject = ordo_core::OnReject::Final;
+    config.keep_payload_hours = 1;
+    config.keep_original = true;
+    config
+}
+
+/// The kinds and counts of the problems, apart from the missing consumers.
+fn counted_kinds(cluster: &TestState) -> Vec<(ProblemKind, u64)> {
+    let all = problems(cluster).into_iter();
+    all.map(|it| (it.kind(), it.count))
+        .filter(|(kind, _)| *kind != ProblemKind::NoConsumer)
+        .collect()
+}
+
+#[test]
+fn final_rejections_are_a_problem_only_in_an_alarm_and_critical_only_while_it_lasts() {
+    let mut cluster = cluster();
+    cluster.create("ward", with_final_rejections());
+    for number in 0..300 {
+        let reason = (number % 100 == 0).then_some("invalid");
+        process(&mut cluster, "ward", reason);
+    }
+    cluster.now_ms += 60_000;
+    (0..12).for_each(|_| process(&mut cluster, "ward", Some("KeyError")));
+    assert_eq!(counted_kinds(&cluster), []);
+    cluster.now_ms += 5_000;
+    assert_eq!(
+        counted_kinds(&cluster),
+        [(ProblemKind::DependencyFailing, 12)]
+    );
+    // Passes that follow at once could come from tries that were under way, and would withdraw the listing.
+    cluster.now_ms += 30_000;
+    (0..40).for_each(|_| process(&mut cluster, "ward", None));
+    assert_eq!(counted_kinds(&cluster), [(ProblemKind::ManyRejections, 12)]);
+}
+
+#[test]
+fn the_burst_of_one_interface_is_a_warning_while_another_passes() {
+    let mut cluster = cluster();
+    let protected = InterfaceConfig {
+        stages: vec![StageConfig::named("work")],
+        breaker_failures: 5,
+        ..InterfaceConfig::default()
+    };
+    cluster.create("protected", protected);
+    cluster.create("final", with_final_rejections());
+    cluster.create("other", one_stage());
+    for _ in 0..12 {
+        process(&mut cluster, "final", Some("invalid"));
+        process(&mut cluster, "other", None);
+    }
+    cluster.now_ms += 5_000;
+    assert_eq!(counted_kinds(&cluster), [(ProblemKind::ManyRejections, 12)]);
+    (0..12).for_each(|_| process(&mut cluster, "protected", Some("invalid")));
+    cluster.now_ms += 5_000;
+    assert_eq!(counted_kinds(&cluster)[0].0, ProblemKind::FailureBurst);
+    // Without a recent pass, nothing shows that the stage still works.
+    cluster.now_ms += 15_000;
+    process(&mut cluster, "protected", Some("invalid"));
+    assert_eq!(counted_kinds(&cluster)[0].0, ProblemKind::DependencyFailing);
+}

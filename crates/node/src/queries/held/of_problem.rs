@@ -1,5 +1,6 @@
 //! The messages that one problem counts. The survey says which they are, and the state what has become of them since.
 
+use super::rejections::{self, Candidates};
 use super::{LISTED_AT_ONCE, Reader, held_destinations, held_head, held_key};
 use crate::calls::arguments::limit_of;
 use crate::calls::convert::interfaces::instance_of;
@@ -22,7 +23,7 @@ impl Reader {
         let survey = self.survey().await?;
         let limit = limit_of(request.limit);
         let select = move |_: &StateStore| {
-            let mut members: Vec<(InterfaceId, Member)> = Vec::new();
+            let mut candidates = Vec::new();
             let rows = survey
                 .rows
                 .iter()
@@ -39,22 +40,37 @@ impl Reader {
                     .members(id)
                     .iter()
                     .filter(|member| after.is_none_or(|after| follows(**member, after)));
-                members.extend(later.map(|member| (row.id, *member)));
+                // Final rejections have no generation, so they come before all holds of keys.
+                let is_before_keys = after.is_none_or(|after| after.generation == 0);
+                let found = Candidates {
+                    interface: row.id,
+                    members: later.copied().collect(),
+                    rejected_by: row.rejecting_dependency(id).filter(|_| is_before_keys),
+                    after: after.map(|after| after.at),
+                };
+                if found.rejected_by.is_some() || !found.members.is_empty() {
+                    candidates.push(found);
+                }
             }
-            Ok(members)
+            Ok(candidates)
         };
-        let members = self.read_store(select).await?;
-        let mut response = v1::ListHeldResponse::default();
+        let candidates = self.read_store(select).await?;
+        let (members, more) = self.with_rejections(candidates, limit).await?;
+        let mut response = v1::ListHeldResponse {
+            more,
+            ..v1::ListHeldResponse::default()
+        };
         let mut size = ResponseSize::page();
         for some in members.chunks(LISTED_AT_ONCE) {
             let some = some.to_vec();
-            let look = move |view: LeaderView<'_>| -> Vec<v1::Held> {
+            let look = move |view: LeaderView<'_>| -> Vec<(InterfaceId, v1::Held)> {
                 let current = |(id, member): (InterfaceId, Member)| {
-                    describe(view.state.interface(id)?, &view, member)
+                    Some((id, describe(view.state.interface(id)?, &view, member)?))
                 };
                 some.into_iter().filter_map(current).collect()
             };
-            for held in self.read(true, look).await? {
+            let described = self.read(true, look).await?;
+            for held in self.with_own_reasons(described).await? {
                 if response.held.len() >= limit || size.is_full() {
                     response.more = true;
                     return Ok(response);
@@ -97,6 +113,9 @@ fn describe(interface: &Interface, view: &LeaderView<'_>, member: Member) -> Opt
             .to_owned(),
         ..v1::Held::default()
     };
+    if interface.is_listed(at) {
+        return rejections::describe(interface, at, message);
+    }
     if !interface.is_unresolved(at) {
         return excused(interface, at, message);
     }

@@ -77,7 +77,7 @@ classify! {
     }
     Held {
         interface sequence destination since_ms ends_in_ms reason behind turn generation expired_orders ahead instance
-        receiver_behind is_dead_letter is_excused origin
+        receiver_behind is_dead_letter is_excused origin is_final_rejection
         [key]
     }
     StoredItem { payload_bytes [key payload] }
@@ -167,7 +167,7 @@ classify! {
     GetActivityResponse { samples interval_ms }
     Problem {
         id kind severity stage destination reason interfaces waiting count since_ms examples dead_letter_group cause
-        common_prefix last_failed_at_ms can_be_repaired dependency has_answered restartable_group in_outage
+        common_prefix last_failed_at_ms can_be_repaired dependency has_answered restartable_group in_outage final_rejections
     }
     OutageShare { count waiting interfaces }
     ProblemExample { interface sequence turn instance }

@@ -67,6 +67,7 @@ pub(super) async fn prepare(
 fn preview_of(plan: &HoldPlan) -> Preview {
     let verb = match plan.decision {
         HoldAction::Retry => "Retry",
+        HoldAction::Skip if plan.is_dismissal() => "Dismiss",
         HoldAction::Skip => "Skip",
         HoldAction::Bypass => "Bypass the circuit breaker for",
     };

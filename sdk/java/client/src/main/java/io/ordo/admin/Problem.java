@@ -124,6 +124,10 @@ public record Problem(
     RECEIVERS_DIFFER,
     /** Messages are late because a stage or a receiver is slow, or is catching up. */
     MESSAGES_LATE,
+    /** Messages wait for a circuit breaker that one interface has opened, while others pass. */
+    FAILURE_BURST,
+    /** Messages were finally rejected while a stage or receiver failed many. */
+    MANY_REJECTIONS,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
   }

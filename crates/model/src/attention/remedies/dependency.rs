@@ -1,0 +1,43 @@
+//! The commands for the problem of a dependency: for its waiting messages, its casualties and its final rejections.
+
+use super::{Commands, REPEATING, Remedy};
+use crate::holds::HoldAction;
+
+impl Commands<'_> {
+    /// The list comes first, because no decision is right before someone knows the cause.
+    pub(super) fn of_outage(&self) -> Vec<Remedy> {
+        let mut selection = self.selection();
+        if selection.interface.starts_with('-') {
+            selection.prefix = std::mem::take(&mut selection.interface);
+        }
+        let list = format!("ordo held{}", self.group());
+        let mut remedies = vec![Remedy::new("List the messages with their reasons", list)];
+        let mut offer = |purpose: &str, action: HoldAction| {
+            let command = selection.command(action);
+            remedies.extend(command.map(|command| Remedy::new(purpose, command)));
+        };
+        if self.problem.final_rejections > 0 {
+            let purpose = format!(
+                "Once the cause is fixed, send the failed messages{REPEATING}. Senders that were told of a rejection may \
+                 have sent the message again (--dry-run shows the effect on order)"
+            );
+            offer(&purpose, HoldAction::Retry);
+            offer(
+                "If the finally rejected messages are invalid, or their senders have replaced them, dismiss them",
+                HoldAction::Skip,
+            );
+        } else if self.problem.count > 0 {
+            let purpose = format!(
+                "Once the cause is fixed, send the failed messages{REPEATING} (--dry-run shows the effect on order)"
+            );
+            offer(&purpose, HoldAction::Retry);
+        }
+        if self.problem.waiting > 0 {
+            offer(
+                "Only if the waiting messages are really bad, let them fail",
+                HoldAction::Bypass,
+            );
+        }
+        remedies
+    }
+}

@@ -1,0 +1,257 @@
+//! The parts of a plan that act on many messages of an interface at once: the repairs that send an outage's messages in
+//! order, and the dismissal of final rejections.
+//!
+//! One repair has to cover all of an interface's messages, or they would not arrive in order of origin. A redrive takes
+//! only dead letters and a resend takes none, so an interface that has both kinds is reprocessed.
+
+use std::collections::BTreeMap;
+
+use ordo_client::proto::{DismissRejectionsRequest, RepairKind, RepairReason, RepairSelection};
+use ordo_client::{Admin, CallError, Reason};
+use ordo_wire::status::Failure;
+
+use super::plan::{CALLS_MAX, decide};
+use super::{HoldAction, HoldPlan, Holds, PlannedHold, is_outage};
+use crate::resend::{Repair, RepairPlan, Selected, reason_text};
+use crate::{calls, instance, refused};
+
+/// Most sequences in one call that dismisses rejections.
+const DISMISSED_AT_ONCE: usize = 10_000;
+
+/// For each interface of a repair, the sequences that it left out with their reasons, or why it is not finished.
+type Repaired = BTreeMap<String, Result<BTreeMap<u64, &'static str>, CallError>>;
+
+/// What has become of the batches of a plan.
+#[derive(Default)]
+pub(super) struct Batches {
+    /// One for each of the plan's repairs.
+    repaired: Vec<Repaired>,
+    /// The error after which no more interfaces' rejections were dismissed.
+    dismissal_error: Option<CallError>,
+    /// The result for each interface whose dismissal was attempted.
+    dismissed: BTreeMap<String, Result<(), CallError>>,
+}
+
+impl HoldPlan {
+    /// The plan for what [`HoldSelection::decidable`](super::HoldSelection::decidable) has read. It changes nothing.
+    pub async fn prepare(
+        admin: &Admin,
+        holds: Holds,
+        decision: HoldAction,
+    ) -> Result<Self, CallError> {
+        let last_ms = holds.held.iter().map(|held| held.since_ms).max();
+        let mut plan = Self::new(holds, decision);
+        if is_outage(plan.kind) && decision == HoldAction::Retry {
+            plan.add_repairs(admin).await?;
+        }
+        plan.plan_id = instance::with_time_range(&plan.plan_id, (0, last_ms.unwrap_or(0) + 1));
+        Ok(plan)
+    }
+
+    async fn add_repairs(&mut self, admin: &Admin) -> Result<(), CallError> {
+        for ((kind, destination), selected) in self.assign_repairs() {
+            let repair = Repair {
+                repeat_later: true,
+                destinations: destination.into_iter().collect(),
+                ..kind.into()
+            };
+            let selection = match kind {
+                RepairKind::Redrive => RepairSelection::Unspecified,
+                _ => RepairSelection::NotAccepted,
+            };
+            let repair = RepairPlan::of(admin, selected, selection, repair).await?;
+            let both = instance::step((&self.plan_id, &repair.id));
+            self.plan_id = instance::plan_id([(self.holds[0].instance.as_str(), both)]);
+            self.effects.extend(repair.effects());
+            self.repairs.push(repair);
+        }
+        Ok(())
+    }
+
+    /// Decides which repair covers each hold, and returns the sequences of each repair.
+    fn assign_repairs(&mut self) -> Vec<(RepairScope, Vec<Selected>)> {
+        let mut repairs: Vec<(RepairScope, Vec<Selected>)> = Vec::new();
+        // A repair takes an interface's other failures too. If dead letter 5 and the held message 8 have the same key,
+        // a retry of 8 in place would overtake 5.
+        let by_interface = self.holds.chunk_by_mut(|a, b| a.interface == b.interface);
+        for holds in by_interface.filter(|holds| needs_repair(holds)) {
+            let kind = kind_of_repair(holds);
+            for hold in holds {
+                let is_redrive = kind == RepairKind::Redrive;
+                let is_limited = !is_redrive && !hold.destination.is_empty();
+                let scope = (kind, is_limited.then(|| hold.destination.clone()));
+                let index = repairs.iter().position(|(known, _)| *known == scope);
+                let index = index.unwrap_or_else(|| {
+                    repairs.push((scope, Vec::new()));
+                    repairs.len() - 1
+                });
+                hold.repair = Some(index);
+                // The message that blocks a destination is no dead letter yet, so a redrive cannot take it.
+                hold.redriven |= !is_redrive || hold.destination.is_empty() || hold.generation > 0;
+                if hold.redriven {
+                    let mut selected = Selected::dead_letter(
+                        &hold.interface,
+                        &hold.instance,
+                        hold.sequence,
+                        &hold.destination,
+                    );
+                    selected.places.retain(|_| is_redrive);
+                    selected.add_to(&mut repairs[index].1);
+                }
+            }
+        }
+        repairs
+    }
+
+    /// The risks of its repairs that someone has to accept, by answering a question or by naming the plan's id. Sending
+    /// final rejections is the purpose of the command, so their warning is not among these.
+    pub fn risks_to_accept(&self) -> Vec<String> {
+        let risks = self.repairs.iter().flat_map(|repair| {
+            let keyless = repair.keyless_redrives().into_iter();
+            [repair.risks(), keyless.collect(), repair.keyless_repeats()].concat()
+        });
+        risks.filter(|risk| !is_about_rejections(risk)).collect()
+    }
+
+    /// The warnings about the final rejections that the plan sends, which [`Self::risks`] has too.
+    pub fn rejection_warnings(&self) -> Vec<String> {
+        let risks = self.repairs.iter().flat_map(RepairPlan::risks);
+        risks.filter(|risk| is_about_rejections(risk)).collect()
+    }
+
+    pub(super) async fn run_batches(&mut self, admin: &Admin) -> Batches {
+        let mut batches = Batches::default();
+        for repair in &mut self.repairs {
+            batches.repaired.push(run_repair(admin, repair).await);
+        }
+        if self.is_dismissal() {
+            let by_interface = self.holds.chunk_by(|a, b| a.interface == b.interface);
+            let all: Vec<_> = by_interface.collect();
+            let record = |index: usize, result: Result<(), CallError>| {
+                let futile = result
+                    .as_ref()
+                    .err()
+                    .filter(|error| calls::is_futile(error));
+                batches.dismissal_error = batches.dismissal_error.take().or(futile.cloned());
+                let interface = all[index][0].interface.clone();
+                batches.dismissed.insert(interface, result);
+                batches.dismissal_error.is_some()
+            };
+            calls::run(
+                all.len(),
+                CALLS_MAX,
+                |index| dismiss(admin, all[index]),
+                record,
+            )
+            .await;
+        }
+        batches
+    }
+}
+
+/// The kind of a repair, and the destination to which it is limited.
+type RepairScope = (RepairKind, Option<String>);
+
+/// True if decisions about single holds cannot send an interface's messages in order of origin. For example, if 1 and 2
+/// hold their keys and 3 is parked behind 1, such decisions would send 1, 3 and 2.
+fn needs_repair(holds: &[PlannedHold]) -> bool {
+    let keys = || holds.iter().filter(|hold| hold.generation > 0);
+    holds.iter().any(|hold| hold.redriven)
+        || keys().count() > 1 && keys().any(|hold| hold.behind > 0)
+}
+
+fn is_about_rejections(risk: &str) -> bool {
+    risk.contains(reason_text(RepairReason::FinallyRejected))
+}
+
+fn kind_of_repair(holds: &[PlannedHold]) -> RepairKind {
+    let has_passed_stages =
+        |hold: &PlannedHold| hold.final_rejection && !hold.destination.is_empty();
+    if holds.iter().all(has_passed_stages) {
+        RepairKind::Resend
+    } else if holds.iter().any(|hold| hold.final_rejection) {
+        RepairKind::Reprocess
+    } else {
+        RepairKind::Redrive
+    }
+}
+
+async fn run_repair(admin: &Admin, repair: &mut RepairPlan) -> Repaired {
+    let executed = repair.execute(admin, false, || true).await;
+    let results = repair.parts.iter().map(|part| {
+        let left_out = part.response.left_out.iter().flat_map(|finding| {
+            let sequences = finding.sequences.iter();
+            sequences.map(|sequence| (*sequence, reason_text(finding.reason())))
+        });
+        let result = match &executed {
+            Err(error) if !part.response.is_finished => Err(error.clone()),
+            _ => Ok(left_out.collect()),
+        };
+        (part.request.interface.clone(), result)
+    });
+    results.collect()
+}
+
+/// Dismisses final rejections of one interface.
+async fn dismiss(admin: &Admin, holds: &[PlannedHold]) -> Result<(), CallError> {
+    let first = &holds[0];
+    let admin = admin
+        .clone()
+        .for_instance(&first.interface, &first.instance);
+    let mut by_destination = BTreeMap::<&str, Vec<u64>>::new();
+    for hold in holds {
+        let sequences = by_destination.entry(&hold.destination).or_default();
+        sequences.push(hold.sequence);
+    }
+    for (destination, sequences) in by_destination {
+        for some in sequences.chunks(DISMISSED_AT_ONCE) {
+            let request = DismissRejectionsRequest {
+                interface: first.interface.clone(),
+                destination: destination.to_owned(),
+                sequences: some.to_vec(),
+                final_rejections: true,
+                ..DismissRejectionsRequest::default()
+            };
+            admin.dismiss_rejections(request).await?;
+        }
+    }
+    Ok(())
+}
+
+impl Batches {
+    /// Returns what a batch did with a message, or decides about one that none has covered.
+    pub(super) async fn decide(
+        &self,
+        admin: &Admin,
+        hold: &PlannedHold,
+        action: HoldAction,
+    ) -> Result<(), CallError> {
+        if let Some(result) = self.dismissed.get(&hold.interface) {
+            return result.clone();
+        }
+        if let Some(error) = &self.dismissal_error {
+            return Err(error.clone());
+        }
+        let repaired = hold.repair.map(|index| &self.repaired[index]);
+        let Some(result) = repaired.and_then(|repaired| repaired.get(&hold.interface)) else {
+            return decide(admin, hold, action).await;
+        };
+        let left_out = result.as_ref().map_err(CallError::clone)?;
+        if hold.redriven {
+            return left_out.get(&hold.sequence).map_or(Ok(()), |reason| {
+                Err(refused(Failure::new(
+                    Reason::Stale,
+                    format!("left out, because {reason}"),
+                )))
+            });
+        }
+        // The repair ends a destination's hold if it moves the refused message behind a dead letter of the same key.
+        let interface = admin.get_interface(&hold.interface).await?;
+        let mut destinations = interface.destinations.iter();
+        if destinations.any(|state| state.name == hold.destination && state.held) {
+            decide(admin, hold, action).await
+        } else {
+            Ok(())
+        }
+    }
+}

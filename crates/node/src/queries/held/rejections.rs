@@ -1,0 +1,117 @@
+//! The listed final rejections of a problem. The survey only counts them, so each page reads its own from the state.
+
+use super::Reader;
+use crate::calls::leadership::stopped;
+use crate::overview::Member;
+use ordo_core::{DeadLetterKey, DependencyId, EventKind, Interface, InterfaceId, Sequence};
+use ordo_storage::{StateStore, StoreError};
+use ordo_wire::status::Failure;
+use ordo_wire::v1;
+use std::ops::Bound::{Excluded, Unbounded};
+
+/// What one interface may add to a page.
+pub(super) struct Candidates {
+    pub(super) interface: InterfaceId,
+    pub(super) members: Vec<Member>,
+    /// The dependency whose listed rejections are still to be added to the members.
+    pub(super) rejected_by: Option<DependencyId>,
+    /// The listed rejections through this one have been read.
+    pub(super) after: Option<DeadLetterKey>,
+}
+
+impl Reader {
+    /// Returns the members in order, with the listed rejections among them. If those are more than `limit`, the list ends
+    /// with the first one too many, and true comes with it.
+    pub(super) async fn with_rejections(
+        &self,
+        candidates: Vec<Candidates>,
+        limit: usize,
+    ) -> Result<(Vec<(InterfaceId, Member)>, bool), Failure> {
+        let mut next = 0;
+        let mut added = 0;
+        let work = (candidates, None);
+        let read = self
+            .context
+            .in_slices(work, move |(all, last), view, slice| {
+                while let Some(found) = all.get_mut(next) {
+                    let interface = view.state.interface(found.interface);
+                    if let Some((interface, wanted)) = interface.zip(found.rejected_by) {
+                        let rest = (found.after.map_or(Unbounded, Excluded), Unbounded);
+                        for (&at, dependency) in interface.listed_rejections.range(rest) {
+                            found.after = Some(at);
+                            if *dependency == wanted {
+                                let member = Member { generation: 0, at };
+                                found.members.push(member);
+                                added += 1;
+                                *last = (added > limit).then_some((next, member));
+                            }
+                            if last.is_some() || slice.is_over() {
+                                return last.is_some();
+                            }
+                        }
+                    }
+                    next += 1;
+                }
+                true
+            });
+        let (mut all, last) = read.await.ok_or_else(|| stopped(&self.context))?;
+        if let Some((index, last)) = last {
+            all.truncate(index + 1);
+            all[index].members.retain(|member| *member <= last);
+        }
+        let mut members = Vec::new();
+        for mut found in all {
+            found.members.sort_unstable();
+            members.extend(
+                found
+                    .members
+                    .iter()
+                    .map(|member| (found.interface, *member)),
+            );
+        }
+        Ok((members, last.is_some()))
+    }
+
+    /// Gives each final rejection the reason and the time from its message's history.
+    pub(super) async fn with_own_reasons(
+        &self,
+        described: Vec<(InterfaceId, v1::Held)>,
+    ) -> Result<Vec<v1::Held>, Failure> {
+        let read = move |store: &StateStore| {
+            let complete = |(id, mut held): (InterfaceId, v1::Held)| -> Result<_, StoreError> {
+                if !held.is_final_rejection {
+                    return Ok(held);
+                }
+                let events = store.events(id, Sequence(held.sequence))?;
+                let rejection = events.into_iter().rfind(|event| match event.kind {
+                    EventKind::Rejected => held.destination.is_empty(),
+                    EventKind::DeliveryRejected => event.place == held.destination,
+                    _ => false,
+                });
+                if let Some(event) = rejection {
+                    held.since_ms = event.at.0;
+                    held.reason = event.reason;
+                }
+                Ok(held)
+            };
+            described.into_iter().map(complete).collect()
+        };
+        self.read_store(read).await
+    }
+}
+
+/// Describes a listed rejection by its alarm.
+pub(super) fn describe(
+    interface: &Interface,
+    at: DeadLetterKey,
+    message: v1::Held,
+) -> Option<v1::Held> {
+    let dependency = interface.listed_rejections.get(&at)?;
+    let alarm = interface.final_rejections.alarms.get(dependency)?;
+    Some(v1::Held {
+        since_ms: alarm.since.0,
+        reason: alarm.reason.clone(),
+        is_final_rejection: true,
+        ..message
+    })
+}
