@@ -61,6 +61,8 @@ pub struct Totals {
     pub backlog: u64,
     /// Number of dead letters.
     pub dead_letters: u64,
+    /// Number of those that are parked behind held keys.
+    pub parked: u64,
 }
 
 impl From<proto::InterfaceTotals> for Totals {
@@ -73,6 +75,7 @@ impl From<proto::InterfaceTotals> for Totals {
             unreleased: wire.unreleased,
             backlog: wire.backlog,
             dead_letters: wire.dead_letters,
+            parked: wire.parked,
         }
     }
 }

@@ -70,6 +70,8 @@ pub struct Destination {
     pub held_keys: u64,
     /// Number of messages that the receiver rejected after their delivery, and that no operator has resent or dismissed.
     pub late_rejections: u64,
+    /// Number of messages that the receiver has finally rejected.
+    pub final_rejections: u64,
     /// Number of the receiver's rejections that match no message, and that no operator has dismissed.
     pub unmatched_rejections: u64,
     /// Number of application replies that the receiver owes for committed messages.
@@ -186,6 +188,7 @@ impl From<proto::DestinationState> for Destination {
             failures_in_a_row: state.failures_in_a_row,
             held_keys: state.held_keys,
             late_rejections: state.late_rejections,
+            final_rejections: state.final_rejections,
             unmatched_rejections: state.unmatched_rejections,
             owed_replies: state.owed_replies,
             overdue_replies: state.overdue_replies,
@@ -193,6 +196,16 @@ impl From<proto::DestinationState> for Destination {
             reason: state.reason,
             tries: state.tries.into_iter().map(Try::from).collect(),
         }
+    }
+}
+
+/// Says that the rejections of a stage or destination are final, and how many it has had.
+pub(super) fn rejections_text(on_reject: &str, count: u64) -> Option<String> {
+    match (on_reject == on_reject_text(proto::OnReject::Final), count) {
+        (true, 0) => Some("final rejections".to_owned()),
+        (true, _) => Some(format!("final rejections ({count} so far)")),
+        (false, 0) => None,
+        (false, _) => Some(format!("{count} finally rejected earlier")),
     }
 }
 
@@ -229,8 +242,8 @@ impl Destination {
         if !matches!(self.on_failure.as_str(), "" | "skip") {
             text.push_str(&format!(", on failure {}", self.on_failure));
         }
-        if self.on_reject == on_reject_text(proto::OnReject::Final) {
-            text.push_str(", final rejections");
+        if let Some(rejections) = rejections_text(self.on_reject, self.final_rejections) {
+            text.push_str(&format!(", {rejections}"));
         }
         if self.halt_after_failures > 0 {
             text.push_str(&format!(

@@ -8,7 +8,7 @@ use ordo_format::{Card, Row};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::destination::{Destination, decisions};
+use super::destination::{Destination, decisions, rejections_text};
 use super::restored::{Branch, Selection, release_command};
 use super::settings::on_reject_text;
 use super::stages::RemovedStage;
@@ -112,6 +112,8 @@ pub struct Interface {
     pub filtered: u64,
     /// Number of dead letters.
     pub dead_letters: u64,
+    /// Number of those that are parked behind held keys.
+    pub parked: u64,
     /// Its destinations.
     pub destinations: Vec<Destination>,
 }
@@ -154,6 +156,8 @@ pub struct Stage {
     pub chained: bool,
     /// What a worker's `reject` leads to: `fail`, or `final` for a skip without a dead letter or a hold.
     pub on_reject: &'static str,
+    /// Number of messages that it has finally rejected.
+    pub final_rejections: u64,
 }
 
 /// A stage that waits for something which its workers found unavailable.
@@ -180,6 +184,14 @@ impl From<proto::Interface> for Interface {
         let keep_id_hours = crate::settings::id_hours(&config);
         let destinations = config.destinations;
         let with_config = |state| Destination::configured(state, &destinations);
+        let with_count = |config: proto::StageConfig| {
+            let mut counts = wire.final_rejections.iter();
+            let counted = counts.find(|counted| counted.stage == config.name);
+            Stage {
+                final_rejections: counted.map_or(0, |counted| counted.count),
+                ..Stage::from(config)
+            }
+        };
         Self {
             name: wire.name,
             interface_id: uuid(&wire.interface_id),
@@ -198,7 +210,7 @@ impl From<proto::Interface> for Interface {
                 log_index: wire.log_index,
                 at_ms: wire.at_ms,
             }),
-            stages: config.stages.into_iter().map(Stage::from).collect(),
+            stages: config.stages.into_iter().map(with_count).collect(),
             stages_from_sequence: wire.stages_from_sequence,
             removed_stages: wire.removed_stages.into_iter().map(Into::into).collect(),
             suspensions: wire.suspensions.into_iter().map(Suspension::from).collect(),
@@ -233,6 +245,7 @@ impl From<proto::Interface> for Interface {
             failed: wire.failed,
             filtered: wire.filtered,
             dead_letters: wire.dead_letters,
+            parked: wire.parked,
             destinations: wire.destinations.into_iter().map(with_config).collect(),
         }
     }
@@ -243,6 +256,7 @@ impl From<proto::StageConfig> for Stage {
         Self {
             chained: wire.chained(),
             on_reject: on_reject_text(wire.on_reject()),
+            final_rejections: 0,
             name: wire.name,
             max_attempts: wire.max_attempts,
             max_losses: wire.max_losses,
@@ -316,11 +330,8 @@ impl Stage {
             most => format!(", at most {} of work", span(most.into())),
         };
         let chained = if self.chained { "chained, " } else { "" };
-        let rejections = if self.on_reject == on_reject_text(proto::OnReject::Final) {
-            "final rejections, "
-        } else {
-            ""
-        };
+        let rejections = rejections_text(self.on_reject, self.final_rejections);
+        let rejections = rejections.map_or_else(String::new, |text| text + ", ");
         format!(
             "{}: {chained}{rejections}{} attempts (back-off {} to {}), {} losses, lease {}{at_most}, deferred for {} at most, pauses up to {}",
             self.name,
@@ -413,6 +424,7 @@ impl Card for Interface {
             ("on failure", self.policy()),
             ("breaker", self.breaker()),
             ("keys held", unless_zero(self.held_keys)),
+            ("parked", unless_zero(self.parked)),
             ("sequences", self.sequences()),
             ("released", format!("through {}", self.watermark)),
             ("last accepted", time_and_age(self.last_accepted_ms)),

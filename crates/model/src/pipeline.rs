@@ -24,6 +24,8 @@ pub struct Pipeline {
     pub destinations: Vec<DestinationPipeline>,
     /// The stage in which the first unreleased message is, or failed; empty for none.
     pub head_stage: String,
+    /// When its oldest parked message was accepted, in milliseconds since 1970; 0 if there is none.
+    pub oldest_parked_at_ms: u64,
     /// Its problems, worst first.
     pub problems: Vec<Problem>,
 }
@@ -95,6 +97,7 @@ impl From<proto::GetPipelineResponse> for Pipeline {
             counted: wire.counted,
             destinations: destinations.collect(),
             head_stage: wire.head_stage,
+            oldest_parked_at_ms: wire.oldest_parked_at_ms,
         }
     }
 }

@@ -79,6 +79,8 @@ pub struct InterfaceStatus {
     pub undelivered: u64,
     /// When its oldest undelivered message was accepted, in milliseconds since 1970; 0 if there is none.
     pub oldest_waiting_at_ms: u64,
+    /// The same for its parked messages.
+    pub oldest_parked_at_ms: u64,
     /// The problem that the query names, or else its worst one. The numbers cover only this interface.
     pub problem: Option<Problem>,
     /// Number of its problems.
@@ -108,6 +110,7 @@ impl From<proto::InterfaceStatus> for InterfaceStatus {
             unreleased: interface.last_sequence.saturating_sub(interface.watermark),
             undelivered: slowest.map_or(0, |slowest| interface.watermark.saturating_sub(slowest)),
             oldest_waiting_at_ms: wire.oldest_waiting_at_ms,
+            oldest_parked_at_ms: wire.oldest_parked_at_ms,
             problem: (wire.problem).map(|problem| Problem::new(problem, &interface.name, now_ms())),
             problems: wire.problems,
             interface,

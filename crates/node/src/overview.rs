@@ -19,6 +19,7 @@ mod tests;
 pub(crate) use activity::{Reading, SAMPLE_EVERY};
 pub(crate) use cause::{ProblemId, Reason};
 pub(crate) use findings::{Member, missing_text};
+pub(crate) use key_holds::Parked;
 pub(crate) use outages::{Casualties, dependency_name};
 pub(crate) use problems::{Listed, problems_of, totals_of};
 pub(crate) use query::Query;

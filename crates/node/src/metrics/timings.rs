@@ -1,9 +1,11 @@
 //! Histograms of the time that messages take. Apply counts them without a lock, and the leader adds its counts here once
 //! for each apply batch; the library's histogram would take a lock for each message.
 
-use ordo_core::{BUCKET_BOUNDS_MS, Durations, Timings};
+use ordo_core::{BUCKET_BOUNDS_MS, Durations, RejectionPlace, Timings};
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -19,6 +21,9 @@ ordo_server::metrics! {
             "Time from a message entering a stage to completing it, including waits and retries, in seconds, by stage. \
              Only the leader records it. Stages beyond the first 64 share the label value (other)")]
         stages: StageHistograms,
+        #[metric("final_rejections",
+            "Number of final rejections, by place (stage or destination) and its name. Only the leader counts them. Places beyond the first 64 share the name (other)")]
+        final_rejections: Family<[(&'static str, String); 2], Counter>,
     }
 }
 
@@ -36,6 +41,12 @@ impl TimingMetrics {
             lock(&self.delivery.0).add_between(&counted.delivery, &state.delivery);
             counted.delivery = state.delivery;
         }
+        if counted.final_rejections != state.final_rejections {
+            for (place, later) in &state.final_rejections {
+                let earlier = counted.final_rejections.insert(place.clone(), *later);
+                self.count_rejections(place, later.saturating_sub(earlier.unwrap_or(0)));
+            }
+        }
         for (name, later) in &state.stages {
             let earlier = counted.stages.get(name);
             if earlier == Some(later) {
@@ -49,6 +60,18 @@ impl TimingMetrics {
                 None => _ = counted.stages.insert(name.clone(), *later),
             }
         }
+    }
+
+    fn count_rejections(&self, place: &RejectionPlace, count: u64) {
+        let kind = match place {
+            RejectionPlace::Stage(_) => "stage",
+            RejectionPlace::Destination(_) => "destination",
+        };
+        let labels = [
+            ("place", kind.to_owned()),
+            ("name", place.name().to_owned()),
+        ];
+        self.final_rejections.get_or_create(&labels).inc_by(count);
     }
 }
 
@@ -96,7 +119,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use crate::metrics::Metrics;
-    use ordo_core::Timings;
+    use ordo_core::{RejectionPlace, Timings};
 
     #[test]
     fn only_what_is_applied_after_the_lead_began_is_counted_and_only_once() {
@@ -104,6 +127,8 @@ mod tests {
         let mut state = Timings::default();
         let record = |state: &mut Timings, ms| {
             state.delivery.record(ms);
+            let place = RejectionPlace::Stage("check".to_owned());
+            *state.final_rejections.entry(place).or_default() += 1;
             state.change_stage("check", |it| it.record(ms));
         };
         record(&mut state, 7);
@@ -119,6 +144,7 @@ mod tests {
             "ordo_delivery_latency_seconds_bucket{le=\"0.5\"} 0",
             "ordo_delivery_latency_seconds_bucket{le=\"2.5\"} 1",
             "ordo_delivery_latency_seconds_bucket{le=\"+Inf\"} 1",
+            "ordo_final_rejections_total{place=\"stage\",name=\"check\"} 1",
             "ordo_stage_seconds_count{stage=\"check\"} 1",
             "ordo_stage_seconds_count{stage=\"enrich\"} 1",
         ] {

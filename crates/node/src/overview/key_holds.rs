@@ -2,9 +2,10 @@
 
 use super::cause::Reason;
 use super::findings::{Examination, Finding, Member};
+use crate::leader::LeaderView;
 use ordo_core::{
     DeadLetterGroupId, DeadLetterKey, DeadLetterPlace, DeadLetterSummary, DestinationNumber,
-    FailCause,
+    FailCause, Interface, InterfaceId,
 };
 use ordo_wire::v1::ProblemKind;
 use std::cmp::Reverse;
@@ -12,6 +13,48 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Held keys of one scope that are grouped: as many as an interface has by default, at most. Any others are only counted.
 pub(super) const HOLDS_EXAMINED_MAX: usize = 100_000;
+
+/// The messages of one interface that are parked behind held keys.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Parked {
+    pub(super) count: u64,
+    /// The one with the earliest origin, and the beginning of its hold in milliseconds since 1970.
+    pub(super) oldest: Option<(DeadLetterKey, u64)>,
+}
+
+impl Parked {
+    pub(super) fn of(interface: &Interface) -> Self {
+        let firsts = interface.hold_scopes().flat_map(|destination| {
+            let holds = interface.holds(destination).iter();
+            holds
+                .take(HOLDS_EXAMINED_MAX)
+                .filter_map(move |(key, held)| {
+                    let sequence = interface.parked(destination, key).next()?;
+                    let at = DeadLetterKey {
+                        sequence,
+                        destination,
+                    };
+                    Some((
+                        interface.dead_letters.get(at)?.body.origin(),
+                        at,
+                        held.since.0,
+                    ))
+                })
+        });
+        Self {
+            count: interface.parked_total() as u64,
+            oldest: firsts.min().map(|(_, at, since_ms)| (at, since_ms)),
+        }
+    }
+
+    /// When the oldest was accepted, in milliseconds since 1970; 0 if there is none. This reads its dead letter.
+    pub(crate) fn oldest_at_ms(self, interface: InterfaceId, view: &LeaderView<'_>) -> u64 {
+        let dead_letter = self
+            .oldest
+            .and_then(|(at, _)| view.dead_letter(interface, at));
+        dead_letter.map_or(0, |dead_letter| dead_letter.accepted_at.0)
+    }
+}
 
 impl Examination<'_> {
     /// Adds held keys and the groups of dead letters. Parked messages count as waiting for their keys, and the

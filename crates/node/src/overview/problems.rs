@@ -95,6 +95,7 @@ pub(crate) fn totals_of(rows: &[&Row]) -> v1::InterfaceTotals {
         totals.unreleased += row.unreleased;
         totals.backlog += row.backlog;
         totals.dead_letters += row.dead_letters;
+        totals.parked += row.parked.count;
     }
     totals
 }

@@ -45,12 +45,16 @@ impl Query {
         let keyed = matches.map(|(row, by_name)| {
             let key = match sort {
                 InterfaceSort::Unspecified | InterfaceSort::Name => by_name,
-                InterfaceSort::Backlog => row.backlog,
+                InterfaceSort::Backlog => row.backlog + row.parked.count,
                 InterfaceSort::Unreleased => row.unreleased,
                 InterfaceSort::DeadLetters => row.dead_letters,
                 InterfaceSort::LastAccepted => row.activity.accepted_at.0,
                 InterfaceSort::LastDelivered => row.activity.delivered_at.0,
-                InterfaceSort::OldestWaiting => row.oldest_at_ms.map_or(0, |at| u64::MAX - at),
+                InterfaceSort::OldestWaiting => {
+                    let parked = row.parked.oldest.map(|(_, since_ms)| since_ms);
+                    let oldest = row.oldest_at_ms.into_iter().chain(parked).min();
+                    oldest.map_or(0, |at| u64::MAX - at)
+                }
                 InterfaceSort::Severity => row.severity() as u64,
             };
             (if descending { u64::MAX - key } else { key }, row)

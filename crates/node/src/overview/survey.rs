@@ -2,6 +2,7 @@
 
 use super::cause::{ProblemId, severity_of};
 use super::findings::{Examination, Finding, Member};
+use super::key_holds::Parked;
 use super::outages::{Casualties, conclude};
 use super::standstills::Standstills;
 use crate::fixed_map::FixedMap;
@@ -52,6 +53,7 @@ pub(crate) struct Row {
     pub(super) unreleased: u64,
     pub(super) backlog: u64,
     pub(super) dead_letters: u64,
+    pub(crate) parked: Parked,
     pub(super) activity: Activity,
     /// When its oldest undelivered message was accepted, in milliseconds since 1970.
     pub(crate) oldest_at_ms: Option<u64>,
@@ -200,6 +202,7 @@ impl Row {
             unreleased: interface.window(),
             backlog: interface.backlog(),
             dead_letters: interface.dead_letters.len() as u64,
+            parked: Parked::of(interface),
             activity: interface.activity,
             oldest_at_ms: oldest.map(|slot| slot.accepted_at.0),
             findings: examination.findings(),

@@ -97,6 +97,7 @@ impl Counting {
             destinations: destinations.collect(),
             unreleased: interface.window(),
             head_stage: head_stage.to_owned(),
+            oldest_parked_at_ms: row.parked.oldest_at_ms(interface.id, view),
             interface: Some(proto),
             ..v1::GetPipelineResponse::default()
         };

@@ -9,7 +9,7 @@ use crate::calls::response_size::ResponseSize;
 use crate::calls::scope::Scope;
 use crate::leader::LeaderView;
 use crate::overview::{
-    Listed, ProblemId, Query, Reason, Survey, dependency_name, problems_of, totals_of,
+    Listed, Parked, ProblemId, Query, Reason, Survey, dependency_name, problems_of, totals_of,
 };
 use ordo_core::limits::NAME_BYTES_MAX;
 use ordo_core::{DeadLetterKey, FeatureLevel, InterfaceId};
@@ -69,23 +69,25 @@ impl Reader {
                     oldest_waiting_at_ms: row.oldest_at_ms.unwrap_or(0),
                     ..v1::InterfaceStatus::default()
                 };
-                page.push((row.id, status));
+                page.push((row.id, row.parked, status));
                 listed.extend(row.problem(query.problem));
             }
             Ok((page, listed, rows.len() as u64))
         };
         let (mut page, listed, total) = self.read_store(select).await?;
         // Every match that has problems has listed one of them.
-        let troubled = page.iter_mut().filter(|(_, status)| status.problems > 0);
+        let troubled = page.iter_mut().filter(|(.., status)| status.problems > 0);
         let reasons = self.with_reasons(listed).await?;
-        for ((_, status), problem) in troubled.zip(reasons) {
+        for ((.., status), problem) in troubled.zip(reasons) {
             status.problem = Some(problem);
         }
-        let current = |(id, status): (InterfaceId, v1::InterfaceStatus), view: &LeaderView<'_>| {
+        let current = |(id, parked, status): (InterfaceId, Parked, v1::InterfaceStatus),
+                       view: &LeaderView<'_>| {
             let interface = view.state.interface(id);
             let interface = interface.map(|interface| interface_to_proto(interface, view));
             v1::InterfaceStatus {
                 interface,
+                oldest_parked_at_ms: parked.oldest_at_ms(id, view),
                 ..status
             }
         };

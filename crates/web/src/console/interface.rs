@@ -97,6 +97,7 @@ fn page(
             "unreleased": pipeline.unreleased,
             "counted": pipeline.counted,
             "head_stage": pipeline.head_stage,
+            "oldest_parked_at_ms": pipeline.oldest_parked_at_ms,
         },
         "marks": marks,
         "activity": activity,

@@ -72,6 +72,7 @@ struct Row {
     problems: u32,
     unreleased: u64,
     undelivered: u64,
+    parked: u64,
     dead_letters: u64,
     oldest_waiting_ms: u64,
     last_accepted_ms: u64,
@@ -165,6 +166,7 @@ async fn file(visitor: &Visitor, uri: &Uri) -> Result<Csv, Failure> {
         "forwarding",
         "first_sequence",
         "operator_hold_since",
+        "parked",
     ];
     let mut file = Csv::new("interfaces", &columns);
     for row in found.into_iter().map(Row::from) {
@@ -182,6 +184,7 @@ async fn file(visitor: &Visitor, uri: &Uri) -> Result<Csv, Failure> {
             row.forwarding.to_string(),
             row.first_sequence.to_string(),
             csv::time(row.operator_hold_ms.unwrap_or(0)),
+            row.parked.to_string(),
         ]);
         // An export must not hold up other requests.
         tokio::task::coop::consume_budget().await;
@@ -269,6 +272,7 @@ impl From<proto::InterfaceStatus> for Row {
         let problem = status.problem.unwrap_or_default();
         let destinations = status.interface.destinations.iter();
         let holds = destinations.filter_map(|destination| destination.operator_hold.as_ref());
+        let oldest = [status.oldest_waiting_at_ms, status.oldest_parked_at_ms].into_iter();
         Self {
             operator_hold_ms: holds.map(|hold| hold.since_ms).min(),
             forwarding: status.interface.forwarding,
@@ -282,8 +286,9 @@ impl From<proto::InterfaceStatus> for Row {
             problems: status.problems,
             unreleased: status.unreleased,
             undelivered: status.undelivered,
+            parked: status.interface.parked,
             dead_letters: status.interface.dead_letters,
-            oldest_waiting_ms: status.oldest_waiting_at_ms,
+            oldest_waiting_ms: oldest.filter(|at_ms| *at_ms > 0).min().unwrap_or(0),
             last_accepted_ms,
             last_delivered_ms,
         }
@@ -318,7 +323,11 @@ mod tests {
     fn paging_and_sorting_keep_the_filters() {
         let problems = samples::problems(1).into_iter().map(Some).chain([None]);
         let interfaces = problems.map(|problem| proto::InterfaceStatus {
-            interface: Some(samples::interface()),
+            interface: Some(proto::Interface {
+                parked: 7_101,
+                ..samples::interface()
+            }),
+            oldest_parked_at_ms: 500,
             problem,
             problems: 2,
             oldest_waiting_at_ms: 1_000,
@@ -332,6 +341,7 @@ mod tests {
         let html = render(page(&query("q=ward&sort=name&offset=50"), found));
         for text in [
             "51–100 of 25,000",
+            "7,101 parked",
             "?q=ward&amp;sort=name&amp;offset=100",
             "?q=ward&amp;sort=name&amp;order=descending\"",
         ] {

@@ -224,6 +224,8 @@ async fn final_rejections_are_sent_or_dismissed(place: Place) {
     );
     assert_eq!(received(&shell, "invalid").await, "");
     shell.until("ordo status --check").await;
+    let shown = "final rejections (4 so far)";
+    shell.says("ordo interface show only", 0, shown).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

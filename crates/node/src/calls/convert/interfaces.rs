@@ -3,8 +3,8 @@
 use crate::calls::ids::bytes_of;
 use crate::leader::{DestinationKey, LeaderView};
 use ordo_core::{
-    Branch, Destination, DestinationNumber, Interface, InterfaceConfig, StageNumber, Try, TryKind,
-    invariants,
+    Branch, Destination, DestinationNumber, Interface, InterfaceConfig, RejectionPlace,
+    StageNumber, Try, TryKind, invariants,
 };
 use ordo_wire::awaited::habits_to_proto;
 use ordo_wire::convert::interface_config_to_proto;
@@ -52,7 +52,20 @@ pub(crate) fn interface_to_proto(interface: &Interface, view: &LeaderView<'_>) -
             .changed_at()
             .map_or(0, |sequence| sequence.max(interface.first_sequence).0),
         removed_stages: removed_stages(interface).collect(),
+        final_rejections: rejections_in_stages(interface).collect(),
+        parked: interface.parked_total() as u64,
     }
+}
+
+fn rejections_in_stages(interface: &Interface) -> impl Iterator<Item = v1::StageRejections> {
+    let counts = interface.final_rejections.counts.iter();
+    counts.filter_map(|(place, count)| match place {
+        RejectionPlace::Stage(name) => Some(v1::StageRejections {
+            stage: name.clone(),
+            count: *count,
+        }),
+        RejectionPlace::Destination(_) => None,
+    })
 }
 
 /// See [`Interface::silent_for`].
@@ -115,8 +128,12 @@ pub(crate) fn destination_to_proto(
     if interface.repairs.unfinished.is_some() {
         operator_holds.extend(repair_hold.clone());
     }
+    let name = interface.destination_name(number);
+    let place = RejectionPlace::Destination(name.to_owned());
+    let final_rejections = interface.final_rejections.counts.get(&place);
     v1::DestinationState {
-        name: interface.destination_name(number).to_owned(),
+        name: name.to_owned(),
+        final_rejections: final_rejections.copied().unwrap_or(0),
         checkpoint: destination.checkpoint.0,
         epoch: destination.epoch.0,
         holder: view

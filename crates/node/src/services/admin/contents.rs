@@ -161,7 +161,7 @@ classify! {
     ListProblemsResponse { problems total totals surveyed_at_ms }
     QueryInterfacesResponse { interfaces total more next_offset }
     ListClientsResponse { clients workers consumers more }
-    GetPipelineResponse { interface stages ready unreleased counted destinations head_stage problems }
+    GetPipelineResponse { interface stages ready unreleased counted destinations head_stage problems oldest_parked_at_ms }
     CountMessagesResponse { counts next_cursor complete_from_ms }
     MessageCount { accepted failed resent finally_rejected }
     GetActivityResponse { samples interval_ms }
@@ -171,8 +171,8 @@ classify! {
     }
     OutageShare { count waiting interfaces }
     ProblemExample { interface sequence turn instance }
-    InterfaceTotals { interfaces troubled paused draining unreleased backlog dead_letters }
-    InterfaceStatus { interface problem problems oldest_waiting_at_ms }
+    InterfaceTotals { interfaces troubled paused draining unreleased backlog dead_letters parked }
+    InterfaceStatus { interface problem problems oldest_waiting_at_ms oldest_parked_at_ms }
     ConnectedClient {
         kind name identity address since_ms in_flight stages prefix credits unresponsive draining subscriptions grants
     }
@@ -190,8 +190,9 @@ classify! {
         interface_id name incarnation config_version config last_sequence watermark destinations dead_letters failed
         filtered quarantine suspensions held_keys failures_in_a_row ingest_held delivery_held branches
         last_accepted_ms last_delivered_ms silent_for_ms first_sequence forwarding first_sequence_pending
-        stages_from_sequence removed_stages
+        stages_from_sequence removed_stages final_rejections parked
     }
+    StageRejections { stage count }
     RemovedStage { name messages first_sequence last_sequence dead_letters dead_letter_sequences }
     Branch { incarnation branch_point last_sequence }
     ReceiverBehind { from_sequence through_sequence }
@@ -207,7 +208,7 @@ classify! {
     DestinationState {
         name checkpoint epoch holder suspended_ms attempts reason delivered skipped in_flight repeats turn tries held
         losses held_keys failures_in_a_row ahead received_through operator_hold operator_holds late_rejections
-        unmatched_rejections owed_replies overdue_replies habits hold_confirmation behind repair_hold
+        unmatched_rejections owed_replies overdue_replies habits hold_confirmation behind repair_hold final_rejections
     }
     ReceiverHabits {
         answers_unasked replies_later receiver_hash is_answering_set is_replying_set replies_at_listener answers_acks
