@@ -78,7 +78,7 @@ mod tests {
         let unknown = reader.into_problems().pop().expect("`other` is unknown");
         assert_eq!(
             unknown.allowed,
-            TOP.join(", ") + ", limits, raft, storage, tls, access, backup"
+            TOP.join(", ") + ", limits, raft, storage, status, tls, access, backup"
         );
     }
 }
