@@ -9,6 +9,7 @@
 //! | hand over an order in parts, over many calls | [`Orders`] |
 //! | process messages in stages | [`Worker`] |
 //! | receive an interface's messages in sequence order | [`Consumer`] |
+//! | wait for a stage's verdict on a message | [`Cluster::await_stage`] |
 //! | learn what became of messages | [`Watch`] |
 //! | create interfaces, look at messages and dead letters, run the cluster | [`Admin`] |
 //!
@@ -26,6 +27,7 @@ mod fence;
 mod leader_finder;
 mod operator;
 mod orders;
+mod outcomes;
 mod producer;
 mod session;
 mod unary;

@@ -133,7 +133,14 @@ pub struct Original {
     pub is_discarded: bool,
     /// It was sent with another key, or only one of the two has a key.
     pub has_other_key: bool,
+    /// It stands finally rejected in a stage, and [`Receipt::rejection_reason`] says why.
+    pub is_rejected: bool,
+    /// The node could not read its history, so it may stand finally rejected although `is_rejected` is false.
+    pub is_unreadable: bool,
 }
+
+/// The cluster's answer, what it says about a duplicate's original, and the reason for that original's final rejection.
+type Acceptance = (Accepted, Original, Option<Box<str>>);
 
 /// Treatment of messages that are temporarily refused (window full, interface paused, node full).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -496,7 +503,10 @@ impl Producer {
         if first {
             shared.arrived.notify_one();
         }
-        Ok(Receipt { answer })
+        Ok(Receipt {
+            answer,
+            rejection_reason: None,
+        })
     }
 }
 
@@ -529,7 +539,8 @@ impl fmt::Debug for Producer {
 #[derive(Debug)]
 #[must_use = "await the receipt to learn whether the message was accepted"]
 pub struct Receipt {
-    answer: oneshot::Receiver<Result<(Accepted, Original), SendError>>,
+    answer: oneshot::Receiver<Result<Acceptance, SendError>>,
+    rejection_reason: Option<Box<str>>,
 }
 
 impl Future for Receipt {
@@ -550,13 +561,23 @@ impl Receipt {
         std::future::poll_fn(|context| self.poll_answer(context)).await
     }
 
+    /// The reason for which a duplicate's original stands finally rejected in a stage. It is known once the receipt has
+    /// been awaited.
+    #[must_use]
+    pub fn rejection_reason(&self) -> Option<&str> {
+        self.rejection_reason.as_deref()
+    }
+
     fn poll_answer(
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Result<(Accepted, Original), SendError>> {
         ready!(poll_budget(context));
         Poll::Ready(match ready!(Pin::new(&mut self.answer).poll(context)) {
-            Ok(result) => result,
+            Ok(result) => result.map(|(accepted, original, reason)| {
+                self.rejection_reason = reason;
+                (accepted, original)
+            }),
             Err(_) => {
                 let text = "the producer's task ended";
                 Err(SendError::OutcomeUnknown(Box::new(Refusal::local(

@@ -25,6 +25,7 @@ mod memory;
 mod now;
 mod offers;
 mod outages;
+mod outcome_waits;
 mod position_checks;
 mod prefixes;
 mod probes;
@@ -57,4 +58,6 @@ pub use frames::{
 };
 pub use leader_view::{Assignee, LeaderView};
 pub use loops::{Loops, Timers};
+pub(crate) use outcome_waits::Progress;
+pub use outcome_waits::{OutcomeWait, WaitKey};
 pub use retention::forget_old_records;

@@ -51,6 +51,7 @@ pub fn router(context: Arc<Context>) -> Routes {
     let status = admin::Statuses::new(Arc::clone(&context));
     let orders = admin::Producer::new(Arc::clone(&context));
     let access = access::AccessControl::new(Arc::clone(&context));
+    let outcomes = ingest::Outcomes::new(Arc::clone(&context));
     let admin = admin::Admin::new(context);
     let large_responses = Limits {
         request: None,
@@ -61,7 +62,8 @@ pub fn router(context: Arc<Context>) -> Routes {
         request: Some(FRAME_BYTES_MAX),
         ..large_responses
     };
-    let services: [(Arc<dyn Methods>, Limits); 5] = [
+    let services: [(Arc<dyn Methods>, Limits); 6] = [
+        (Arc::new(outcomes), Limits::default()),
         (Arc::new(search), large_responses),
         (Arc::new(status), Limits::default()),
         (Arc::new(orders), large),

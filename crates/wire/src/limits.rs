@@ -23,6 +23,10 @@ pub const COUNT_PERIODS_MAX: usize = 1_000;
 pub const OWNERSHIP_INTERFACES_MAX: usize = 1_000;
 /// Message ids in one `GetOwnership` call, over all of its interfaces.
 pub const OWNERSHIP_IDS_MAX: usize = 10_000;
+/// Most messages in one `AwaitStage` call.
+pub const AWAITED_MESSAGES_MAX: usize = 1_000;
+/// Longest wait of an `AwaitStage` call, in milliseconds.
+pub const STAGE_WAIT_MS_MAX: u64 = 60_000;
 /// Time for which a node may serve the same page of metrics.
 pub const METRICS_CACHED_FOR: Duration = Duration::from_millis(100);
 /// Bytes of one frame from a consumer: it carries no payloads.

@@ -194,6 +194,8 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     other_key: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    original_rejected: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<&'a str>,
 }
 
@@ -394,7 +396,13 @@ impl Run {
             let text = format!("warning: {label} is a duplicate of #{sequence}, {text}");
             self.bar.suspend(|| output::note(&text));
         };
-        if original.is_discarded {
+        if original.is_rejected {
+            warn(
+                "which a stage has finally rejected (`ordo message show` says why); correct its contents and send it again",
+            );
+        } else if original.is_unreadable {
+            warn("whose history the node could not read; a stage may have rejected it");
+        } else if original.is_discarded {
             warn(
                 "whose dead letter was discarded; it is not delivered again unless its contents or its id change",
             );
@@ -414,6 +422,7 @@ impl Run {
             duplicate: Some(duplicate),
             original_discarded: original.is_discarded.then_some(true),
             other_key: original.has_other_key.then_some(true),
+            original_rejected: original.is_rejected.then_some(true),
             error: None,
         })
     }
@@ -469,6 +478,7 @@ impl Run {
                 duplicate: None,
                 original_discarded: None,
                 other_key: None,
+                original_rejected: None,
                 error: Some(text),
             });
         }

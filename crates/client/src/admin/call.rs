@@ -230,7 +230,7 @@ fn undecodable(status: Status, kind: Kind) -> CallError {
 }
 
 /// Explains the error of a node that does not have a call.
-pub(super) fn needs_version(
+pub(crate) fn needs_version(
     error: CallError,
     what: &str,
     version: &str,

@@ -6,7 +6,7 @@
 //! refusal. So the queue waits until all its messages in flight are answered, and for the requested pause, and then
 //! resumes with the first refused message.
 
-use super::{Accepted, OnRefusal, Original};
+use super::{Acceptance, Accepted, OnRefusal, Original};
 use crate::error::{Refusal, SendError};
 use ordo_wire::limits::{FRAME_BYTES_TARGET, FRAME_ITEMS_MAX, FRAME_PARTS_MAX, unanswered_max};
 use ordo_wire::v1::ingest_result::Result as Item;
@@ -40,7 +40,7 @@ pub(super) struct Entry {
     /// A stream ended while it was unanswered: the node may still accept it from there, whatever answer it gets
     /// elsewhere.
     pub(super) in_doubt: bool,
-    pub(super) reply: oneshot::Sender<Result<(Accepted, Original), SendError>>,
+    pub(super) reply: oneshot::Sender<Result<Acceptance, SendError>>,
 }
 
 struct SendQueue {
@@ -291,12 +291,15 @@ impl SendQueues {
                 let original = Original {
                     is_discarded: accepted.original_discarded,
                     has_other_key: accepted.other_key,
+                    is_rejected: accepted.original_rejection.is_some(),
+                    is_unreadable: accepted.original_unreadable,
                 };
+                let reason = accepted.original_rejection.map(String::into_boxed_str);
                 let accepted = Accepted {
                     sequence: accepted.sequence,
                     duplicate: accepted.duplicate,
                 };
-                self.answer(entry, Ok((accepted, original)));
+                self.answer(entry, Ok((accepted, original, reason)));
             }
             Some(Item::Refused(refused)) if refused.refusal == 0 => {
                 let mut refusal = Refusal::of_item(refused.reason, refused.text, 0);
@@ -406,7 +409,7 @@ impl SendQueues {
         mem::take(&mut self.freed)
     }
 
-    fn answer(&mut self, entry: Entry, result: Result<(Accepted, Original), SendError>) {
+    fn answer(&mut self, entry: Entry, result: Result<Acceptance, SendError>) {
         self.unanswered -= 1;
         self.freed.messages += 1;
         self.freed.bytes += entry.cost as usize;

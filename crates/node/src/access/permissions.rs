@@ -42,6 +42,7 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", ANY_ROLE),
 
     (INGEST, PRODUCER),
+    ("/ordo.v1.OutcomeService/AwaitStage", PRODUCER),
     (WORK, Permission::Interfaces(&[Worker])),
     (DELIVER, Permission::Interfaces(&[Consumer])),
     ("/ordo.v1.WatchService/Watch", PRODUCER_OR_VIEWER),

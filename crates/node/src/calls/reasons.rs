@@ -49,8 +49,20 @@ trait HasReasons {
 impl Reasons {
     pub(crate) fn of<T>(request: &Request<T>) -> Self {
         let caller = request.extensions().get::<Caller>();
-        let caller = caller.filter(|caller| caller.needs_reader_for_reasons());
-        Self(caller.map(Scope::readable_by))
+        caller.map_or(Self(None), Self::of_caller)
+    }
+
+    pub(crate) fn of_caller(caller: &Caller) -> Self {
+        let hides = caller.needs_reader_for_reasons();
+        Self(hides.then(|| Scope::readable_by(caller)))
+    }
+
+    /// What the caller gets of a reason, for a response that does not name its interface.
+    pub(crate) fn shown(&self, interface: &str, reason: &str) -> String {
+        match &self.0 {
+            Some(shown) if !shown.contains(interface) => hidden(reason),
+            _ => reason.to_owned(),
+        }
     }
 }
 

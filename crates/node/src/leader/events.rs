@@ -7,6 +7,7 @@ use super::frames::{
     ClaimEvent, Freed, HeldAssignment, StoredPosition, SubscribeEvent, WorkerHello,
 };
 use super::leader_view::LeaderView;
+use super::outcome_waits::{OutcomeWait, WaitKey};
 use crate::ids::{SessionId, SubscriptionKey};
 use crate::proposer::{Proposed, Tag};
 use std::fmt;
@@ -99,6 +100,10 @@ pub enum Event {
         /// Its subscriptions, or some of many: those come in several events.
         numbers: Vec<u32>,
     },
+    /// A producer begins to wait for the outcome of messages in a stage.
+    BeginWait(WaitKey, Box<OutcomeWait>),
+    /// The time of such a wait is over, or its producer has left.
+    EndWait(WaitKey),
     /// A query, answered at one applied index.
     Ask(Question),
 }
@@ -130,6 +135,8 @@ impl fmt::Debug for Event {
             Self::ConsumerLeft { .. } => "ConsumerLeft",
             Self::CheckPositions(_) => "CheckPositions",
             Self::Positions(..) => "Positions",
+            Self::BeginWait(..) => "BeginWait",
+            Self::EndWait(_) => "EndWait",
             Self::Ask(_) => "Ask",
         })
     }

@@ -9,6 +9,7 @@ use super::events::Event;
 use super::leader_view::LeaderView;
 use super::memory::READ_AHEAD;
 use super::now::Now;
+use super::outcome_waits::{OutcomeWaits, Progress};
 use super::quarantine_log::QuarantineLog;
 use super::releaser::Releaser;
 use crate::access::Gate;
@@ -44,6 +45,7 @@ pub struct Loops {
     /// Interfaces whose counters changed; kept to reuse its allocation.
     touched: Vec<InterfaceId>,
     quarantined: QuarantineLog,
+    waits: OutcomeWaits,
 }
 
 struct Leading {
@@ -78,6 +80,7 @@ impl Loops {
                 leading: None,
                 touched: Vec::new(),
                 quarantined: QuarantineLog::default(),
+                waits: OutcomeWaits::default(),
             },
             Timers(due),
         )
@@ -125,14 +128,19 @@ impl Loops {
         for touched in self.touched.chunks(READ_AHEAD) {
             self.admission.count(state, touched);
         }
+        self.waits.touch(self.touched.iter().copied());
         self.touched.clear();
     }
 
     /// Assigns, sends and proposes what there is, and sets the timers for the next look.
-    fn round(&mut self, state: &State) {
+    fn round(&mut self, view: View<'_>) {
         if self.leading.is_none() {
             return;
         }
+        if !self.waits.is_empty() {
+            self.with_waits(view, OutcomeWaits::check_due);
+        }
+        let state = view.state;
         let now = self.now(state);
         let has_quorum = self.proposer.has_quorum();
         let Some(leading) = &mut self.leading else {
@@ -227,11 +235,22 @@ impl Loops {
         }
     }
 
+    fn with_waits(
+        &mut self,
+        view: View<'_>,
+        change: impl FnOnce(&mut OutcomeWaits, &LeaderView<'_>),
+    ) {
+        let mut waits = std::mem::take(&mut self.waits);
+        change(&mut waits, &self.leader_view(view));
+        self.waits = waits;
+    }
+
     fn follow(&mut self, store: &StateStore) {
         // Only a leader sends payloads.
         store.keep_bodies(false);
         // The streams end with the senders that go here.
         self.leading = None;
+        self.waits = OutcomeWaits::default();
         self.admission.clear();
         self.proposer.set_period_runs(false);
         self.metrics.assignments_outstanding.set(0);
@@ -374,7 +393,7 @@ impl Observer for Loops {
             self.metrics.timings.follow(&mut leading.timings, timings);
             leading.batches += 1;
             if leading.batches >= BATCHES_HELD_BACK {
-                self.round(view.state);
+                self.round(view);
             }
         }
     }
@@ -396,7 +415,10 @@ impl Observer for Loops {
                 leading.releaser.tick(state, now);
             }
             (Event::Proposed { tag, result }, Some(leading)) => match tag {
-                Tag::Losses(losses) => leading.dispatcher.lost(state, &losses, now),
+                Tag::Losses(losses) => {
+                    leading.dispatcher.lost(state, &losses, now);
+                    self.waits.touch(losses.iter().map(|lost| lost.0.interface));
+                }
                 Tag::Stages => leading.dispatcher.stages_proposed(),
                 tag => leading.releaser.proposed(state, &tag, &result, now),
             },
@@ -414,15 +436,28 @@ impl Observer for Loops {
                 leading.dispatcher.keep_leases(session, until);
             }
             (Event::WorkerSpoke { session }, Some(leading)) => leading.dispatcher.spoke(session),
-            (Event::WorkerDrains { session }, Some(leading)) => leading.dispatcher.drain(session),
+            (Event::WorkerDrains { session }, Some(leading)) => {
+                leading.dispatcher.drain(session);
+                self.waits.touch_all();
+            }
             (Event::WorkerFreed { session, freed }, Some(leading)) => {
                 leading.dispatcher.freed(state, session, &freed, now);
+                // A report that moves neither its message nor the watermark has no effect.
+                self.waits
+                    .touch(freed.iter().map(|freed| freed.message.interface));
             }
             (Event::WorkerLeft { session, excused }, Some(leading)) => {
                 if excused {
                     leading.dispatcher.excuse(state, session);
                 }
                 leading.dispatcher.leave(state, session, now);
+                self.waits.touch_all();
+            }
+            (Event::BeginWait(key, wait), Some(_)) => {
+                self.with_waits(view, |waits, view| waits.begin(view, key, *wait));
+            }
+            (Event::EndWait(key), Some(_)) => {
+                self.with_waits(view, |waits, view| waits.end(view, key, Progress::Pending));
             }
             (Event::Subscribe(subscribe), Some(leading)) => {
                 leading.releaser.subscribe(state, subscribe, now);
@@ -479,7 +514,7 @@ impl Observer for Loops {
     }
 
     fn idle(&mut self, view: View<'_>) {
-        self.round(view.state);
+        self.round(view);
     }
 }
 

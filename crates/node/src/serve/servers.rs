@@ -57,8 +57,9 @@ const CLIENT_KEEP_ALIVE: Duration = Duration::from_secs(10);
 const OWN_DESCRIPTORS: &str = "the descriptors were made by our own build";
 
 /// The services that reflection and health report on.
-pub(super) const SERVICES: [&str; 10] = [
+pub(super) const SERVICES: [&str; 11] = [
     "ordo.v1.IngestService",
+    "ordo.v1.OutcomeService",
     "ordo.v1.WorkService",
     "ordo.v1.DeliveryService",
     "ordo.v1.OrderService",

@@ -2,8 +2,11 @@
 
 mod accept;
 mod originals;
+mod outcomes;
 #[cfg(test)]
 mod tests;
+
+pub(super) use outcomes::Outcomes;
 
 use super::bounds::{ENDS_WITHIN, RESULTS};
 use super::outstanding::Outstanding;
@@ -190,7 +193,7 @@ impl Pump {
     async fn answered(&mut self, frame: Frame, proposed: Proposed) {
         let context = &self.stream.context;
         let results = match proposed {
-            Ok(replies) => frame.results(context, replies).await,
+            Ok(replies) => frame.results(context, &self.stream.caller, replies).await,
             Err(error) => Err(failed(context, error)),
         };
         match results {

@@ -15,6 +15,7 @@ mod health;
 mod ingest;
 mod migration;
 mod oidc;
+mod outcomes;
 mod page_size;
 mod permissions;
 mod quarantine;

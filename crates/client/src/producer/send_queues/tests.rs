@@ -4,7 +4,7 @@ use ordo_wire::v1::{IngestAccepted, IngestRefused};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, VecDeque};
 
-type Answer = oneshot::Receiver<Result<(Accepted, Original), SendError>>;
+type Answer = oneshot::Receiver<Result<Acceptance, SendError>>;
 
 fn entry(id: u8, bytes: usize) -> (Entry, Answer) {
     let (reply, answer) = oneshot::channel();

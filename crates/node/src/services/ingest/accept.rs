@@ -4,6 +4,7 @@ use super::super::views::view_named;
 use super::originals::{self, Duplicate, KeyHash};
 use crate::access::Caller;
 use crate::calls::leadership::{failed, run_ended, stopped};
+use crate::calls::reasons::Reasons;
 use crate::calls::store::store_failed;
 use crate::context::Context;
 use crate::proposer::{Pending, RunId, headers_bytes};
@@ -86,6 +87,7 @@ impl Frame {
     pub(super) async fn results(
         self,
         context: &Context,
+        caller: &Caller,
         replies: Vec<Reply>,
     ) -> Result<Vec<v1::IngestResult>, Failure> {
         let mut replies = replies.into_iter();
@@ -135,7 +137,8 @@ impl Frame {
         context.metrics.ingested.inc_by(messages);
         context.metrics.ingested_bytes.inc_by(bytes);
         if !duplicates.is_empty() {
-            originals::describe(context, &duplicates, &mut results).await;
+            let reasons = Reasons::of_caller(caller);
+            originals::describe(context, &reasons, &duplicates, &mut results).await?;
         }
         Ok(results)
     }

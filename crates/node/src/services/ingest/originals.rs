@@ -1,14 +1,23 @@
-//! Adds to a duplicate's response what its producer would not expect: the original was discarded, or had another key.
+//! Looks up what became of messages that were accepted before: whether they were discarded or stand finally rejected,
+//! and which key they had.
 //!
-//! Neither changes what apply does, so the leader looks them up after the replies. A frame with duplicates costs one
-//! query and at most one batch of reads. Other frames cost nothing.
+//! None of that changes what apply does, so the leader adds it to a duplicate's response after the replies. A frame with
+//! duplicates costs one query and at most one batch of reads, and as much again if an original was moved to the tail.
+//! Other frames cost nothing.
 
+use crate::calls::leadership::stopped;
+use crate::calls::reasons::Reasons;
 use crate::context::Context;
-use ordo_core::{Details, InterfaceId, MessageKey, Sequence};
-use ordo_storage::{StateStore, View};
+use ordo_core::{Details, EventKind, EventRow, GivenUp, InterfaceId, MessageKey, Sequence, Status};
+use ordo_storage::{StateStore, StoreError, View};
+use ordo_wire::status::Failure;
 use ordo_wire::v1::{IngestResult, ingest_result};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+/// Most moves to the tail through which a message is followed.
+pub(super) const MOVES_MAX: usize = 64;
 
 /// Stands for a key while its message is replicated, so that the key need not be copied. It is 0 for none.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,73 +46,215 @@ pub(super) struct Duplicate {
     pub(super) key: KeyHash,
 }
 
-#[derive(Default)]
-struct Original {
-    is_discarded: bool,
-    /// `None` until it is found.
-    key: Option<KeyHash>,
+/// What the stages have made of a message, as far as its producer is concerned.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Fate {
+    /// No stage has finally rejected the message, or its history is no longer kept.
+    #[default]
+    NotRejected,
+    /// The message stands finally rejected, for this reason.
+    Rejected(String),
+    /// An operator has reprocessed the message.
+    Reprocessed,
+    /// The message was moved to the tail, and is not rejected under this new sequence.
+    Moved(Sequence),
+    /// The message's record or events could not be read.
+    Unreadable,
 }
 
-type Originals = BTreeMap<InterfaceId, BTreeMap<Sequence, Original>>;
+#[derive(Default)]
+pub(super) struct Original {
+    /// The name of its interface.
+    interface: Option<Arc<str>>,
+    is_discarded: bool,
+    /// `None` until the message's slot or record is found.
+    key: Option<KeyHash>,
+    /// True if the message is finally rejected or parked, so that its events decide its fate.
+    needs_events: bool,
+    pub(super) fate: Fate,
+}
 
-/// Completes the results of duplicates. If the node stops meanwhile, they stay as they are.
+pub(super) type Originals = BTreeMap<(InterfaceId, Sequence), Original>;
+
+/// Completes the results of duplicates.
+///
+/// # Errors
+/// If the node stops meanwhile. The producer then sends the messages again.
 pub(super) async fn describe(
     context: &Context,
+    reasons: &Reasons,
     duplicates: &[Duplicate],
     results: &mut [IngestResult],
-) {
-    let mut originals = Originals::new();
+) -> Result<(), Failure> {
+    let place_of = |duplicate: &Duplicate| (duplicate.interface, duplicate.sequence);
+    let originals = look_up(context, duplicates.iter().map(place_of).collect()).await?;
     for duplicate in duplicates {
-        let of_interface = originals.entry(duplicate.interface).or_default();
-        of_interface.insert(duplicate.sequence, Original::default());
-    }
-    let Some(originals) = look_up(context, originals).await else {
-        return;
-    };
-    for duplicate in duplicates {
-        let original = &originals[&duplicate.interface][&duplicate.sequence];
-        if let Some(ingest_result::Result::Accepted(accepted)) = &mut results[duplicate.at].result {
-            accepted.original_discarded = original.is_discarded;
-            accepted.other_key = original.key.is_some_and(|key| key != duplicate.key);
+        let original = &originals[&place_of(duplicate)];
+        let Some(ingest_result::Result::Accepted(accepted)) = &mut results[duplicate.at].result
+        else {
+            continue;
+        };
+        accepted.original_discarded = original.is_discarded && original.fate != Fate::Reprocessed;
+        accepted.other_key = original.key.is_some_and(|key| key != duplicate.key);
+        accepted.original_unreadable = original.fate == Fate::Unreadable;
+        if let Fate::Rejected(reason) = &original.fate {
+            let interface = original.interface.as_deref().unwrap_or_default();
+            accepted.original_rejection = Some(reasons.shown(interface, reason));
         }
     }
+    Ok(())
 }
 
-async fn look_up(context: &Context, mut originals: Originals) -> Option<Originals> {
-    let ask = move |view: View<'_>| {
-        for (id, of_interface) in &mut originals {
-            let Some(interface) = view.state.interface(*id) else {
-                continue;
-            };
-            for (sequence, original) in of_interface {
-                original.is_discarded = interface.was_discarded(*sequence);
-                let slot = interface.slot(*sequence);
-                original.key = slot.map(|slot| KeyHash::of_producer(slot.details.as_deref()));
+/// Looks messages up, and follows those that were moved to the tail.
+pub(super) async fn look_up(
+    context: &Context,
+    messages: Vec<(InterfaceId, Sequence)>,
+) -> Result<Originals, Failure> {
+    let mut originals = look_up_in_place(context, &messages).await?;
+    let copy_of = |(id, _): (InterfaceId, Sequence), original: &Original| match original.fate {
+        Fate::Moved(copy) => Some((id, copy)),
+        _ => None,
+    };
+    let mut moved: Vec<_> = originals
+        .iter()
+        .filter_map(|(place, original)| Some((*place, copy_of(*place, original)?)))
+        .collect();
+    for _ in 0..MOVES_MAX {
+        if moved.is_empty() {
+            break;
+        }
+        let copies: Vec<_> = moved.iter().map(|(_, copy)| *copy).collect();
+        let copies = look_up_in_place(context, &copies).await?;
+        for (place, copy) in std::mem::take(&mut moved) {
+            let found = &copies[&copy];
+            if found.fate != Fate::NotRejected {
+                originals.entry(place).or_default().fate = found.fate.clone();
             }
+            moved.extend(copy_of(copy, found).map(|next| (place, next)));
         }
-        originals
-    };
-    let originals = context.machine.query(ask).await.ok()?;
-    let mut all = originals.values().flat_map(BTreeMap::values);
-    if all.all(|original| original.key.is_some()) {
-        return Some(originals);
     }
-    let read = move |store: &StateStore| with_finished_keys(store, originals);
-    context.read_store_as(&context.id_readers, read).await
+    for (place, _) in moved {
+        originals.entry(place).or_default().fate = Fate::Unreadable;
+    }
+    Ok(originals)
 }
 
-fn with_finished_keys(store: &StateStore, mut originals: Originals) -> Originals {
-    for (id, of_interface) in &mut originals {
-        let finished: Vec<_> = of_interface
-            .iter()
-            .filter(|(_, original)| original.key.is_none())
-            .map(|(sequence, _)| *sequence)
-            .collect();
-        // The message is accepted whether or not its record can be read.
-        for (sequence, record) in store.records(*id, &finished).unwrap_or_default() {
-            let key = KeyHash::of_producer(record.details.as_deref());
-            of_interface.entry(sequence).or_default().key = Some(key);
+async fn look_up_in_place(
+    context: &Context,
+    messages: &[(InterfaceId, Sequence)],
+) -> Result<Originals, Failure> {
+    let unknown = |place: &(InterfaceId, Sequence)| (*place, Original::default());
+    let originals = messages.iter().map(unknown).collect();
+    let asked = context.machine.query(|view| with_slots(view, originals));
+    let originals = asked.await.map_err(|_| stopped(context))?;
+    let is_complete = |original: &Original| original.key.is_some() && !original.needs_events;
+    if originals.values().all(is_complete) {
+        return Ok(originals);
+    }
+    let read = move |store: &StateStore| with_histories(store, originals);
+    let originals = context.read_store_as(&context.id_readers, read).await;
+    originals.ok_or_else(|| stopped(context))
+}
+
+fn with_slots(view: View<'_>, mut originals: Originals) -> Originals {
+    for (&(id, sequence), original) in &mut originals {
+        let Some(interface) = view.state.interface(id) else {
+            continue;
+        };
+        original.interface = Some(Arc::clone(&interface.name));
+        original.is_discarded = interface.was_discarded(sequence);
+        if let Some(slot) = interface.slot(sequence) {
+            original.key = Some(KeyHash::of_producer(slot.details.as_deref()));
+            original.needs_events =
+                slot.status == Status::Parked || slot.given_up() == Some(GivenUp::Rejected);
         }
     }
     originals
+}
+
+fn with_histories(store: &StateStore, mut originals: Originals) -> Originals {
+    let mut finished: BTreeMap<InterfaceId, Vec<Sequence>> = BTreeMap::new();
+    for (&(id, sequence), original) in &originals {
+        if original.key.is_none() {
+            finished.entry(id).or_default().push(sequence);
+        }
+    }
+    let unreadable = |error: &StoreError| {
+        tracing::debug!(%error, "the history of an accepted message could not be read");
+        Fate::Unreadable
+    };
+    for (id, sequences) in finished {
+        match store.records(id, &sequences) {
+            Ok(records) => {
+                for (sequence, record) in records {
+                    let original = originals.entry((id, sequence)).or_default();
+                    original.key = Some(KeyHash::of_producer(record.details.as_deref()));
+                    original.needs_events =
+                        record.status == Status::Parked || record.is_finally_rejected();
+                }
+            }
+            Err(error) => {
+                for sequence in sequences {
+                    originals.entry((id, sequence)).or_default().fate = unreadable(&error);
+                }
+            }
+        }
+    }
+    for (&(id, sequence), original) in &mut originals {
+        if original.needs_events {
+            let events = store.events(id, sequence);
+            original.fate = events.map_or_else(|error| unreadable(&error), |all| fate_of(&all));
+        }
+    }
+    originals
+}
+
+/// The fate of a message that is finally rejected or parked.
+fn fate_of(events: &[EventRow]) -> Fate {
+    let last = |kind| events.iter().rfind(|event| event.kind == kind);
+    if last(EventKind::Reprocessed).is_some() {
+        Fate::Reprocessed
+    } else if last(EventKind::RejectionFinal).is_some() {
+        let reason = last(EventKind::Rejected).map(|event| event.reason.clone());
+        Fate::Rejected(reason.unwrap_or_default())
+    } else {
+        let copy = last(EventKind::Redriven).and_then(EventRow::copy);
+        copy.map_or(Fate::NotRejected, Fate::Moved)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use EventKind::{
+        Corrected, Dismissed, Parked, Redriven, Rejected, RejectionFinal, Reprocessed,
+    };
+
+    #[test]
+    fn a_final_rejection_stands_until_the_message_is_reprocessed() {
+        let fate = |kinds: &[EventKind]| {
+            let events = (1..).zip(kinds).map(|(number, kind)| EventRow {
+                copy: Sequence(9),
+                ..EventRow::new(
+                    *kind,
+                    Default::default(),
+                    String::new(),
+                    format!("r{number}"),
+                )
+            });
+            fate_of(&events.collect::<Vec<_>>())
+        };
+        let rejected = |reason: &str| Fate::Rejected(reason.to_owned());
+        assert_eq!(fate(&[Rejected, Rejected, RejectionFinal]), rejected("r2"));
+        assert_eq!(
+            fate(&[Rejected, RejectionFinal, Corrected, Dismissed]),
+            rejected("r1")
+        );
+        assert_eq!(
+            fate(&[Rejected, RejectionFinal, Reprocessed]),
+            Fate::Reprocessed
+        );
+        assert_eq!(fate(&[Parked]), Fate::NotRejected);
+        assert_eq!(fate(&[Redriven]), Fate::Moved(Sequence(9)));
+    }
 }

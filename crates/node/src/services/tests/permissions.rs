@@ -18,7 +18,7 @@ const ROLES: [v1::Role; 7] = [Producer, Worker, Consumer, Viewer, Reader, Operat
 const EXPECTED: &[(&[v1::Role], &str)] = &[
     (
         &[Producer],
-        "Ingest BeginOrder AddItems FinishOrder AbandonOrder GetOwnership NoteOversized",
+        "Ingest AwaitStage BeginOrder AddItems FinishOrder AbandonOrder GetOwnership NoteOversized",
     ),
     (&[Worker], "Work"),
     (&ROLES, "GetCaller"),

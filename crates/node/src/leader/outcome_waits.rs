@@ -1,0 +1,177 @@
+//! The calls that wait until messages have left a stage, so that a gateway can tell their sender of a final rejection.
+//!
+//! A wait is checked when it begins, and then only in a round after something has happened on its interface: an effect,
+//! a report, or the departure of a worker. A wait ends early if its messages cannot be expected to move soon, because an
+//! outage must not move the backlog into the senders. The waits are not replicated. They end with this node's lead, and
+//! their callers ask the next leader.
+
+use super::leader_view::LeaderView;
+use ordo_core::{GivenUp, Interface, InterfaceId, OnReject, Sequence, StageNumber, Status};
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::oneshot;
+
+/// Most messages that all calls together may wait for.
+const AWAITED_MAX: usize = 20_000;
+
+/// Identifies a wait by its interface, and by a number that is unique on this node.
+pub type WaitKey = (InterfaceId, u64);
+
+/// A call that waits for messages of one interface.
+pub struct OutcomeWait {
+    pub(crate) stage: String,
+    pub(crate) sequences: Vec<Sequence>,
+    /// Gets the progress of each message when the wait ends.
+    pub(crate) done: oneshot::Sender<Vec<Progress>>,
+}
+
+/// How far a message is with the awaited stage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    /// The message is on its way through the stage, or to it.
+    Pending,
+    /// The message is pending, but waits for a pause, an outage, a worker, a backoff or a deferral.
+    Delayed,
+    /// The message is pending, and [`AWAITED_MAX`] was reached.
+    Busy,
+    /// The message has left the stage, and has not been finally rejected.
+    Done,
+    /// The message was finally rejected, moved or finished, so its history decides.
+    InHistory,
+    /// No stage up to the awaited one rejects finally, or the interface has no such stage.
+    NotFinal,
+    /// The interface has no such message.
+    Unknown,
+}
+
+/// The open waits of a leader.
+#[derive(Default)]
+pub(super) struct OutcomeWaits {
+    /// Each wait, with the number of its first messages that no longer keep it open.
+    open: BTreeMap<WaitKey, (OutcomeWait, usize)>,
+    /// The number of messages in `open`.
+    awaited: usize,
+    /// The waits to check in the next round.
+    due: BTreeSet<WaitKey>,
+}
+
+impl OutcomeWaits {
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    pub(super) fn begin(&mut self, view: &LeaderView<'_>, key: WaitKey, wait: OutcomeWait) {
+        self.awaited += wait.sequences.len();
+        self.open.insert(key, (wait, 0));
+        if self.awaited > AWAITED_MAX {
+            self.end(view, key, Progress::Busy);
+        } else {
+            self.check(view, key);
+        }
+    }
+
+    /// Ends a wait, if it is still open. The messages that it still waits for are reported as `pending_as`.
+    pub(super) fn end(&mut self, view: &LeaderView<'_>, key: WaitKey, pending_as: Progress) {
+        let Some((wait, settled)) = self.open.remove(&key) else {
+            return;
+        };
+        self.awaited -= wait.sequences.len();
+        let progress = wait.sequences.iter().enumerate().map(|(at, sequence)| {
+            match progress_of(view, key.0, &wait.stage, *sequence) {
+                // The message's delay has ended while the wait went on for later messages.
+                Progress::Pending if at < settled => Progress::Delayed,
+                Progress::Pending => pending_as,
+                progress => progress,
+            }
+        });
+        let progress = progress.collect();
+        // The caller may have left.
+        let _ = wait.done.send(progress);
+    }
+
+    /// Has the next round check the waits of these interfaces.
+    pub(super) fn touch(&mut self, interfaces: impl Iterator<Item = InterfaceId>) {
+        if self.is_empty() {
+            return;
+        }
+        for interface in interfaces {
+            let waits = self.open.range((interface, 0)..=(interface, u64::MAX));
+            self.due.extend(waits.map(|(key, _)| *key));
+        }
+    }
+
+    /// Has the next round check every wait.
+    pub(super) fn touch_all(&mut self) {
+        self.due.extend(self.open.keys());
+    }
+
+    pub(super) fn check_due(&mut self, view: &LeaderView<'_>) {
+        while let Some(key) = self.due.pop_first() {
+            self.check(view, key);
+        }
+    }
+
+    fn check(&mut self, view: &LeaderView<'_>, key: WaitKey) {
+        let Some((wait, settled)) = self.open.get_mut(&key) else {
+            return;
+        };
+        let is_settled = |sequence: &&Sequence| {
+            progress_of(view, key.0, &wait.stage, **sequence) != Progress::Pending
+        };
+        let left = wait.sequences[*settled..].iter();
+        *settled += left.take_while(is_settled).count();
+        if *settled == wait.sequences.len() {
+            self.end(view, key, Progress::Pending);
+        }
+    }
+}
+
+fn progress_of(
+    view: &LeaderView<'_>,
+    id: InterfaceId,
+    stage: &str,
+    sequence: Sequence,
+) -> Progress {
+    let interface = view.state.interface(id);
+    let Some(interface) = interface.filter(|interface| sequence <= interface.last_sequence) else {
+        return Progress::Unknown;
+    };
+    let Some(awaited) = final_stage(interface, stage) else {
+        return Progress::NotFinal;
+    };
+    let Some(slot) = interface.slot(sequence) else {
+        return Progress::InHistory;
+    };
+    if slot.status == Status::Parked || slot.given_up() == Some(GivenUp::Rejected) {
+        return Progress::InHistory;
+    }
+    let stages = interface.stages_left(slot);
+    let last = stages.iter().position(|stage| *stage == awaited);
+    let (Some(last), Status::Pending) = (last, slot.status) else {
+        return Progress::Done;
+    };
+    let is_down = |stage: &StageNumber| {
+        interface.outage(*stage).is_some()
+            || view.lacks_workers(interface.stage_name(*stage), &interface.name)
+    };
+    if interface.is_work_stopped()
+        || interface.quarantined().is_some()
+        || interface.is_delayed(slot, view.cluster_time())
+        || stages[..=last].iter().any(is_down)
+    {
+        Progress::Delayed
+    } else {
+        Progress::Pending
+    }
+}
+
+/// The number of a stage, if that stage or an earlier one rejects finally.
+fn final_stage(interface: &Interface, name: &str) -> Option<StageNumber> {
+    let config = &interface.config;
+    let last = config.stages.iter().position(|stage| stage.name == name)?;
+    let mut stages = config.stages[..=last].iter();
+    if stages.any(|stage| stage.on_reject == OnReject::Final) {
+        config.stage_number(name)
+    } else {
+        None
+    }
+}

@@ -1,0 +1,245 @@
+//! The Outcome service: tells a producer what a stage has made of its messages.
+//!
+//! The leader's loops do the waiting (`leader/outcome_waits.rs`). The store is read only for messages that were
+//! rejected, moved or finished by the time at which the wait ends.
+
+use super::super::unary::methods;
+use super::super::views::view_named;
+use super::originals::{self, Fate, MOVES_MAX};
+use crate::access::Caller;
+use crate::calls::arguments::unknown_interface;
+use crate::calls::leadership::{lead, not_leader, stopped};
+use crate::calls::reasons::Reasons;
+use crate::context::Context;
+use crate::leader::{Event, OutcomeWait, Progress, WaitKey};
+use ordo_core::{InterfaceId, MessageId, Sequence};
+use ordo_storage::View;
+use ordo_wire::limits::{AWAITED_MESSAGES_MAX, STAGE_WAIT_MS_MAX};
+use ordo_wire::request::{name_of, sequence_of, uuid_of};
+use ordo_wire::status::Failure;
+use ordo_wire::v1::{self, StageOutcomeKind as Kind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until};
+use tonic::{Request, Response, Status};
+
+/// Implements `OutcomeService`.
+pub(crate) struct Outcomes {
+    context: Arc<Context>,
+    /// The number of waits so far.
+    waits: AtomicU64,
+}
+
+/// A message of a request.
+struct Awaited {
+    message_id: MessageId,
+    /// The sequence under which the producer knows the message.
+    accepted_as: Sequence,
+    /// Its sequence now, which differs if the message was moved to the tail.
+    sequence: Sequence,
+    outcome: Option<v1::StageOutcome>,
+}
+
+/// Ends a wait in the leader's loops when its time is over, or when its caller leaves.
+struct WaitGuard<'a> {
+    context: &'a Context,
+    key: Option<WaitKey>,
+}
+
+impl Drop for WaitGuard<'_> {
+    fn drop(&mut self) {
+        if let Some(key) = self.key {
+            self.context.machine.send(Event::EndWait(key));
+        }
+    }
+}
+
+ordo_wire::unary_methods!(OutcomeService, methods, Outcomes);
+
+impl Outcomes {
+    pub(crate) const fn new(context: Arc<Context>) -> Self {
+        let waits = AtomicU64::new(0);
+        Self { context, waits }
+    }
+
+    async fn await_stage(
+        &self,
+        request: Request<v1::AwaitStageRequest>,
+    ) -> Result<Response<v1::AwaitStageResponse>, Status> {
+        let caller = Caller::of(&request);
+        let outcomes = self.outcomes(&caller, request.into_inner()).await;
+        let outcomes = outcomes.map_err(|failure| failure.to_status())?;
+        Ok(Response::new(v1::AwaitStageResponse { outcomes }))
+    }
+
+    async fn outcomes(
+        &self,
+        caller: &Caller,
+        request: v1::AwaitStageRequest,
+    ) -> Result<Vec<v1::StageOutcome>, Failure> {
+        caller.check(&request.interface)?;
+        let mut messages = messages_of(&request)?;
+        let stage = name_of("stage", request.stage)?;
+        let deadline = Instant::now() + Duration::from_millis(request.wait_ms);
+        lead(&self.context).await?;
+        let view = view_named(&self.context, &request.interface).await?;
+        let id = view
+            .ok_or_else(|| unknown_interface(&request.interface))?
+            .id;
+        for _ in 0..MOVES_MAX {
+            let open = messages.iter_mut();
+            let open: Vec<_> = open.filter(|message| message.outcome.is_none()).collect();
+            if open.is_empty() {
+                break;
+            }
+            let sequences = open.iter().map(|message| message.sequence).collect();
+            let progress = self.wait(id, &stage, sequences, deadline).await?;
+            self.decide(id, open, progress).await?;
+        }
+        let reasons = Reasons::of_caller(caller);
+        let outcomes = messages.into_iter().map(|message| {
+            let mut outcome = message.outcome.unwrap_or_else(|| plain(Kind::Unknown));
+            outcome.reason = reasons.shown(&request.interface, &outcome.reason);
+            outcome
+        });
+        Ok(outcomes.collect())
+    }
+
+    async fn wait(
+        &self,
+        interface: InterfaceId,
+        stage: &str,
+        sequences: Vec<Sequence>,
+        deadline: Instant,
+    ) -> Result<Vec<Progress>, Failure> {
+        let context = &*self.context;
+        let key = (interface, self.waits.fetch_add(1, Ordering::Relaxed));
+        let (done, mut ended) = oneshot::channel();
+        let wait = OutcomeWait {
+            stage: stage.to_owned(),
+            sequences,
+            done,
+        };
+        context.machine.send(Event::BeginWait(key, Box::new(wait)));
+        let mut guard = WaitGuard {
+            context,
+            key: Some(key),
+        };
+        let progress = tokio::select! {
+            biased;
+            progress = &mut ended => {
+                guard.key = None;
+                progress
+            }
+            () = context.stop.cancelled() => return Err(stopped(context)),
+            () = sleep_until(deadline) => {
+                drop(guard);
+                ended.await
+            }
+        };
+        progress.map_err(|_| not_leader(context))
+    }
+
+    /// Gives each message its outcome, or its new sequence if it was moved to the tail.
+    async fn decide(
+        &self,
+        id: InterfaceId,
+        messages: Vec<&mut Awaited>,
+        progress: Vec<Progress>,
+    ) -> Result<(), Failure> {
+        let mut in_history = Vec::new();
+        for (message, progress) in messages.into_iter().zip(progress) {
+            let kind = match progress {
+                Progress::Pending => Kind::TimedOut,
+                Progress::Delayed => Kind::Delayed,
+                Progress::Busy => Kind::Busy,
+                Progress::Done => Kind::Done,
+                Progress::NotFinal => Kind::NotFinal,
+                Progress::Unknown => Kind::Unknown,
+                Progress::InHistory => {
+                    in_history.push(message);
+                    continue;
+                }
+            };
+            message.outcome = Some(plain(kind));
+        }
+        if in_history.is_empty() {
+            return Ok(());
+        }
+        let places = in_history.iter().map(|message| (id, message.accepted_as));
+        let originals = originals::look_up(&self.context, places.collect()).await?;
+        let are_known = self.are_known(id, &in_history).await?;
+        for (message, is_known) in in_history.into_iter().zip(are_known) {
+            let original = &originals[&(id, message.accepted_as)];
+            message.outcome = match &original.fate {
+                // After a restore, or on an interface that was created again, the sequence is another message's.
+                Fate::Rejected(_) if !is_known => Some(plain(Kind::Unknown)),
+                Fate::Rejected(reason) => Some(v1::StageOutcome {
+                    kind: Kind::Rejected.into(),
+                    reason: reason.clone(),
+                }),
+                Fate::Moved(copy) if *copy != message.sequence => {
+                    message.sequence = *copy;
+                    None
+                }
+                Fate::NotRejected | Fate::Reprocessed | Fate::Moved(_) => Some(plain(Kind::Done)),
+                Fate::Unreadable => Some(plain(Kind::Unknown)),
+            };
+        }
+        Ok(())
+    }
+
+    /// Tells for each message whether its sequence is known to have been sent under its id.
+    async fn are_known(
+        &self,
+        id: InterfaceId,
+        messages: &[&mut Awaited],
+    ) -> Result<Vec<bool>, Failure> {
+        let sent = messages
+            .iter()
+            .map(|message| (message.message_id, message.accepted_as));
+        let sent: Vec<_> = sent.collect();
+        let ask = move |view: View<'_>| {
+            let interface = view.state.interface(id);
+            let is_known = |(message_id, sequence): &(MessageId, Sequence)| {
+                interface.is_some_and(|interface| interface.all_of(*message_id).contains(sequence))
+            };
+            sent.iter().map(is_known).collect()
+        };
+        let known = self.context.machine.query(ask).await;
+        known.map_err(|_| stopped(&self.context))
+    }
+}
+
+fn plain(kind: Kind) -> v1::StageOutcome {
+    v1::StageOutcome {
+        kind: kind.into(),
+        reason: String::new(),
+    }
+}
+
+fn messages_of(request: &v1::AwaitStageRequest) -> Result<Vec<Awaited>, Failure> {
+    let wait_ms = request.wait_ms;
+    if wait_ms > STAGE_WAIT_MS_MAX {
+        let text = format!("wait_ms is {wait_ms}; at most {STAGE_WAIT_MS_MAX} are allowed");
+        return Err(Failure::field("wait_ms", text));
+    }
+    let count = request.messages.len();
+    if count > AWAITED_MESSAGES_MAX {
+        let text =
+            format!("messages has {count} items; at most {AWAITED_MESSAGES_MAX} are allowed");
+        return Err(Failure::field("messages", text));
+    }
+    let messages = request.messages.iter().map(|message| {
+        let sequence = sequence_of("messages.sequence", message.sequence)?;
+        Ok(Awaited {
+            message_id: MessageId(uuid_of("messages.message_id", &message.message_id)?),
+            accepted_as: sequence,
+            sequence,
+            outcome: None,
+        })
+    });
+    messages.collect()
+}
