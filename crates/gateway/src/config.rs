@@ -12,6 +12,7 @@
 //! sequence_numbers = false         # MSH-13 is not looked at
 //! reply_codes = "common"           # AE: send it again, AR: change it; "standard": the other way round, as HL7 defines
 //! # headers = ["MSH-10"]            # fields that a message gets as headers, to be found by
+//! # reply_after = "validate"       # replies wait for this stage, for at most reply_within_ms (3000)
 //! # key = "PID-3"                  # what messages of one patient or one order share; by default nothing
 //!
 //! [[send]]                         # MLLP out: one (interface, destination) is one address
@@ -178,6 +179,27 @@ pub struct ListenConfig {
     pub unknown: Unknown,
     /// TLS on this address.
     pub tls: Settings,
+    /// The stage that replies wait for; `None` to reply as soon as a message is stored.
+    pub reply_after: Option<ReplyAfter>,
+}
+
+/// The stage that the replies of a listener wait for, so that senders learn of final rejections.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplyAfter {
+    /// The stage's name.
+    pub stage: String,
+    /// The longest wait of a frame, from the time at which its messages are stored.
+    pub limit: Duration,
+}
+
+impl ReplyAfter {
+    /// Waits for `stage` with the default time limit.
+    pub fn new(stage: impl Into<String>) -> Self {
+        Self {
+            stage: stage.into(),
+            limit: Duration::from_secs(3),
+        }
+    }
 }
 
 impl ListenConfig {
@@ -190,6 +212,7 @@ impl ListenConfig {
             names: BTreeMap::new(),
             unknown: Unknown::Refuse,
             tls: Settings::default(),
+            reply_after: None,
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::cluster_health::{ClusterHealth, monitor};
 use crate::config::{ConfigErrors, FieldName, GatewayConfig, ListenConfig};
 use crate::inbound::{
     ClusterDirectory, ConnectionLimiter, Inbound, Intake, InterfaceProducer, InterfaceRouter,
-    LogThrottle, Numbers, ReplyIds, Route, SHARE_BYTES, Target,
+    LogThrottle, Numbers, ReplyIds, Route, SHARE_BYTES, StageWait, Target, WAITING_CALLS_MAX,
 };
 use crate::metrics::Metrics;
 use crate::outbound::dial::Tcp;
@@ -217,6 +217,7 @@ impl Gateway {
         };
         let (late, reporting) = reporter.start();
         gateway.tasks.spawn(reporting);
+        let waiting_calls = Arc::new(Semaphore::new(WAITING_CALLS_MAX));
         let ports = listeners.into_iter().zip(&tls.listen);
         for (listen, ((listener, address), port)) in config.listen.iter().zip(ports) {
             let interface = listen.interface.clone();
@@ -236,6 +237,15 @@ impl Gateway {
             } else {
                 gateway.health.denials.clone()
             };
+            let stage_wait = listen.reply_after.clone().map(|reply_after| {
+                StageWait::new(
+                    reply_after,
+                    Box::new(cluster.clone()),
+                    Arc::clone(&waiting_calls),
+                    gateway.metrics.clone(),
+                    (gateway.stop.clone(), config.shutdown),
+                )
+            });
             let inbound = Arc::new(Inbound {
                 tls: port.clone(),
                 denials,
@@ -243,6 +253,7 @@ impl Gateway {
                 limits: config.inbound.clone(),
                 messages,
                 numbers,
+                stage_wait,
                 refusals: refusals.clone(),
                 refused_frames: refused_frames.clone(),
                 late: has_receivers.then(|| late.clone()),

@@ -19,6 +19,9 @@
 //! over until it is taken. A sender that only ended its side of the connection gets its reply if that comes within the
 //! time limit of a frame.
 //!
+//! With `reply_after`, the replies to a frame also wait for a stage (see [`stage_wait`]). On every listener, a duplicate
+//! is refused while its original stands finally rejected (see [`verdicts`]).
+//!
 //! # Refusals
 //! A well-framed payload that is no HL7 message, or contains several where that is not configured, is rejected and the
 //! connection goes on. So is a broken frame, as long as it is clear where the next one begins: every frame gets one
@@ -40,6 +43,9 @@ mod known;
 mod numbers;
 mod replies;
 mod route;
+mod stage_wait;
+mod stall;
+mod verdicts;
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -60,6 +66,7 @@ pub(crate) use self::intake::{Intake, InterfaceProducer, SHARE_BYTES, Sink};
 pub(crate) use self::numbers::Numbers;
 pub(crate) use self::replies::ReplyIds;
 pub(crate) use self::route::{ClusterDirectory, InterfaceRouter, Route, Target};
+pub(crate) use self::stage_wait::{StageWait, WAITING_CALLS_MAX};
 
 use self::connection_limiter::ConnectionSlot;
 
@@ -94,6 +101,8 @@ pub(crate) struct Inbound<K> {
     pub(crate) messages: MessageConfig,
     /// The senders' sequence numbers, where the listener looks at them.
     pub(crate) numbers: Option<Box<dyn Numbers>>,
+    /// Set if replies wait for a stage.
+    pub(crate) stage_wait: Option<Arc<StageWait>>,
     pub(crate) refusals: Refusals,
     pub(crate) refused_frames: Option<RefusedFrames>,
     /// Takes application replies, if the gateway has receivers.

@@ -26,6 +26,7 @@ mod public_data;
 pub mod refusals;
 mod refused_frames;
 pub mod seams;
+pub mod stage_check;
 mod template;
 mod tls;
 mod webhook;

@@ -78,6 +78,12 @@ ordo_server::metrics! {
         #[metric("all_refusals",
             "Sum of ordo_gateway_refusals_total. It is there from the start, so that rate() sees the first refusal")]
         all_refusals: Counter,
+        #[metric("stage_rejections",
+            "Number of inbound messages, including repeats, that were refused because a stage has finally rejected them")]
+        stage_rejections: Family<OfInterface, Counter>,
+        #[metric("stage_waits",
+            "Number of inbound messages on listeners with reply_after, by the result of the wait for the stage")]
+        stage_waits: Family<[(&'static str, &'static str); 1], Counter>,
         #[metric("duplicates", "Number of inbound messages that the cluster recognized as duplicates")]
         duplicates: Family<OfInterface, Counter>,
         #[metric("accept",
@@ -244,6 +250,21 @@ impl Metrics {
         let labels = [self.interface(interface), ("reason", reason.into())];
         self.0.refusals.get_or_create(&labels).inc();
         self.0.all_refusals.inc();
+    }
+
+    /// Counts a message that is refused because a stage has finally rejected it. That is no refusal of the gateway's own.
+    pub(crate) fn stage_rejection(&self, interface: &str) {
+        let labels = [self.interface(interface)];
+        self.0.stage_rejections.get_or_create(&labels).inc();
+    }
+
+    /// Counts messages whose replies were to wait for a stage.
+    pub(crate) fn stage_waits(&self, result: &'static str, messages: usize) {
+        let labels = [("result", result)];
+        self.0
+            .stage_waits
+            .get_or_create(&labels)
+            .inc_by(messages as u64);
     }
 
     /// Counts a message that the cluster has on disk on a quorum, `took` after its frame was read.

@@ -206,6 +206,8 @@ pub enum ErrorCondition {
     TooLong,
     /// 204: something that the message names does not exist.
     UnknownKey,
+    /// 199: an error in the message for which HL7 has no code of its own.
+    Other,
     /// 207: a failure unrelated to the message. Never for a permanent refusal: senders take it for an outage.
     Internal,
 }
@@ -217,6 +219,7 @@ impl ErrorCondition {
             Self::RequiredFieldMissing => ("101", "Required field missing"),
             Self::DataType => ("102", "Data type error"),
             Self::TooLong => ("104", "Value too long"),
+            Self::Other => ("199", "Other HL7 Error"),
             Self::UnknownKey => ("204", "Unknown key identifier"),
             Self::DuplicateKey => ("205", "Duplicate key identifier"),
             Self::Internal => ("207", "Application internal error"),
@@ -231,7 +234,8 @@ pub struct Refusal {
     pub condition: ErrorCondition,
     /// Number of the MSH field at fault, if there is one.
     pub msh_field: Option<usize>,
-    /// Text for people: what is wrong and what is allowed. Must not contain any of the message's content.
+    /// Text for people: what is wrong and what is allowed. A text that is logged must not contain any of the message's
+    /// content.
     pub text: String,
 }
 

@@ -3,6 +3,7 @@
 mod connections;
 mod corrected_orders;
 mod cross_product;
+mod final_rejections;
 mod gateways;
 mod held_destinations;
 mod peer_cases;

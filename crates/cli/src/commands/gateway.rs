@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use ordo_client::{Cluster, ConnectError, Credentials};
 use ordo_gateway::config::{CredentialsConfig, Endpoint, GatewayConfig, ListenConfig, SendConfig};
 use ordo_gateway::gateway::Gateway;
-use ordo_gateway::refusals;
+use ordo_gateway::{refusals, stage_check};
 use serde_json::json;
 
 use super::shutdown::Signals;
@@ -16,6 +17,9 @@ use crate::exit::UsageError;
 use crate::output::Output;
 use crate::supervisor;
 use crate::views::RefusalRow;
+
+/// Time for each call of `ordo gateway check`, which has to work without a cluster too.
+const CHECK_WITHIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -53,8 +57,9 @@ enum Command {
     Refusals(RefusalsArgs),
     /// Validate a gateway configuration without starting the gateway.
     ///
-    /// Reads the certificates, keys and token that it names, and shows which connections are encrypted. Exits with
-    /// status 2 if the configuration is invalid.
+    /// Reads the certificates, keys and token that it names, and shows which connections are encrypted. If a
+    /// listener has `reply_after`, asks the cluster whether its interfaces reject finally in that stage. Exits with status 2
+    /// if the configuration is invalid.
     Check(CheckArgs),
 }
 
@@ -107,10 +112,12 @@ fn refusals(global: &Global, args: RefusalsArgs) -> Result<()> {
     Output::new(global.output).rows(&rows, "no refusals")
 }
 
-fn check(global: &Global, args: &CheckArgs) -> Result<()> {
+async fn check(global: &Global, args: &CheckArgs) -> Result<()> {
     let mut config = load(&args.config, |_| {})?;
-    let (_, mut warnings) = connect(global, &mut config)?;
+    let (cluster, mut warnings) = connect(global, &mut config)?;
     warnings.extend(config.warnings());
+    let admin = cluster.admin().timeout(CHECK_WITHIN);
+    warnings.extend(stage_check::warnings(&config, &admin).await);
     let listen = config.listen.len();
     let send = config.send.len();
     let stage = config.stage.len();
@@ -244,7 +251,7 @@ fn send(text: &str) -> Result<SendConfig, String> {
 pub async fn run(global: &Global, args: Args) -> Result<()> {
     match args.command {
         Some(Command::Refusals(args)) => return refusals(global, args),
-        Some(Command::Check(args)) => return check(global, &args),
+        Some(Command::Check(args)) => return check(global, &args).await,
         None => {}
     }
     let mut signals = Signals::new()?;

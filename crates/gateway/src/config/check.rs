@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use ordo_tls::{Mode, is_host};
+use ordo_wire::limits::STAGE_WAIT_MS_MAX;
 
 use super::{GatewayConfig, ListenConfig, Problem, SendConfig, Unknown, security};
 use crate::template::{NAME_BYTES_MAX, Template, is_name_byte};
@@ -114,6 +115,9 @@ impl GatewayConfig {
             let key = |name: &str| format!("listen[{i}].{name}");
             let address = listen.address;
             check_interfaces(&key, listen, problems);
+            if let Some(reply_after) = &listen.reply_after {
+                check_name(key("reply_after"), &reply_after.stage, problems);
+            }
             let is_plaintext = listen.tls.mode != Mode::Required;
             if is_plaintext && !self.allow_plaintext && !address.ip().is_loopback() {
                 problems.push(Problem::new(
@@ -225,6 +229,12 @@ impl GatewayConfig {
                 problems.push(Problem::new(key, found.as_millis().to_string(), range));
             }
         };
+        for (i, listen) in self.listen.iter().enumerate() {
+            if let Some(reply_after) = &listen.reply_after {
+                let key = format!("listen[{i}].reply_within_ms");
+                time(&key, reply_after.limit, 10, STAGE_WAIT_MS_MAX);
+            }
+        }
         time("inbound.idle_ms", inbound.idle, 100, 86_400_000);
         time("inbound.frame_ms", inbound.frame, 100, 600_000);
         time("inbound.frame_end_ms", inbound.frame_end, 10, 10_000);

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::{
     FieldName, GatewayConfig, InboundConfig, KeyField, ListenConfig, MessageConfig, OnReply,
-    OutboundConfig, Problem, Replies, SendConfig, Unknown, security, webhook,
+    OutboundConfig, Problem, Replies, ReplyAfter, SendConfig, Unknown, security, webhook,
 };
 
 /// Ranges are left to `check`, which also sees configurations that were built in code.
@@ -90,6 +90,7 @@ fn read_listen(i: usize, mut table: Table<'_>) -> ListenConfig {
         Some(UnknownValue::Create { template, cap }) => Unknown::Create { template, cap },
     };
     listen.messages = read_messages(&mut table);
+    listen.reply_after = read_reply_after(&mut table);
     let keys = [
         TlsKey::Mode,
         TlsKey::Fingerprints,
@@ -99,6 +100,18 @@ fn read_listen(i: usize, mut table: Table<'_>) -> ListenConfig {
     listen.tls = security::read_listener(table.table("tls"), &keys);
     table.finish();
     listen
+}
+
+fn read_reply_after(table: &mut Table<'_>) -> Option<ReplyAfter> {
+    let stage: Option<String> = table.get("reply_after", "the name of a stage");
+    let mut reply_after = stage.map(ReplyAfter::new);
+    if let Some(ms) = table.duration("reply_within_ms", ANY) {
+        match &mut reply_after {
+            Some(reply_after) => reply_after.limit = Duration::from_millis(ms),
+            None => table.invalid("reply_within_ms", ms.to_string(), "only with reply_after"),
+        }
+    }
+    reply_after
 }
 
 /// Reads the `i`th receiver. Missing values are replaced as in [`read_listen`].

@@ -20,6 +20,8 @@ sequence_numbers = true
 reply_codes = "standard"
 headers = ["MSH-10"]
 key = "PID-3.1"
+reply_after = "validate"
+reply_within_ms = "5s"
 
 [[listen]]
 address = "127.0.0.1:2576"
@@ -101,6 +103,12 @@ fn every_key_is_read() {
         headers: vec![KeyField::parse("MSH-10").unwrap()],
     };
     assert_eq!(config.listen[0].messages, messages);
+    let reply_after = ReplyAfter {
+        limit: Duration::from_secs(5),
+        ..ReplyAfter::new("validate")
+    };
+    assert_eq!(config.listen[0].reply_after, Some(reply_after));
+    assert_eq!(config.listen[1].reply_after, None);
     assert_eq!(config.listen[1].messages, MessageConfig::default());
     assert_eq!(config.state, Some("/var/lib/ordo-gateway".into()));
     assert_eq!(config.send[0].destination, "default");
@@ -247,6 +255,22 @@ fn durations_and_sizes_may_have_units() {
     ];
     let ms = times.map(|time| time.as_millis());
     assert_eq!(ms, [90_000, 5_400_000, 2_500, 7_200_000]);
+}
+
+#[test]
+fn a_wait_for_a_stage_needs_a_name_and_a_time_within_the_limit() {
+    let listen = "cluster = ['a:1']\n[[listen]]\naddress = '127.0.0.1:1'\ninterface = 'RAD'\nreply_within_ms = '2m'";
+    assert_eq!(
+        problems(listen),
+        ["listen[0].reply_within_ms is 120000; allowed: only with reply_after"]
+    );
+    assert_eq!(
+        problems(&format!("{listen}\nreply_after = ''")),
+        [
+            "listen[0].reply_after is \"\"; allowed: 1 to 255 bytes of A-Z a-z 0-9 . _ / -",
+            "listen[0].reply_within_ms is 120000; allowed: a number of milliseconds from 10 to 60000",
+        ]
+    );
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ordo_client::{Accepted, Reason, SendError};
+use ordo_client::{Reason, SendError};
 use ordo_hl7::ack::{
     ErrorCondition, Outcome, Refusal, Verdict, acknowledge_with, asks_commit, is_final,
     reject_unreadable_with, reply_code,
@@ -19,7 +19,9 @@ use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use super::identity::{canonical, message_id};
+use super::intake::Answer;
 use super::key::{headers_of, key_of};
+use super::verdicts::HandedOver;
 use super::{Inbound, Sink, Target, replies};
 use crate::config::Batch;
 use crate::connection::ReadError;
@@ -39,16 +41,11 @@ impl<K: Sink> Inbound<K> {
     pub(super) async fn answer(&self, payload: &Bytes, peer: Peer<'_>) -> Vec<Bytes> {
         let Some(frame) = Frame::open(payload) else {
             return self
-                .answer_message(payload, peer)
-                .await
-                .into_iter()
-                .collect();
+                .answer_messages(std::slice::from_ref(payload), peer)
+                .await;
         };
         let Some(text) = frame.refusal(self.messages.batch) else {
-            let mut replies = Vec::with_capacity(frame.messages.len());
-            for message in &frame.messages {
-                replies.extend(self.answer_message(message, peer).await);
-            }
+            let replies = self.answer_messages(&frame.messages, peer).await;
             return self.enveloped(&frame, replies);
         };
         self.metrics.frame(&self.interface);
@@ -84,12 +81,7 @@ impl<K: Sink> Inbound<K> {
             }
             read => read.ok()?,
         };
-        let is_answered = if is_final(&message) {
-            asks_commit(&message, Verdict::Accept)
-        } else {
-            reply_code(&message.msh(), Verdict::Accept).is_some()
-        };
-        (!is_answered).then(|| self.router.name_of(&message.msh()))
+        (!asks_reply(&message, Verdict::Accept)).then(|| self.router.name_of(&message.msh()))
     }
 
     /// Puts the replies to a frame's messages into an envelope, if the frame had one.
@@ -108,29 +100,39 @@ impl<K: Sink> Inbound<K> {
         }
     }
 
-    async fn answer_message(&self, payload: &Bytes, peer: Peer<'_>) -> Option<Bytes> {
-        let (outcome, interface) = self.hand_over(payload, peer).await;
-        let interface = interface.as_deref().unwrap_or(&self.interface);
-        let refused = self.note(interface, payload, &outcome, peer);
-        let expected = self.expected(payload, outcome.verdict()).await;
-        let reply = self.reply(payload, &outcome, expected);
-        self.keep(payload, refused, reply.as_ref());
-        reply
+    /// Hands over all messages before it waits for a stage, so that the stage can work on them in parallel.
+    async fn answer_messages(&self, payloads: &[Bytes], peer: Peer<'_>) -> Vec<Bytes> {
+        let mut messages = Vec::with_capacity(payloads.len());
+        let mut replies = Vec::with_capacity(payloads.len());
+        for payload in payloads {
+            let mut message = self.hand_over(payload, peer).await;
+            let outcome = &message.outcome;
+            let interface = message.interface.as_deref().unwrap_or(&self.interface);
+            let refused = self.note(interface, payload, outcome, peer);
+            // A stored message has used its number, whatever a stage makes of it.
+            message.expected = self.expected(payload, outcome.verdict()).await;
+            let reply = self.reply(payload, outcome, message.expected);
+            self.keep(payload, refused, reply.as_ref());
+            messages.push(message);
+            replies.push(reply);
+        }
+        self.await_verdicts(payloads, &mut messages).await;
+        for (at, message) in messages.iter().enumerate() {
+            if let Some(outcome) = self.refusal_by_stage(message) {
+                replies[at] = self.reply(&payloads[at], &outcome, message.expected);
+            }
+        }
+        replies.into_iter().flatten().collect()
     }
 
-    /// Hands a message over; returns its outcome, and its interface if that is known.
-    pub(super) async fn hand_over(
-        &self,
-        payload: &Bytes,
-        peer: Peer<'_>,
-    ) -> (Outcome, Option<String>) {
+    pub(super) async fn hand_over(&self, payload: &Bytes, peer: Peer<'_>) -> HandedOver {
         let begin = Instant::now();
         let read = match self.read(payload) {
             Ok(read) => read,
             Err(refusal) => {
                 self.metrics.frame(&self.interface);
                 self.metrics.refused(&self.interface, "UNREADABLE");
-                return (Outcome::Rejected(refusal), None);
+                return HandedOver::new(Outcome::Rejected(refusal), None);
             }
         };
         let mut again = true;
@@ -140,7 +142,7 @@ impl<K: Sink> Inbound<K> {
                 Err(refused) => {
                     self.metrics.frame(&self.interface);
                     self.metrics.refused(&self.interface, "NO_INTERFACE");
-                    return (refused, None);
+                    return HandedOver::new(refused, None);
                 }
             };
             let interface = target.interface.as_str();
@@ -149,12 +151,12 @@ impl<K: Sink> Inbound<K> {
             }
             let _waiting = self.metrics.waiting(Direction::In, interface);
             let Some(answer) = self.submit(&read, &target).await else {
-                return (Outcome::Accepted, Some(target.interface.clone()));
+                return HandedOver::new(Outcome::Accepted, Some(interface));
             };
             if is_gone(&answer) && std::mem::take(&mut again) && self.router.forget(interface) {
                 continue;
             }
-            let outcome = match answer {
+            return match answer {
                 Ok(accepted) => {
                     let took = begin.elapsed();
                     self.metrics.accepted(interface, took, accepted.duplicate);
@@ -166,7 +168,11 @@ impl<K: Sink> Inbound<K> {
                         late.offer(payload, self.messages.charset, accepted.duplicate)
                             .await;
                     }
-                    Outcome::Accepted
+                    HandedOver {
+                        stored_as: Some((read.id, sequence)),
+                        verdict: accepted.verdict,
+                        ..HandedOver::new(Outcome::Accepted, Some(interface))
+                    }
                 }
                 Err(error) => {
                     self.metrics.refused(interface, reason(&error));
@@ -174,20 +180,16 @@ impl<K: Sink> Inbound<K> {
                     {
                         self.note_oversized(interface).await;
                     }
-                    replies::outcome(interface, self.messages.identity, &error)
+                    let outcome = replies::outcome(interface, self.messages.identity, &error);
+                    HandedOver::new(outcome, Some(interface))
                 }
             };
-            return (outcome, Some(target.interface.clone()));
         }
     }
 
     /// Submits a message, again and again while the cluster refuses the gateway's credentials. `None` if there is
     /// nothing to store.
-    async fn submit(
-        &self,
-        read: &Read<'_>,
-        target: &Arc<Target<K>>,
-    ) -> Option<Result<Accepted, SendError>> {
+    async fn submit(&self, read: &Read<'_>, target: &Arc<Target<K>>) -> Option<Answer> {
         loop {
             let answer = match self.link(&read.msh, target) {
                 None => target.intake.take(read.id, read.message.clone()).await,
@@ -390,8 +392,17 @@ struct Read<'a> {
     is_reply: bool,
 }
 
+/// Returns true if a message asks for a reply with this verdict.
+pub(super) fn asks_reply(message: &Message<'_>, verdict: Verdict) -> bool {
+    if is_final(message) {
+        asks_commit(message, verdict)
+    } else {
+        reply_code(&message.msh(), verdict).is_some()
+    }
+}
+
 /// Returns true if the interface no longer exists.
-fn is_gone(answer: &Result<Accepted, SendError>) -> bool {
+fn is_gone(answer: &Answer) -> bool {
     matches!(answer, Err(SendError::Refused(refusal)) if refusal.reason == Reason::UnknownInterface)
 }
 

@@ -6,19 +6,30 @@
 
 use std::collections::HashMap;
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ordo_client::{Accepted, Cluster, Message, Producer, ProducerBuilder, Receipt, SendError};
+use ordo_client::{Cluster, Message, Producer, ProducerBuilder, Receipt, SendError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-type Answer = Result<Accepted, SendError>;
+use super::verdicts::StageVerdict;
+
+pub(super) type Answer = Result<Stored, SendError>;
+
+/// A message that is on disk on a quorum.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Stored {
+    pub(super) sequence: u64,
+    pub(super) duplicate: bool,
+    /// What the stages have made of a duplicate's original.
+    pub(super) verdict: StageVerdict,
+}
 
 /// Takes the messages of one interface: a producer, except in tests.
 pub(crate) trait Sink: Send + Sync + 'static {
@@ -87,7 +98,18 @@ impl Future for InterfaceReceipt {
     type Output = Answer;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
-        Pin::new(&mut self.receipt).poll(context)
+        // The future keeps no state of its own, so each poll may use a new one.
+        let (accepted, original) = ready!(pin!(self.receipt.with_original()).poll(context))?;
+        let verdict = match self.receipt.rejection_reason() {
+            Some(reason) => StageVerdict::Rejected(reason.to_owned()),
+            None if original.is_unreadable => StageVerdict::Unreadable,
+            None => StageVerdict::NotRejected,
+        };
+        Poll::Ready(Ok(Stored {
+            sequence: accepted.sequence,
+            duplicate: accepted.duplicate,
+            verdict,
+        }))
     }
 }
 

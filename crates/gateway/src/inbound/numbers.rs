@@ -16,12 +16,13 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use ordo_client::{Accepted, Admin, CallError, Message, Reason, SendError};
+use ordo_client::{Admin, CallError, Message, Reason, SendError};
 use ordo_hl7::ack::{ErrorCondition, Refusal, Verdict};
 use ordo_hl7::msh::{Msh, is_blank, printable};
 use tokio::time::sleep;
 use uuid::Uuid;
 
+use super::intake::Answer;
 use super::route::{ASKED_EVERY, Target};
 use super::{Inbound, Sink};
 use crate::denials::Denials;
@@ -148,11 +149,7 @@ impl<K: Sink> Inbound<K> {
 
 impl<K: Sink> Link<'_, K> {
     /// Hands the message over. `None` where there is nothing to hand over: it only says how the link goes on.
-    pub(super) async fn take(
-        &self,
-        id: Uuid,
-        message: &Message,
-    ) -> Option<Result<Accepted, SendError>> {
+    pub(super) async fn take(&self, id: Uuid, message: &Message) -> Option<Answer> {
         let intake = &self.target.intake;
         let Number::Of(number) = self.number else {
             // What was sent before counts.
@@ -254,7 +251,7 @@ fn shown(field: &[u8]) -> String {
 }
 
 /// Whether a message was refused because its sender has no number yet, and its own is not 1.
-fn is_first(answer: &Result<Accepted, SendError>) -> bool {
+fn is_first(answer: &Answer) -> bool {
     matches!(answer, Err(SendError::Refused(refusal)) if refusal.expected_producer_sequence == Some(1))
 }
 

@@ -6,6 +6,7 @@ mod cluster;
 mod limits;
 mod many;
 mod numbers;
+mod verdicts;
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
-use ordo_client::{Accepted, Reason, SendError};
+use ordo_client::{Reason, SendError};
 use ordo_hl7::ack::{AckCode, ReceivedAck, Verdict};
 use ordo_hl7::msh::Msh;
 use tokio::io::{AsyncWriteExt, DuplexStream};
@@ -28,6 +29,7 @@ use uuid::Uuid;
 
 use tokio::net::TcpStream;
 
+use super::intake::{Answer, Stored};
 use super::*;
 use crate::mllp::MllpCodec;
 use crate::seams::{Sockets, SystemSockets};
@@ -35,8 +37,6 @@ use crate::seams::{Sockets, SystemSockets};
 const LIMIT: Duration = Duration::from_secs(10);
 /// Time without any bytes that counts as silence.
 const SILENCE: Duration = Duration::from_millis(100);
-
-type Answer = Result<Accepted, SendError>;
 
 /// A message as the cluster gets it, and the channel for its answer.
 struct Request {
@@ -50,9 +50,10 @@ struct Request {
 
 impl Request {
     fn accept(self, sequence: u64) {
-        self.answer(Ok(Accepted {
+        self.answer(Ok(Stored {
             sequence,
             duplicate: false,
+            ..Stored::default()
         }));
     }
 
@@ -127,6 +128,7 @@ impl Bench {
             limits,
             messages,
             numbers: None,
+            stage_wait: None,
             refusals: Refusals::in_memory(),
             reply_ids: Arc::new(ReplyIds::new()),
             warnings: LogThrottle::default(),

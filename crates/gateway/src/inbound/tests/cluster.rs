@@ -63,9 +63,10 @@ async fn a_duplicate_is_accepted_again() {
     let (mut bench, mut sender) = Bench::new(limits()).with_sender().await;
     for duplicate in [false, true] {
         sender.send(message("RAD-1")).await.unwrap();
-        bench.request().await.answer(Ok(Accepted {
+        bench.request().await.answer(Ok(Stored {
             sequence: 1,
             duplicate,
+            ..Stored::default()
         }));
         assert_reply(&mut sender, AckCode::ApplicationAccept, "RAD-1").await;
     }
@@ -170,9 +171,10 @@ async fn a_repeat_whose_first_try_is_delayed_joins_it() {
     assert_eq!(code(&mut other).await.0, AckCode::ApplicationReject);
     // It is no longer under way: recognizing the next repeat is up to the cluster.
     second.send(message("RAD-1")).await.unwrap();
-    bench.request().await.answer(Ok(Accepted {
+    bench.request().await.answer(Ok(Stored {
         sequence: 1,
         duplicate: true,
+        ..Stored::default()
     }));
     assert_eq!(code(&mut second).await.0, AckCode::ApplicationAccept);
 }

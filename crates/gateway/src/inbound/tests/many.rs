@@ -21,9 +21,10 @@ impl Sink for Accepts {
     async fn enqueue(&self, _: ordo_client::Message) -> Result<Self::Receipt, SendError> {
         let sequence = self.0.fetch_add(1, Ordering::Relaxed) as u64 + 1;
         let duplicate = false;
-        Ok(std::future::ready(Ok(Accepted {
+        Ok(std::future::ready(Ok(Stored {
             sequence,
             duplicate,
+            ..Stored::default()
         })))
     }
 }
@@ -99,6 +100,7 @@ pub(super) fn many_into<K: Sink>(
         limits: InboundConfig::default(),
         messages: MessageConfig::default(),
         numbers: None,
+        stage_wait: None,
         refusals: Refusals::in_memory(),
         router: InterfaceRouter::many(route, sites.clone(), open),
         limiter: ConnectionLimiter::new(1),
@@ -127,7 +129,7 @@ impl<K: Sink> Many<K> {
     /// The code of the reply, and its text.
     async fn send(&self, site: &str, lab: &str) -> (AckCode, String) {
         let message = message_of(site, lab);
-        let (outcome, _) = self.inbound.hand_over(&message, &"a test").await;
+        let outcome = self.inbound.hand_over(&message, &"a test").await.outcome;
         let reply = self.inbound.reply(&message, &outcome, None).unwrap();
         let ack = ReceivedAck::read(&reply).unwrap();
         (ack.code, ack.text)
@@ -233,7 +235,7 @@ async fn twenty_five_thousand_interfaces_leave_no_task_behind() {
     let many = many(&[], |_| Found::There);
     for n in 0..25_000 {
         let message = message_of(&format!("SITE-{n}"), "LAB");
-        let (outcome, _) = many.inbound.hand_over(&message, &"a test").await;
+        let outcome = many.inbound.hand_over(&message, &"a test").await.outcome;
         assert_eq!(outcome, Outcome::Accepted);
     }
     assert_eq!(many.opened.lock().unwrap().len(), 25_000);

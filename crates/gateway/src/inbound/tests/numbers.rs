@@ -43,9 +43,10 @@ impl Sink for Cluster {
             (kept.last, kept.message) = (number, message.message_id);
         }
         let sequence = kept.stored.len() as u64;
-        Ok(std::future::ready(Ok(Accepted {
+        Ok(std::future::ready(Ok(Stored {
             sequence,
             duplicate,
+            ..Stored::default()
         })))
     }
 }

@@ -1,0 +1,261 @@
+//! Delays the replies to a frame until its messages have left a stage (`reply_after`), so that a sender learns of a
+//! final rejection.
+//!
+//! The messages are stored before the wait begins, so everything but a rejection ends in the usual acceptance. The node
+//! ends a wait at once if it knows that the stage is down. A stage that only hangs is noticed by the time limit, and
+//! [`Stall`] then keeps the listener's senders from waiting for it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
+use ordo_client::proto::{StageOutcome, StageOutcomeKind as Kind};
+use ordo_client::{CallError, Cluster};
+use ordo_wire::limits::AWAITED_MESSAGES_MAX;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::LogThrottle;
+use super::stall::{Admission, Stall};
+use crate::config::ReplyAfter;
+use crate::metrics::Metrics;
+
+/// Most calls of a gateway that wait at once. They share a connection, on which a node allows 1,024 calls by default.
+pub(crate) const WAITING_CALLS_MAX: usize = 512;
+/// Most calls at once for a frame whose messages belong to many interfaces.
+const FRAME_CALLS_MAX: usize = 32;
+
+/// Waits for the outcomes of messages: the cluster, except in tests.
+pub(crate) trait Outcomes: Send + Sync + 'static {
+    /// See [`Cluster::await_stage`].
+    fn wait<'a>(
+        &'a self,
+        interface: &'a str,
+        stage: &'a str,
+        messages: &'a [(Uuid, u64)],
+        limit: Duration,
+    ) -> BoxFuture<'a, Result<Vec<StageOutcome>, CallError>>;
+}
+
+impl Outcomes for Cluster {
+    fn wait<'a>(
+        &'a self,
+        interface: &'a str,
+        stage: &'a str,
+        messages: &'a [(Uuid, u64)],
+        limit: Duration,
+    ) -> BoxFuture<'a, Result<Vec<StageOutcome>, CallError>> {
+        Box::pin(self.await_stage(interface, stage, messages, limit))
+    }
+}
+
+/// A stored message whose reply waits.
+pub(super) struct Awaited<'a> {
+    /// Index among the messages of its frame.
+    pub(super) at: usize,
+    pub(super) interface: &'a str,
+    pub(super) id: Uuid,
+    pub(super) sequence: u64,
+}
+
+/// The waits of one listener.
+pub(crate) struct StageWait {
+    config: ReplyAfter,
+    outcomes: Box<dyn Outcomes>,
+    /// The [`WAITING_CALLS_MAX`] permits that all listeners share.
+    calls: Arc<Semaphore>,
+    metrics: Metrics,
+    stall: Mutex<Stall>,
+    warnings: LogThrottle,
+    stop: CancellationToken,
+    /// Time for which waits go on after `stop`. It has to leave time for the replies.
+    grace: Duration,
+    grace_end: OnceLock<Instant>,
+}
+
+impl StageWait {
+    /// `shutdown` is the time for which the gateway serves its connections after `stop`.
+    pub(crate) fn new(
+        config: ReplyAfter,
+        outcomes: Box<dyn Outcomes>,
+        calls: Arc<Semaphore>,
+        metrics: Metrics,
+        (stop, shutdown): (CancellationToken, Duration),
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            grace: config.limit.min(shutdown / 2),
+            config,
+            outcomes,
+            calls,
+            metrics,
+            stall: Mutex::default(),
+            warnings: LogThrottle::default(),
+            stop,
+            grace_end: OnceLock::new(),
+        })
+    }
+
+    /// Waits for the messages of one frame. Returns the index and the reason of each that was finally rejected.
+    pub(super) async fn rejections(
+        self: &Arc<Self>,
+        messages: &[Awaited<'_>],
+    ) -> Vec<(usize, String)> {
+        let Some(last) = messages.last() else {
+            return Vec::new();
+        };
+        let now = Instant::now();
+        let admission = self.stall().admit(now);
+        if admission != Admission::Wait {
+            if admission == Admission::Probe {
+                self.probe(last);
+            }
+            self.metrics.stage_waits("skipped", messages.len());
+            return Vec::new();
+        }
+        let mut by_interface: BTreeMap<&str, Vec<&Awaited<'_>>> = BTreeMap::new();
+        for message in messages {
+            by_interface
+                .entry(message.interface)
+                .or_default()
+                .push(message);
+        }
+        let mut calls = Vec::new();
+        for of_interface in by_interface.values() {
+            for part in of_interface.chunks(AWAITED_MESSAGES_MAX) {
+                calls.push(self.rejections_among(part, now + self.config.limit));
+            }
+        }
+        stream::iter(calls)
+            .buffer_unordered(FRAME_CALLS_MAX)
+            .concat()
+            .await
+    }
+
+    /// Makes one call, for messages of one interface.
+    async fn rejections_among(
+        &self,
+        messages: &[&Awaited<'_>],
+        deadline: Instant,
+    ) -> Vec<(usize, String)> {
+        let interface = messages[0].interface;
+        let named = messages
+            .iter()
+            .map(|message| (message.id, message.sequence));
+        let named: Vec<_> = named.collect();
+        let outcomes = self.call(interface, &named, deadline).await;
+        if outcomes
+            .iter()
+            .any(|outcome| outcome.kind() == Kind::TimedOut)
+            && self.stall().timed_out(Instant::now())
+        {
+            self.warn(
+                interface,
+                "the stage has not answered within reply_within_ms",
+            );
+        }
+        let mut rejections = Vec::new();
+        for (message, outcome) in messages.iter().zip(outcomes) {
+            self.metrics.stage_waits(label_of(outcome.kind()), 1);
+            match outcome.kind() {
+                Kind::Rejected => rejections.push((message.at, outcome.reason)),
+                Kind::NotFinal => self.warn(
+                    interface,
+                    "the interface lacks the stage, or on_reject = \"final\" there",
+                ),
+                _ => {}
+            }
+        }
+        rejections
+    }
+
+    /// Returns one outcome for each message, also if the call fails.
+    async fn call(
+        &self,
+        interface: &str,
+        messages: &[(Uuid, u64)],
+        deadline: Instant,
+    ) -> Vec<StageOutcome> {
+        let call = async {
+            let Ok(_permit) = timeout_at(deadline, self.calls.acquire()).await else {
+                return Err(Kind::TimedOut);
+            };
+            let limit = deadline.saturating_duration_since(Instant::now());
+            let outcomes = self
+                .outcomes
+                .wait(interface, &self.config.stage, messages, limit);
+            outcomes.await.map_err(|error| {
+                self.warn(interface, &error.to_string());
+                if Instant::now() < deadline {
+                    Kind::Unknown
+                } else {
+                    Kind::TimedOut
+                }
+            })
+        };
+        let outcomes = tokio::select! {
+            biased;
+            () = self.grace_over() => Err(Kind::Unknown),
+            outcomes = call => outcomes,
+        };
+        outcomes.unwrap_or_else(|kind| {
+            let outcome = StageOutcome {
+                kind: kind.into(),
+                reason: String::new(),
+            };
+            vec![outcome; messages.len()]
+        })
+    }
+
+    /// Waits for a message whose sender does not, in order to learn whether the stage answers in time again.
+    fn probe(self: &Arc<Self>, message: &Awaited<'_>) {
+        let wait = Arc::clone(self);
+        let interface = message.interface.to_owned();
+        let named = [(message.id, message.sequence)];
+        tokio::spawn(async move {
+            let call = wait.call(&interface, &named, Instant::now() + wait.config.limit);
+            let outcomes = wait.stop.run_until_cancelled(call).await;
+            let kind = outcomes.iter().flatten().next().map(StageOutcome::kind);
+            wait.stall()
+                .probed(kind.unwrap_or_default(), Instant::now());
+        });
+    }
+
+    async fn grace_over(&self) {
+        self.stop.cancelled().await;
+        let end = *self.grace_end.get_or_init(|| Instant::now() + self.grace);
+        sleep_until(end).await;
+    }
+
+    fn warn(&self, interface: &str, cause: &str) {
+        if self.warnings.may_warn(interface) {
+            let stage = &self.config.stage;
+            tracing::warn!(
+                interface,
+                stage,
+                cause,
+                "accepting messages without their outcome"
+            );
+        }
+    }
+
+    fn stall(&self) -> MutexGuard<'_, Stall> {
+        self.stall.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The label `result` of the metric.
+const fn label_of(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Done => "done",
+        Kind::Rejected => "rejected",
+        Kind::TimedOut => "timed_out",
+        Kind::Delayed => "delayed",
+        Kind::NotFinal => "not_final",
+        Kind::Busy => "busy",
+        Kind::Unknown | Kind::Unspecified => "unknown",
+    }
+}

@@ -1,0 +1,87 @@
+//! Finds the interfaces for which a listener's `reply_after` has no effect, for `ordo gateway check`.
+
+use std::collections::BTreeSet;
+
+use ordo_client::proto::{Interface, OnReject};
+use ordo_client::{Admin, CallError, Reason};
+
+use crate::config::{GatewayConfig, ListenConfig, Unknown};
+use crate::template::Template;
+
+/// Most interfaces that a warning names.
+const NAMED_MAX: usize = 3;
+
+/// Asks the cluster about the interfaces of each listener with `reply_after`. Returns a warning for each listener whose
+/// senders would not learn of rejections, or that could not be checked.
+pub async fn warnings(config: &GatewayConfig, admin: &Admin) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (index, listen) in config.listen.iter().enumerate() {
+        let Some(reply_after) = &listen.reply_after else {
+            continue;
+        };
+        let stage = &reply_after.stage;
+        let setting = format!("listen[{index}].reply_after is {stage:?}");
+        let mut interfaces = match interfaces_of(listen, admin).await {
+            Ok(interfaces) => interfaces,
+            Err(error) => {
+                warnings.push(format!("{setting}, which could not be checked: {error}"));
+                continue;
+            }
+        };
+        let refused_interface = config.inbound.refused_interface.as_ref();
+        interfaces.retain(|interface| Some(&interface.name) != refused_interface);
+        for (fault, found) in [
+            ("there is no such stage", None),
+            ("that stage lacks on_reject = \"final\"", Some(false)),
+        ] {
+            let faulty = interfaces
+                .iter()
+                .filter(|it| rejects_finally(it, stage) == found);
+            let names: BTreeSet<_> = faulty.map(|interface| interface.name.as_str()).collect();
+            if !names.is_empty() {
+                let names = listed(&names);
+                warnings.push(format!(
+                    "{setting}, but {fault} on {names}; senders are not told of rejections there"
+                ));
+            }
+        }
+    }
+    warnings
+}
+
+/// The existing interfaces to which a listener may send, and the one that it copies.
+async fn interfaces_of(listen: &ListenConfig, admin: &Admin) -> Result<Vec<Interface>, CallError> {
+    let Ok(template) = Template::parse(&listen.interface) else {
+        return Ok(vec![admin.get_interface(&listen.interface).await?]);
+    };
+    let mut interfaces = admin.all_interfaces(template.prefix()).await?;
+    let mut others: BTreeSet<_> = listen.names.values().collect();
+    if let Unknown::Create { template, .. } = &listen.unknown {
+        others.insert(template);
+    }
+    others.retain(|name| !name.starts_with(template.prefix()));
+    for name in others {
+        match admin.get_interface(name).await {
+            Ok(interface) => interfaces.push(interface),
+            Err(error) if error.refusal().reason == Reason::UnknownInterface => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(interfaces)
+}
+
+/// Whether a stage or an earlier one rejects finally; `None` if the interface has no such stage.
+fn rejects_finally(interface: &Interface, name: &str) -> Option<bool> {
+    let stages = &interface.config.as_ref()?.stages;
+    let last = stages.iter().position(|stage| stage.name == name)?;
+    let mut stages = stages[..=last].iter();
+    Some(stages.any(|stage| stage.on_reject() == OnReject::Final))
+}
+
+fn listed(names: &BTreeSet<&str>) -> String {
+    let first: Vec<_> = names.iter().copied().take(NAMED_MAX).collect();
+    match names.len() - first.len() {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}
