@@ -39,6 +39,8 @@ pub struct Fed {
     pub repeated: u64,
     /// Number of messages answered with an error.
     pub refused: u64,
+    /// Number of those that a stage has finally rejected. They have sequences, unlike the others.
+    pub rejected: u64,
 }
 
 /// Answer to a message.
@@ -124,7 +126,12 @@ impl Fed {
         match reply {
             Reply::Accepted if known.insert(id) => self.accepted.push(place),
             Reply::Accepted => self.repeated += 1,
-            Reply::Refused { .. } => self.refused += 1,
+            Reply::Refused { text, .. } => {
+                self.refused += 1;
+                if text.starts_with("rejected: ") && known.insert(id) {
+                    self.rejected += 1;
+                }
+            }
         }
     }
 

@@ -202,7 +202,7 @@ impl<'a> Follower<'a> {
             Reply::Refused { code, text } => {
                 let message = &interface.messages[place];
                 let text = if message.label == message.control_id {
-                    format!("{code}: {text}")
+                    format!("the sender is told {code}: {text}")
                 } else {
                     format!("{code} to {}: {text}", message.label)
                 };

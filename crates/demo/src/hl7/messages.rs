@@ -16,13 +16,15 @@ use crate::orders::OrderGenerator;
 
 /// One in this many generated messages admits a patient.
 const ADMISSION_EVERY: usize = 5;
-/// One in this many orders of the first interface is incomplete, so that there is something to skip.
+/// One in this many orders of the first interface is incomplete, so that there is something to tell its sender.
 const INCOMPLETE_EVERY: usize = 12;
 /// The patient whose orders on the wards wait for one another.
 const PATIENT: u32 = 4711;
-/// Beginning of an order's ORC segment, and the same without the order control, which every order needs.
+/// Beginning of an order's ORC segment; the same without the order control, which `validate` rejects; and the same with
+/// a ward's own code, which passes `validate` and fails in `enrich`.
 const COMPLETE: &str = "\rORC|NW|";
 const INCOMPLETE: &str = "\rORC||";
+const LOCAL_CODE: &str = "\rORC|NEW|";
 
 /// One message to be sent.
 #[derive(Clone)]
@@ -84,9 +86,9 @@ pub struct Messages {
 struct Story {
     /// On [`INTENSIVE`]: no worker survives it.
     deadly: usize,
-    /// On [`SURGERY`]: it is incomplete, and everything behind it waits.
-    incomplete: usize,
-    /// On [`WARDS`]: the orders of one patient. The first is incomplete, and the others wait.
+    /// On [`SURGERY`]: it has a local code, and everything behind it waits.
+    blocking: usize,
+    /// On [`WARDS`]: the orders of one patient. The first has a local code, and the others wait.
     patient: [usize; 3],
 }
 
@@ -96,7 +98,7 @@ impl Story {
         let middle = messages / 2;
         (messages >= 10).then_some(Self {
             deadly: messages / 10,
-            incomplete: messages / 6,
+            blocking: messages / 6,
             patient: [middle, middle + 2, middle + 4],
         })
     }
@@ -139,21 +141,20 @@ impl Messages {
         for number in 0..count {
             let place = number / INTERFACES.len();
             let index = number % INTERFACES.len();
-            let is_incomplete = is_incomplete(index, place, story);
+            let flaw = flaw_of(index, place, story);
             let is_patients =
                 index == WARDS && story.is_some_and(|story| story.patient.contains(&place));
             let generator = &mut generators[index];
             let order = if is_patients {
                 generator.next_order_for(PATIENT)
-            } else if is_incomplete || !(place + 1).is_multiple_of(ADMISSION_EVERY) {
+            } else if flaw.is_some() || !(place + 1).is_multiple_of(ADMISSION_EVERY) {
                 generator.next_order()
             } else {
                 generator.next_admission()
             };
-            let payload = if is_incomplete {
-                replaced(&order.payload, COMPLETE, INCOMPLETE)
-            } else {
-                order.payload
+            let payload = match flaw {
+                Some(flaw) => replaced(&order.payload, COMPLETE, flaw),
+                None => order.payload,
             };
             by_interface[index].push(DemoMessage::new(order.control_id, payload));
         }
@@ -180,18 +181,24 @@ impl Messages {
     }
 }
 
-fn is_incomplete(index: usize, place: usize, story: Option<Story>) -> bool {
+/// The beginning of an order's ORC segment, if it is wrong.
+fn flaw_of(index: usize, place: usize, story: Option<Story>) -> Option<&'static str> {
     match (index, story) {
-        (0, _) => (place + 1).is_multiple_of(INCOMPLETE_EVERY),
-        (SURGERY, Some(story)) => place == story.incomplete,
-        (WARDS, Some(story)) => place == story.patient[0],
-        _ => false,
+        (0, _) if (place + 1).is_multiple_of(INCOMPLETE_EVERY) => Some(INCOMPLETE),
+        (SURGERY, Some(story)) if place == story.blocking => Some(LOCAL_CODE),
+        (WARDS, Some(story)) if place == story.patient[0] => Some(LOCAL_CODE),
+        _ => None,
     }
 }
 
-/// Gives an incomplete order its order control, as an operator would who has asked the ward.
+/// Returns true if an order has a ward's own order control.
+pub fn has_local_code(payload: &[u8]) -> bool {
+    String::from_utf8_lossy(payload).contains(LOCAL_CODE)
+}
+
+/// Replaces a ward's own order control with HL7's, as an operator would who has asked the ward.
 pub fn completed(payload: &[u8]) -> Bytes {
-    replaced(payload, INCOMPLETE, COMPLETE)
+    replaced(payload, LOCAL_CODE, COMPLETE)
 }
 
 fn replaced(payload: &[u8], from: &str, to: &str) -> Bytes {
@@ -285,12 +292,15 @@ mod tests {
                 |payload: &[u8]| matches!(validate(payload), StageResult::Complete { .. });
             for index in [INTENSIVE, SURGERY, WARDS] {
                 let orders = all.by_interface[index].iter();
-                let wrong: Vec<_> = orders.filter(|order| !is_valid(&order.payload)).collect();
+                assert!(orders.clone().all(|order| is_valid(&order.payload)));
+                let wrong: Vec<_> = orders
+                    .filter(|order| has_local_code(&order.payload))
+                    .collect();
                 assert_eq!(wrong.len(), usize::from(index != INTENSIVE), "{count}");
                 assert!(
                     wrong
                         .iter()
-                        .all(|order| is_valid(&completed(&order.payload)))
+                        .all(|order| !has_local_code(&completed(&order.payload)))
                 );
             }
             let patients = all.by_interface[WARDS].iter().map(DemoMessage::patient);

@@ -1,7 +1,7 @@
 //! `ordo demo hl7`: shows what Ordo is for, on one machine and in half a minute.
 //!
 //! It runs three real node processes, an MLLP gateway, two workers for each stage and two simulated laboratories.
-//! Orders go in on four interfaces, and much goes wrong: the leader is killed, a laboratory goes away for a while,
+//! Orders go in on four interfaces, and invalid ones are refused to their senders. Much goes wrong: the leader is killed, a laboratory goes away for a while,
 //! a stage fails for every message until its service is back, workers crash on one order, and two others hold back those
 //! behind them until an operator has corrected them. In the end the laboratories' records are compared with what the
 //! cluster says of every sequence.
@@ -194,7 +194,7 @@ fn leave(nodes: Nodes, console: Option<&Console>, output: Output) -> Result<()> 
          {ordo} cluster status\n  \
          {ordo} interface list\n  \
          {ordo} held\n  \
-         {ordo} dlq list {one}\n  \
+         {ordo} dlq list {two}\n  \
          {ordo} message list {one}\n  \
          {ordo} message show {one} 1\n  \
          {ordo} why {two}\n  \

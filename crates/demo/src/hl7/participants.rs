@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use ordo_cli_support::nodes::create_interface;
 use ordo_client::{Admin, proto};
 use ordo_gateway::config::{
-    GatewayConfig, KeyField, ListenConfig, OutboundConfig, SendConfig, SendTls,
+    GatewayConfig, KeyField, ListenConfig, OutboundConfig, ReplyAfter, SendConfig, SendTls,
 };
 use ordo_gateway::gateway::Gateway;
 use ordo_hl7::msh::Msh;
@@ -32,6 +32,8 @@ use crate::stages::DEMO_STAGES;
 const HOLD_MS: u64 = 10 * 60 * 1_000;
 /// Field by which orders belong together.
 const PATIENT_FIELD: &str = "PID-3.1";
+/// The stage whose rejections are final.
+const VALIDATE: &str = DEMO_STAGES[0];
 /// Shortest and longest pause before the gateway tries a laboratory again.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -70,7 +72,7 @@ impl Participants {
             }
         }
         let gateway = Gateway::start(
-            gateway_config(&labs, messages.are_safe, mllp),
+            gateway_config(&labs, args, messages, mllp),
             &identities.gateway,
         )
         .await
@@ -137,6 +139,8 @@ const KEEP_PAYLOAD_HOURS: u32 = 24;
 fn interface_config(index: usize, messages: &Messages) -> proto::InterfaceConfig {
     let stages = DEMO_STAGES.map(|stage| proto::StageConfig {
         name: stage.to_owned(),
+        on_reject: (messages.are_safe && stage == VALIDATE)
+            .then_some(proto::OnReject::Final.into()),
         ..Default::default()
     });
     let destinations = LABS.map(|lab| proto::DestinationConfig {
@@ -188,10 +192,17 @@ async fn wait_for_consumers(admin: &Admin) -> Result<()> {
         .context("the destinations were not assigned to the gateway in time")?
 }
 
-fn gateway_config(labs: &[Vec<Lab>], has_keys: bool, mllp: Option<&MllpTls>) -> GatewayConfig {
+fn gateway_config(
+    labs: &[Vec<Lab>],
+    args: &Args,
+    messages: &Messages,
+    mllp: Option<&MllpTls>,
+) -> GatewayConfig {
     let free = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut listen = INTERFACES.map(|(name, _)| ListenConfig {
         tls: mllp.map(|mllp| mllp.listen.clone()).unwrap_or_default(),
+        // Without faults, the demonstration measures the time from a message's acceptance to its delivery.
+        reply_after: (messages.are_safe && !args.no_faults).then(|| ReplyAfter::new(VALIDATE)),
         ..ListenConfig::new(free, name)
     });
     for listen in &mut listen {
@@ -199,7 +210,7 @@ fn gateway_config(labs: &[Vec<Lab>], has_keys: bool, mllp: Option<&MllpTls>) -> 
             .messages
             .headers
             .extend(HEADER_FIELDS.into_iter().filter_map(KeyField::parse));
-        listen.messages.key = if has_keys {
+        listen.messages.key = if messages.are_safe {
             KeyField::parse(PATIENT_FIELD)
         } else {
             None

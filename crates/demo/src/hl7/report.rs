@@ -251,8 +251,8 @@ fn unaccounted(evidence: &Evidence<'_>) -> Vec<String> {
                 sequences.len() as u64,
             ),
             (
-                "accepted messages",
-                fed.accepted.len() as u64,
+                "stored messages",
+                fed.accepted.len() as u64 + fed.rejected,
                 "with a known outcome",
                 messages.len() as u64,
             ),

@@ -69,6 +69,9 @@ pub async fn play(
         args.rate,
         LABS.join(" or ")
     ));
+    if messages.are_safe && !args.no_faults {
+        screen.note("replies wait for validate, whose rejections are final: an invalid order is refused to its sender, and blocks nothing");
+    }
 
     let tally = watch::Sender::new(0);
     let script = FaultScript {

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::INTERFACES;
 use super::follower::Event;
+use super::messages::has_local_code;
 use super::outage::{self, Directory};
 use super::routing::{LABS, is_for};
 use crate::stages::{DEMO_STAGES, StageResult, demo_stage, outcome_of};
@@ -86,6 +87,9 @@ impl Post {
             return Outcome::retry(outage::ERROR);
         }
         let payload = assignment.payload();
+        if stage_name == "enrich" && has_local_code(payload) {
+            return Outcome::reject("the code table has no entry for the order control in ORC-1");
+        }
         let result = stage(payload);
         if matches!(result, StageResult::Complete { .. }) {
             self.tell(Event::Worked {

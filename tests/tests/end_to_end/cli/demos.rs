@@ -98,6 +98,7 @@ async fn the_demonstration_ends_well_and_leaves_nothing_behind() {
         "deliveries to south-lab resumed",
         "is gone; another worker takes its place",
         "SKIPPED",
+        "the sender is told AR: rejected: ORC-1 order control is missing",
         "losses 1",
         "$ ordo resolve surgery 3 edit",
         "$ ordo resolve wards edit --key=4711",

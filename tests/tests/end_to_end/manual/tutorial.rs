@@ -11,13 +11,16 @@ const NODE_PORTS: [u16; 3] = [7400, 7410, 7420];
 /// The ports of the two gateways and the three laboratories.
 const MLLP_PORTS: [u16; 5] = [2575, 2576, 2581, 2582, 2583];
 const WARDS: usize = 100;
-/// What each ward sends to each laboratory. The order for patient 2 is invalid.
+/// What each ward sends to each laboratory.
 const VALID: [&str; 4] = [
     "patient 1 NW",
     "patient 1 CA",
     "patient 3 NW",
     "patient 3 CA",
 ];
+
+/// Patient 2's order, which ward 1 sends to chemistry after its first version was refused.
+const CORRECTED: &str = "patient 2 NW";
 
 /// Commands that take the place of installing the Python package.
 fn use_python_sdk() -> String {
@@ -29,15 +32,21 @@ fn use_python_sdk() -> String {
 
 fn check_filed(directory: &Path, laboratory: &str) {
     let filed = fs::read_to_string(directory.join(format!("{laboratory}.filed"))).unwrap();
+    let mut count = 0;
     for ward in 1..=WARDS {
+        let mut expected = VALID.to_vec();
+        if (ward, laboratory) == (1, "chemistry") {
+            expected.insert(2, CORRECTED);
+        }
+        count += expected.len();
         let prefix = format!("ward {ward} ");
         let messages: Vec<&str> = filed
             .lines()
             .filter_map(|line| line.strip_prefix(prefix.as_str()))
             .collect();
-        assert_eq!(messages, VALID, "ward {ward} at {laboratory}");
+        assert_eq!(messages, expected, "ward {ward} at {laboratory}");
     }
-    assert_eq!(filed.lines().count(), WARDS * VALID.len(), "{laboratory}");
+    assert_eq!(filed.lines().count(), count, "{laboratory}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
