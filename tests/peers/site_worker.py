@@ -1,6 +1,6 @@
 """One stage of `torture day`. The handlers know nothing about outages: they simply raise.
 
-Usage: site_worker.py NAME STAGE SERVICE_ADDRESS good|bad
+Usage: site_worker.py NAME STAGE SERVICE_ADDRESS good|bad|fails-cancellations
 """
 
 import sys
@@ -12,9 +12,10 @@ name, stage, service, release = sys.argv[1:]
 http = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def validate(work: ordo.Assignment) -> None:
+def validate(work: ordo.Assignment) -> ordo.Outcome:
     if b"|MALFORMED" in work.payload:
-        raise ValueError("the test code is malformed")
+        return ordo.Outcome.reject("the test code is malformed")
+    return ordo.Outcome.complete()
 
 
 def enrich(work: ordo.Assignment) -> ordo.Outcome:
@@ -23,7 +24,8 @@ def enrich(work: ordo.Assignment) -> ordo.Outcome:
 
 
 def route(work: ordo.Assignment) -> ordo.Outcome:
-    laboratory = work.text.split("|")[5 if release == "good" else 500]
+    is_broken = release == "bad" or (release == "fails-cancellations" and "ORC|CA|" in work.text)
+    laboratory = work.text.split("|")[500 if is_broken else 5]
     return ordo.Outcome.complete(destinations=[laboratory])
 
 

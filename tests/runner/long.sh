@@ -106,6 +106,7 @@ section_clients() {
 section_day() {
     release_program
     build --quiet
+    prometheus_tools
     ordo_python_venv
     sdk/python/check setup
     # The logs of a failure must outlive this run.

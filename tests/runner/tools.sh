@@ -117,6 +117,10 @@ web_tools() {
     node_tools
     python_tools
     browser
+    prometheus_tools
+}
+
+prometheus_tools() {
     if ! { command -v prometheus && command -v promtool; } >/dev/null; then ordo_install prometheus; fi
     if ! command -v promtool >/dev/null; then ordo_install promtool; fi # a package of its own since Debian 13
 }

@@ -14,8 +14,8 @@ enum Command {
     /// Operate a secured cluster with backups, a gateway and a web server while their surroundings change, and check that
     /// what Ordo reports is true.
     Operate(torture::TorturePlan),
-    /// Take a whole site through four outages and a rolling restart, and check what its laboratories filed and what the
-    /// status said.
+    /// Take a whole site through an ordinary period, six outages and a rolling restart, and check what its laboratories
+    /// filed, what the status said and which alerts fired.
     Day(torture::DayPlan),
     /// Kill one, two or three of three nodes under load, restart them, and check every guarantee.
     Kill {

@@ -95,18 +95,20 @@ async fn send(gateway: SocketAddr, stop: CancellationToken) -> Result<u64> {
     let mut connection = None;
     while !stop.is_cancelled() {
         sent += 1;
-        submit(&mut connection, &[gateway], &order(sent)).await?;
+        let refusal = submit(&mut connection, &[gateway], &order(sent)).await?;
+        ensure!(refusal.is_none(), "an order was refused: {refusal:?}");
         tokio::time::sleep(PAUSE).await;
     }
     Ok(sent)
 }
 
-/// Sends an order until it is acknowledged. Without a connection, it takes the first gateway that listens.
+/// Sends an order until it is accepted or refused, and returns the text of a refusal. Without a connection, it takes the
+/// first gateway that listens.
 pub async fn submit(
     connection: &mut Option<Sender>,
     gateways: &[SocketAddr],
     order: &Bytes,
-) -> Result<()> {
+) -> Result<Option<String>> {
     loop {
         for gateway in gateways {
             if connection.is_none() {
@@ -118,7 +120,8 @@ pub async fn submit(
             None => None,
         };
         match reply {
-            Some((code, _)) if code == "AA" => return Ok(()),
+            Some((code, _)) if code == "AA" => return Ok(None),
+            Some((code, text)) if code == "AR" => return Ok(Some(text)),
             Some((code, text)) => ensure!(code == "AE", "an order got {code}: {text}"),
             None => *connection = None,
         }

@@ -2,7 +2,7 @@
 
 use super::LABORATORIES;
 use crate::mllp::field;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use ordo_client::proto::MessageEventKind;
 use ordo_client::{Admin, MessageSelector};
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The segment that the stage `enrich` adds.
 pub const ENRICHMENT: &str = "NTE|1||enriched\r";
-/// The code of a valid test, of one at which the stage `validate` raises, and of one that laboratories reject.
+/// The code of a valid test, of one that the stage `validate` rejects, and of one that laboratories reject.
 pub const VALID: &str = "GLU";
 pub const MALFORMED: &str = "MALFORMED";
 pub const UNKNOWN: &str = "UNKNOWN";
@@ -24,7 +24,7 @@ pub struct Order {
     /// ORC-1.
     pub action: &'static str,
     pub test: &'static str,
-    /// False for an invalid order, and for its cancellation, which must not arrive alone.
+    /// False for an invalid order, and for the cancellation of an unknown test, which must not arrive alone.
     pub is_due: bool,
 }
 
@@ -51,6 +51,9 @@ struct Entries {
     sent: Vec<Order>,
     /// With the laboratory, in the order of filing.
     filed: Vec<(&'static str, Bytes)>,
+    /// The numbers of malformed orders whose senders were told so, and were not.
+    told: usize,
+    untold: usize,
 }
 
 #[derive(Clone, Default)]
@@ -66,6 +69,25 @@ impl Ledger {
         let sent = &mut self.entries().sent;
         sent.push(order);
         order.text(sent.len() - 1).into()
+    }
+
+    /// Records the reply to an order. Only a malformed one may be refused, and only with the worker's reason.
+    pub fn answer(&self, order: &Order, refusal: Option<&str>) -> Result<()> {
+        let mut entries = self.entries();
+        match (order.test, refusal) {
+            (MALFORMED, Some("rejected: the test code is malformed")) => entries.told += 1,
+            (MALFORMED, None) => entries.untold += 1,
+            (_, None) => {}
+            (_, Some(text)) => bail!("{order:?} was refused: {text}"),
+        }
+        Ok(())
+    }
+
+    /// Checks that every malformed order so far was refused to its sender, and returns their number.
+    pub fn check_told(&self) -> Result<usize> {
+        let Entries { told, untold, .. } = *self.entries();
+        ensure!(untold == 0, "{untold} malformed orders were accepted");
+        Ok(told)
     }
 
     pub fn file(&self, laboratory: &'static str, message: Bytes) {
@@ -102,7 +124,12 @@ impl Ledger {
     /// Checks that each laboratory filed only its valid orders, enriched, in order for each patient, and once unless the
     /// cluster has marked a repeat.
     pub async fn check(&self, admin: &Admin) -> Result<()> {
-        let Entries { sent, filed } = self.entries().clone();
+        let Entries {
+            sent,
+            filed,
+            told,
+            untold,
+        } = self.entries().clone();
         let mut latest: BTreeMap<u64, usize> = BTreeMap::new();
         let mut repeats: usize = 0;
         for (laboratory, message) in &filed {
@@ -137,6 +164,7 @@ impl Ledger {
         println!(
             "{repeats} were marked repeats; {kept_back} invalid orders and their cancellations were kept back"
         );
+        println!("{told} malformed orders were refused to their senders, and {untold} accepted");
         Ok(())
     }
 }

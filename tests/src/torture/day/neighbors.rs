@@ -21,6 +21,8 @@ use tokio_util::sync::CancellationToken;
 const ORDERS_A_SECOND: f64 = 12.0;
 /// Connections on which the wards send.
 const SENDERS: u32 = 4;
+/// The time that a slow laboratory takes for each order. On its four connections it files 2 of its 6 orders a second.
+const SLOW_REPLY: Duration = Duration::from_secs(2);
 
 pub struct Neighbors {
     pub laboratories: Vec<ScriptedLab>,
@@ -61,11 +63,17 @@ impl Neighbors {
             let wards = Wards {
                 count: plan.interfaces,
                 random: StdRng::seed_from_u64(seeds.random()),
-                cancellations: Vec::new(),
+                follow_ups: Vec::new(),
+                outage: self.outage.subscribe(),
             };
             self.wards
                 .spawn(wards.send(gateways.clone(), ledger.clone(), self.stop.clone()));
         }
+    }
+
+    /// Fails if a ward has given up.
+    pub fn check_wards(&mut self) -> Result<()> {
+        self.wards.try_join_next().transpose()?.unwrap_or(Ok(()))
     }
 
     pub async fn stop_wards(&mut self) -> Result<()> {
@@ -85,8 +93,13 @@ async fn laboratory(
 ) -> std::io::Result<ScriptedLab> {
     ScriptedLab::start(move |received| {
         let id = &received.control_id;
-        let answer = match *outage.borrow() {
-            Some(Outage::Laboratory(code)) if name == LABORATORIES[0] => {
+        let outage = if name == LABORATORIES[0] {
+            *outage.borrow()
+        } else {
+            None
+        };
+        let answer = match outage {
+            Some(Outage::Laboratory(code)) => {
                 format!("{code}|{id}|database not available")
             }
             _ if field(&received.order, "OBR", 4) == UNKNOWN => format!("AR|{id}|unknown test"),
@@ -100,7 +113,9 @@ async fn laboratory(
         let reply = format!(
             "MSH|^~\\&|LIS|{name}|HIS|{ward}|20260105080000||ACK|A{id}.{copy}|P|2.5\rMSA|{answer}\r"
         );
-        vec![Step::Write(framed(reply.as_bytes()))]
+        let wait = (outage == Some(Outage::SlowLaboratory)).then_some(Step::Wait(SLOW_REPLY));
+        let write = Step::Write(framed(reply.as_bytes()));
+        wait.into_iter().chain([write]).collect()
     })
     .await
 }
@@ -123,7 +138,10 @@ async fn serve(listener: TcpListener, outage: watch::Receiver<Option<Outage>>) {
 struct Wards {
     count: u32,
     random: StdRng,
-    cancellations: Vec<Order>,
+    /// The later orders of patients who have had one.
+    follow_ups: Vec<Order>,
+    /// Counts as changed from the first outage on, which ends the ordinary period.
+    outage: watch::Receiver<Option<Outage>>,
 }
 
 impl Wards {
@@ -139,21 +157,24 @@ impl Wards {
             let pause = self.random.random_range(0.0..2.0) * f64::from(SENDERS) / ORDERS_A_SECOND;
             due += Duration::from_secs_f64(pause);
             sleep_until(due).await;
-            submit(&mut connection, &gateways, &ledger.send(self.order())).await?;
+            let order = self.order();
+            let refusal = submit(&mut connection, &gateways, &ledger.send(order)).await?;
+            ledger.answer(&order, refusal.as_deref())?;
         }
         Ok(())
     }
 
     /// Every other order is canceled some seconds later. Two thirds of the messages are therefore new orders, and with 3 in
-    /// 200 of those, 1% of all messages are invalid.
+    /// 200 of those, 1% of all messages are invalid. A malformed order is always followed by a valid one for its patient.
+    /// After the ordinary period, a third of the invalid orders pass validation, and hold their keys at a laboratory.
     fn order(&mut self) -> Order {
         let place = self.random.random_range(0..30);
-        if place < self.cancellations.len() {
-            return self.cancellations.swap_remove(place);
+        if place < self.follow_ups.len() {
+            return self.follow_ups.swap_remove(place);
         }
         let test = match self.random.random_range(0..200) {
-            0 | 1 => MALFORMED,
-            2 => UNKNOWN,
+            0 if self.outage.has_changed().unwrap_or(true) => UNKNOWN,
+            0..3 => MALFORMED,
             _ => VALID,
         };
         let order = Order {
@@ -165,8 +186,14 @@ impl Wards {
             test,
             is_due: test == VALID,
         };
-        if self.random.random() {
-            self.cancellations.push(Order {
+        if test == MALFORMED {
+            self.follow_ups.push(Order {
+                test: VALID,
+                is_due: true,
+                ..order
+            });
+        } else if self.random.random() {
+            self.follow_ups.push(Order {
                 action: "CA",
                 test: VALID,
                 ..order

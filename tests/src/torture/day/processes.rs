@@ -1,6 +1,7 @@
 //! The site's own processes: three nodes, two gateways and a Python worker for each stage.
 
 use super::LABORATORIES;
+use super::alerts::Prometheus;
 use super::neighbors::Neighbors;
 use crate::torture::status::Status;
 use crate::torture::until;
@@ -15,13 +16,18 @@ use std::process::Command;
 
 const STAGES: [&str; 3] = ["validate", "enrich", "route"];
 const GATEWAYS: usize = 2;
+/// A tenth of the default, so that a slow laboratory is late within a phase.
+const NODE_SETTINGS: &str = "[status]\nlate_after_ms = '30s'\n";
 const PYTHON_SDK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../sdk/python/check");
 const WORKER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/peers/site_worker.py");
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Release {
     Good,
+    /// Raises for every order.
     Bad,
+    /// Raises for every cancellation.
+    FailsCancellations,
 }
 
 pub struct Processes {
@@ -29,6 +35,8 @@ pub struct Processes {
     clients: BTreeMap<String, Process>,
     pub nodes: Nodes,
     pub listeners: Vec<SocketAddr>,
+    /// The addresses of the gateways' metrics.
+    gateway_pages: Vec<SocketAddr>,
     service: SocketAddr,
     /// The destinations of all interfaces.
     destinations: u64,
@@ -38,17 +46,18 @@ pub struct Processes {
 impl Processes {
     /// Starts the nodes, and configures the gateways.
     pub async fn start(neighbors: &Neighbors) -> Result<Self> {
-        let nodes = Nodes::three().await?;
+        let nodes = Nodes::running(3, NODE_SETTINGS).await?;
         let cluster: Vec<String> = nodes
             .nodes
             .iter()
             .map(|node| node.public.to_string())
             .collect();
         let listeners = free_addresses(GATEWAYS);
-        for (number, listener) in listeners.iter().enumerate() {
+        let gateway_pages = free_addresses(GATEWAYS);
+        for (number, (listener, http)) in listeners.iter().zip(&gateway_pages).enumerate() {
             let mut config = format!(
-                "cluster = {cluster:?}\n[[listen]]\naddress = '{listener}'\ninterface = 'in/{{MSH-4}}'\n\
-                 key = 'PID-3'\nheaders = ['MSH-10']\n"
+                "cluster = {cluster:?}\nhttp = '{http}'\n[[listen]]\naddress = '{listener}'\ninterface = 'in/{{MSH-4}}'\n\
+                 key = 'PID-3'\nheaders = ['MSH-10']\nreply_after = 'validate'\n"
             );
             for (name, laboratory) in LABORATORIES.iter().zip(&neighbors.laboratories) {
                 config += &format!(
@@ -66,6 +75,7 @@ impl Processes {
             clients: BTreeMap::new(),
             nodes,
             listeners,
+            gateway_pages,
             service: neighbors.service,
             destinations: 0,
             workers_started: 0,
@@ -75,7 +85,8 @@ impl Processes {
     /// Creates the interfaces, and starts the gateways and workers.
     pub async fn open(&mut self, interfaces: u32) -> Result<()> {
         let mut text = format!(
-            "[template.ward]\nsafe = true\nstages = {STAGES:?}\ndestinations = {LABORATORIES:?}\n"
+            "[template.ward]\nsafe = true\ndestinations = {LABORATORIES:?}\n\
+             stages = [{{ name = 'validate', on_reject = 'final' }}, 'enrich', 'route']\n"
         );
         for ward in 1..=interfaces {
             text += &format!("[[interface]]\nname = 'in/{ward}'\ntemplate = 'ward'\n");
@@ -86,6 +97,12 @@ impl Processes {
             .await?;
         self.destinations = u64::from(interfaces) * LABORATORIES.len() as u64;
         self.start_clients().await
+    }
+
+    /// Starts a Prometheus for the nodes and the gateways.
+    pub async fn monitor(&self) -> Result<Prometheus> {
+        let nodes: Vec<_> = self.nodes.nodes.iter().map(|node| node.http).collect();
+        Prometheus::start(self.nodes.directory(), &nodes, &self.gateway_pages).await
     }
 
     /// Runs an `ordo` command that must succeed.
@@ -147,10 +164,10 @@ impl Processes {
     pub async fn start_worker(&mut self, stage: &str, release: Release) -> Result<()> {
         self.workers_started += 1;
         let name = format!("{stage}-{}", self.workers_started);
-        let release = if release == Release::Good {
-            "good"
-        } else {
-            "bad"
+        let release = match release {
+            Release::Good => "good",
+            Release::Bad => "bad",
+            Release::FailsCancellations => "fails-cancellations",
         };
         let arguments = [
             "run",
