@@ -68,8 +68,8 @@ pub struct Problem {
     pub count: u64,
     /// Number of final rejections among `count`.
     pub final_rejections: u64,
-    /// For held keys and dead letters: the part of `interfaces`, `waiting` and `count` that the problem of an outage has too. The
-    /// sentence and the commands leave it out.
+    /// For held keys and dead letters: the part of `interfaces`, `waiting` and `count` that the problem of an outage
+    /// has too. The sentence and the commands leave it out.
     pub in_outage: OutageShare,
     /// When it began, in milliseconds since 1970; 0 if that is unknown.
     pub since_ms: u64,

@@ -186,6 +186,6 @@ async fn the_keys_of_one_interface_are_retried_one_at_a_time_in_order_of_origin(
         steps.borrow_mut().push(place);
         Ok(())
     };
-    assert_eq!(plan.run_with(&decide, &|| {}).await.resolved, 3);
+    assert_eq!(plan.run_with(decide, &|| {}).await.resolved, 3);
     assert_eq!(steps.into_inner(), [1, 1, 2, 2, 0, 0]);
 }

@@ -80,10 +80,13 @@ impl Head {
                 2 * here_ms >= age_ms
             }
         };
+        if is_slow_here {
+            let place = self.place;
+            return Some(Delay { age_ms, place });
+        }
         let first_stage = interface.config.stages.first().map(|stage| &stage.name);
         let stage = slowest.map(|(_, name)| name).or(first_stage);
         let place = stage
-            .filter(|_| !is_slow_here)
             .and_then(|name| interface.config.stage_number(name))
             .map_or(self.place, DeadLetterPlace::Stage);
         Some(Delay { age_ms, place })

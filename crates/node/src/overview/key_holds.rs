@@ -153,12 +153,11 @@ impl Examination<'_> {
             let group = failed.map(DeadLetterSummary::group);
             let (finding, _) = groups.entry(group).or_insert_with(|| (empty(), at));
             finding.count += 1;
-            finding.rejected += u64::from(failed.is_some_and(|failed| {
-                matches!(
-                    failed.cause,
-                    FailCause::Rejected | FailCause::DeliveryRejected
-                )
-            }));
+            if let Some(FailCause::Rejected | FailCause::DeliveryRejected) =
+                failed.map(|failed| failed.cause)
+            {
+                finding.rejected += 1;
+            }
             let parked = interface.parked_count(scope, key) as u64;
             finding.waiting += parked;
             finding.since_ms = finding.since_ms.min(self.view.time_ms(held.since));

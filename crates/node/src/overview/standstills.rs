@@ -191,7 +191,11 @@ impl Sampling {
                 None if self.has_watched || !is_due => 0,
                 None => recorded_still_ms(head, interface, view),
             };
-            let delay = head.delay(interface, view, observed).filter(|_| is_due);
+            let delay = if is_due {
+                head.delay(interface, view, observed)
+            } else {
+                None
+            };
             watched.heads.push(TimedHead {
                 head,
                 still_ms,

@@ -22,7 +22,8 @@ const EXACT_SHOWN_MAX: usize = 5;
 pub struct Bulk {
     /// Retry or skip all holds of this problem, as shown by `ordo status`, each at the turn or generation that is read
     /// first. For an outage, retry sends the messages that failed in it, and bypass lets the waiting ones fail. If the
-    /// problem has final rejections, retry sends them too, and skip dismisses only them. An interface's name or --prefix narrows them.
+    /// problem has final rejections, retry sends them too, and skip dismisses only them. An interface's
+    /// name or --prefix narrows them.
     #[arg(long, value_name = "ID", global = true, value_parser = args::not_blank)]
     problem: Option<String>,
     /// With --problem: only the interfaces whose names start with this prefix.

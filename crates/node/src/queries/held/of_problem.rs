@@ -41,11 +41,15 @@ impl Reader {
                     .iter()
                     .filter(|member| after.is_none_or(|after| follows(**member, after)));
                 // Final rejections have no generation, so they come before all holds of keys.
-                let is_before_keys = after.is_none_or(|after| after.generation == 0);
+                let rejected_by = if after.is_none_or(|after| after.generation == 0) {
+                    row.rejecting_dependency(id)
+                } else {
+                    None
+                };
                 let found = Candidates {
                     interface: row.id,
                     members: later.copied().collect(),
-                    rejected_by: row.rejecting_dependency(id).filter(|_| is_before_keys),
+                    rejected_by,
                     after: after.map(|after| after.at),
                 };
                 if found.rejected_by.is_some() || !found.members.is_empty() {
