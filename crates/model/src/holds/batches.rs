@@ -57,7 +57,7 @@ impl HoldPlan {
             };
             let selection = match kind {
                 RepairKind::Redrive => RepairSelection::Unspecified,
-                _ => RepairSelection::NotAccepted,
+                _ => RepairSelection::Named,
             };
             let repair = RepairPlan::of(admin, selected, selection, repair).await?;
             let both = instance::step((&self.plan_id, &repair.id));
