@@ -22,6 +22,7 @@ use evidence::Evidence;
 use failures::Failures;
 use first_tries::FirstTries;
 use rejections::RecentRejections;
+pub(crate) use rejections::Rejection;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -112,6 +113,11 @@ impl Breaker {
     #[must_use]
     pub fn is_confined(&self) -> bool {
         self.extension.first_tries.are_confined(self.troubled_at)
+    }
+
+    /// True if the breaker has evidence of an outage, or final rejections that an alarm would list.
+    pub(crate) fn has_failures_on_record(&self) -> bool {
+        !self.evidence.is_empty() || self.extension.rejections.has_run()
     }
 
     /// The last 40 messages that failed for good, newest first.

@@ -7,7 +7,7 @@ mod destination;
 mod stage;
 
 use super::InterfaceContext;
-use crate::breaker::{Breaker, DependencyId, EarlierTries, Listing};
+use crate::breaker::{Breaker, DependencyId, EarlierTries, Listing, Rejection};
 use crate::effect::Effect;
 use crate::ids::{ClusterTime, DeadLetterKey, Sequence};
 use crate::interface::{RejectionAlarm, Standing, Trouble, normalize_reason};
@@ -129,9 +129,12 @@ impl InterfaceContext<'_> {
         let index = self.index;
         let rules = self.rules;
         let breaker = self.troubled(dependency);
-        breaker.failures.count(message, now);
+        let rejection = Rejection {
+            message,
+            reason_hash: hash_of(&alarm.reason),
+            outcome: breaker.failures.count(message, now),
+        };
         let is_alarm = rules.lists_rejection(breaker.fails_many(now));
-        let rejection = (message, hash_of(&alarm.reason));
         let rejections = &mut breaker.extension.rejections;
         let listed = rejections.add(rejection, is_alarm, (index, now));
         if !listed.is_empty() {

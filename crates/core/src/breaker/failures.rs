@@ -82,8 +82,8 @@ impl Failures {
         ends_run
     }
 
-    /// Counts a failure that cannot become a casualty, because it leaves no dead letter.
-    pub(crate) fn count(&mut self, message: TriedMessage, now: ClusterTime) {
+    /// Counts a failure that cannot become a casualty, because it leaves no dead letter. Returns the number of its outcome.
+    pub(crate) fn count(&mut self, message: TriedMessage, now: ClusterTime) -> u64 {
         self.periods.count(1, 1, now);
         self.outcomes += 1;
         push_bounded(
@@ -91,6 +91,7 @@ impl Failures {
             (message, self.outcomes),
             RECENT_MIN as usize,
         );
+        self.outcomes
     }
 
     pub(crate) fn fail(&mut self, message: TriedMessage, reason_hash: u64, now: ClusterTime) {

@@ -4,11 +4,14 @@
 //! rejections, so the recent ones are kept here until it is clear whether they were ordinary.
 
 use super::TriedMessage;
+use super::failures::MANY;
 use crate::ids::ClusterTime;
 use serde::{Deserialize, Serialize};
 
 /// The longest run. A run of this length is listed even without an alarm, so that no rejection of an alarm is left out.
 const RUN_MAX: usize = 1_000;
+/// Rejections that are at most this many outcomes apart are as dense as those of an alarm.
+const DENSE: u64 = 4;
 /// Passes for each listed rejection, in tries that were already under way, which show that an alarm was false.
 const CONCURRENT_PASSES: u64 = 3;
 /// Time after which an alarm can no longer turn out to be false, in milliseconds.
@@ -16,9 +19,19 @@ const ONSET_MS: u64 = 30_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RecentRejections {
-    /// The unlisted rejections of the current run of failures, each with the hash of its reason.
-    run: Vec<(TriedMessage, u64)>,
+    /// The unlisted rejections of the current run of failures.
+    run: Vec<Rejection>,
+    /// True if the current run has had an alarm.
+    is_listing: bool,
     onset: Option<Onset>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rejection {
+    pub(crate) message: TriedMessage,
+    pub(crate) reason_hash: u64,
+    /// Its number among the dependency's outcomes.
+    pub(crate) outcome: u64,
 }
 
 /// The beginning of an alarm. A worker that has a whole batch may reject the invalid messages first, because that is quick.
@@ -33,23 +46,24 @@ struct Onset {
 }
 
 impl RecentRejections {
-    /// Counts a rejection, and returns the rejections that are to be listed now. Those before the first one with the
-    /// alarm's reason are ordinary invalid messages.
+    /// Counts a rejection, and returns the rejections that are to be listed now.
+    ///
+    /// An alarm outlasts its cause by up to 30 s. The invalid messages of that time are too few to make a run of ten.
     pub(crate) fn add(
         &mut self,
-        (message, reason_hash): (TriedMessage, u64),
+        rejection: Rejection,
         is_alarm: bool,
         (index, now): (u64, ClusterTime),
     ) -> Vec<TriedMessage> {
-        self.run.push((message, reason_hash));
-        if !is_alarm && self.run.len() < RUN_MAX {
+        self.run.push(rejection);
+        let is_long = self.is_listing || self.run.len() as u64 >= MANY;
+        self.is_listing = is_alarm && is_long || self.run.len() == RUN_MAX;
+        if !self.is_listing {
             return Vec::new();
         }
-        let run = self.run.drain(..);
-        let listed: Vec<_> = run
-            .skip_while(|(_, hash)| *hash != reason_hash)
-            .map(|(message, _)| message)
-            .collect();
+        let ordinary = self.ordinary_before(rejection.reason_hash);
+        let run = self.run.drain(..).skip(ordinary);
+        let listed: Vec<_> = run.map(|rejection| rejection.message).collect();
         let onset = self.onset.get_or_insert_with(|| Onset {
             at: now,
             index,
@@ -59,6 +73,17 @@ impl RecentRejections {
         let room = RUN_MAX - onset.listed.len();
         onset.listed.extend(listed.iter().take(room));
         listed
+    }
+
+    /// The number of rejections at the start of the run that are ordinary invalid messages: they have another reason than
+    /// the alarm's, and come before the dense part.
+    fn ordinary_before(&self, reason_hash: u64) -> usize {
+        let mut pairs = self.run.windows(2);
+        let last_gap = pairs.rposition(|pair| pair[1].outcome - pair[0].outcome > DENSE);
+        let sparse = self.run.iter().take(last_gap.map_or(0, |at| at + 1));
+        sparse
+            .take_while(|rejection| rejection.reason_hash != reason_hash)
+            .count()
     }
 
     /// Counts messages that have passed, and returns the listed rejections that have turned out to be ordinary.
@@ -77,10 +102,16 @@ impl RecentRejections {
             onset.listed.len() < RUN_MAX
                 && onset.concurrent_passes >= CONCURRENT_PASSES * onset.listed.len() as u64
         });
+        self.is_listing &= disproved.is_none();
         disproved.map_or_else(Vec::new, |onset| onset.listed)
+    }
+
+    pub(super) fn has_run(&self) -> bool {
+        self.is_listing || !self.run.is_empty()
     }
 
     pub(super) fn end_run(&mut self) {
         self.run.clear();
+        self.is_listing = false;
     }
 }

@@ -111,3 +111,16 @@ fn an_alarm_was_false_if_the_tries_that_were_under_way_pass() {
         }
     }
 }
+
+#[test]
+fn an_alarm_lists_its_rejections_whatever_their_reasons_and_no_ordinary_ones_around_them() {
+    let mut site = Site::new(true, FINAL);
+    site.send("h", "reject why=ordinary");
+    site.send("h h h h h", "complete");
+    for (name, reason) in TEN.split(' ').zip('p'..) {
+        site.send(name, &format!("reject why={reason}"));
+    }
+    site.send(&["h"; 21].join(" "), "complete");
+    site.send("g", "reject");
+    site.play("listed -> a1 a2 b1 b2 c1 d1 e1 f1 g1 h7");
+}

@@ -2,7 +2,7 @@
 
 use super::{FailedTry, PassedTries, earlier_tries};
 use crate::apply::InterfaceContext;
-use crate::breaker::DependencyId;
+use crate::breaker::{Breaker, DependencyId};
 use crate::command::{AnswerKind, ReceiverReply};
 use crate::ids::{ClusterTime, ConsumerId, DeadLetterKey, DestinationNumber, Sequence};
 use crate::interface::{FailCause, RejectionAlarm, Standing, TryKind, Waiter};
@@ -44,7 +44,7 @@ impl InterfaceContext<'_> {
         } else if self
             .breakers
             .get(earlier)
-            .is_some_and(|breaker| !breaker.evidence.is_empty())
+            .is_some_and(Breaker::has_failures_on_record)
         {
             earlier
         } else {
