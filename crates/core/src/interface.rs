@@ -55,7 +55,7 @@ pub use destination::{
 };
 pub use details::{Details, GivenUp};
 pub use extras::InterfaceExtras;
-pub use final_rejections::{FinalRejections, RejectionAlarm, RejectionPlace};
+pub use final_rejections::{FinalRejections, ListedRejection, RejectionAlarm, RejectionPlace};
 pub use held_keys::HeldKey;
 pub use kept_bodies::KeptBody;
 pub use lineage::{EditStart, Lineage, OperatorEdit};

@@ -154,9 +154,9 @@ impl Loader {
             (Key::FinalRejections(id), Row::FinalRejections(row)) => {
                 self.get(id)?.rare.final_rejections = *row;
             }
-            (Key::ListedRejection(id, key), Row::ListedRejection(dependency)) => {
+            (Key::ListedRejection(id, key), Row::ListedRejection(listed)) => {
                 self.state.totals.listed_rejections += 1;
-                self.get(id)?.rare.listed_rejections.insert(key, dependency);
+                self.get(id)?.rare.listed_rejections.insert(key, listed);
             }
             (Key::Quarantine(id), Row::Quarantine(row)) => {
                 self.get(id)?.rare.quarantine = Some(Box::new(row));

@@ -16,9 +16,9 @@ use crate::ids::{
 use crate::incarnation::RestorePoint;
 use crate::interface::{
     Activity, ConfigHistory, DeadLetter, Decider, Destination, Details, FinalRejections, GivenUp,
-    HeldKey, Holder, KeptBody, OrderItem, OrderRow, Producer, Quarantine, Repairs, ReplyKind,
-    Restored, Settlement, Slot, StageLists, StageState, Status, Stopwatch, TimeOrder, Undelivered,
-    Unlisted,
+    HeldKey, Holder, KeptBody, ListedRejection, OrderItem, OrderRow, Producer, Quarantine, Repairs,
+    ReplyKind, Restored, Settlement, Slot, StageLists, StageState, Status, Stopwatch, TimeOrder,
+    Undelivered, Unlisted,
 };
 use crate::level::FeatureLevel;
 use crate::limits::DESTINATIONS_MAX;
@@ -182,8 +182,8 @@ pub enum Row {
     Quarantine(Quarantine),
     /// The counts of an interface's final rejections. Since feature level 9, like the next one.
     FinalRejections(Box<FinalRejections>),
-    /// A final rejection that is listed for an operator, with the dependency whose alarm it belongs to.
-    ListedRejection(DependencyId),
+    /// A final rejection that is listed for an operator.
+    ListedRejection(ListedRejection),
     /// An interface's counters.
     Counters(Box<CountersRow>),
     /// What happened in each hour first: the finishing of an interface's messages, the writing of its terms, or the log

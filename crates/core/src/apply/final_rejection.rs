@@ -10,7 +10,9 @@ use crate::breaker::{DependencyId, Listing};
 use crate::command::{DismissFinalRejections, ReceiverReply};
 use crate::config::OnReject;
 use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, Sequence};
-use crate::interface::{FailCause, GivenUp, RejectionAlarm, RejectionPlace, Status};
+use crate::interface::{
+    FailCause, GivenUp, ListedRejection, RejectionAlarm, RejectionPlace, Status,
+};
 use crate::invariants::UNFINISHED;
 use crate::level::FeatureLevel;
 use crate::limits::{LISTED_REJECTIONS_MAX, TRY_REASON_BYTES_MAX};
@@ -35,7 +37,13 @@ impl CommandContext<'_> {
                 destination: command.destination,
             };
             if let Some(place) = context.unlist_rejection(key) {
-                let place = place.name().to_owned();
+                // Several destinations can share a receiver, and so an alarm.
+                let place = key
+                    .destination
+                    .map_or(place.name(), |number| {
+                        context.interface.destination_name(number)
+                    })
+                    .to_owned();
                 context.event(sequence, EventKind::Dismissed, place, String::new());
                 dismissed += 1;
             }
@@ -170,20 +178,28 @@ impl InterfaceContext<'_> {
             };
             alarm.place = RejectionPlace::Destination(destination.name.clone());
         }
-        interface.rare.listed_rejections.insert(key, dependency);
         let alarms = &mut interface.rare.final_rejections.alarms;
         let kept = alarms.entry(dependency).or_insert_with(|| alarm.clone());
         kept.listed += 1;
         kept.reason = alarm.reason;
         self.totals.listed_rejections += 1;
-        let row = Row::ListedRejection(dependency);
-        self.put(Key::ListedRejection(self.interface.id, key), row);
+        let listed = ListedRejection {
+            dependency,
+            copied_for: DestinationSet::NONE,
+        };
+        self.put_listed_rejection(key, listed);
         self.put_final_rejections();
+    }
+
+    fn put_listed_rejection(&mut self, key: DeadLetterKey, listed: ListedRejection) {
+        self.interface.rare.listed_rejections.insert(key, listed);
+        let row = Row::ListedRejection(listed);
+        self.put(Key::ListedRejection(self.interface.id, key), row);
     }
 
     /// Takes a rejection off the list. Returns the place of its alarm, or `None` if it was not listed.
     pub(super) fn unlist_rejection(&mut self, key: DeadLetterKey) -> Option<RejectionPlace> {
-        let dependency = *self.interface.listed_rejections.get(&key)?;
+        let dependency = self.interface.listed_rejections.get(&key)?.dependency;
         let extras = &mut *self.interface.rare;
         extras.listed_rejections.remove(&key);
         let Entry::Occupied(mut alarm) = extras.final_rejections.alarms.entry(dependency) else {
@@ -202,15 +218,28 @@ impl InterfaceContext<'_> {
 
     /// Takes the rejections of a message off the list for which a copy is being appended. If the copy fails, it
     /// becomes a dead letter.
+    ///
+    /// No destination has a message that a stage has rejected, so that rejection stays listed until each has a copy.
     pub(super) fn unlist_copied(&mut self, sequence: Sequence, destinations: DestinationSet) {
         if self.interface.listed_rejections.is_empty() {
             return;
         }
-        for destination in destinations.numbers().map(Some).chain([None]) {
-            self.unlist_rejection(DeadLetterKey {
-                sequence,
-                destination,
-            });
+        let key = |destination| DeadLetterKey {
+            sequence,
+            destination,
+        };
+        for number in destinations.numbers() {
+            self.unlist_rejection(key(Some(number)));
+        }
+        let Some(mut listed) = self.interface.listed_rejections.get(&key(None)).copied() else {
+            return;
+        };
+        listed.copied_for = listed.copied_for.union(destinations);
+        let all = self.interface.all_destinations();
+        if listed.copied_for.intersection(all) == all {
+            self.unlist_rejection(key(None));
+        } else {
+            self.put_listed_rejection(key(None), listed);
         }
     }
 

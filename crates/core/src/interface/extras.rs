@@ -7,10 +7,9 @@ use super::held_keys::ParkedByKey;
 use super::kept_bodies::KeptBodies;
 use super::reentered::Reentered;
 use super::{
-    DeadLetters, FinalRejections, HeldKey, Interface, Order, Producer, Quarantine,
+    DeadLetters, FinalRejections, HeldKey, Interface, ListedRejection, Order, Producer, Quarantine,
     RejectedMessages, Repairs, StageLists, StageState, TimeOrder,
 };
-use crate::breaker::DependencyId;
 use crate::ids::{
     DeadLetterKey, DestinationNumber, Incarnation, MessageId, MessageKey, Sequence, StageNumber,
     WallTime,
@@ -53,7 +52,7 @@ pub struct InterfaceExtras {
     /// The counts of its final rejections.
     pub final_rejections: FinalRejections,
     /// The final rejections that are listed for an operator, each with the dependency whose alarm it belongs to.
-    pub listed_rejections: BTreeMap<DeadLetterKey, DependencyId>,
+    pub listed_rejections: BTreeMap<DeadLetterKey, ListedRejection>,
     /// Unreleased messages with a key that were made from others, by whether they are a second delivery.
     pub(crate) made: BTreeSet<Reentered<bool>>,
     /// Messages with a key that redrive a destination's dead letter, until that destination is past them.

@@ -5,7 +5,7 @@
 
 use super::Interface;
 use crate::breaker::DependencyId;
-use crate::ids::{DeadLetterKey, WallTime};
+use crate::ids::{DeadLetterKey, DestinationSet, WallTime};
 use crate::level::FeatureLevel;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -39,6 +39,15 @@ pub struct RejectionAlarm {
     pub reason: String,
     /// The number of listed rejections.
     pub listed: u64,
+}
+
+/// A final rejection that is listed for an operator. Since feature level 9.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedRejection {
+    /// The dependency whose alarm the rejection belongs to.
+    pub dependency: DependencyId,
+    /// The destinations for which an operator has sent a copy of a message that a stage rejected.
+    pub copied_for: DestinationSet,
 }
 
 /// The row with an interface's counts of final rejections. Since feature level 9.

@@ -101,6 +101,23 @@ fn a_correction_takes_its_rejection_off_the_list() {
 }
 
 #[test]
+fn a_rejection_of_a_stage_stays_listed_until_every_destination_has_a_copy() {
+    let mut site = Site::new(true, &format!("{FINAL} to=lis,ris"));
+    site.send(TEN, "reject");
+    site.play(&format!(
+        "
+        use c
+        ack lis 1       -> checkpoint 1
+        ack ris 1       -> checkpoint 1
+        reprocess lis 1 -> 1 from 2
+        listed          -> {TEN_LISTED}
+        reprocess ris 1 -> 1 from 3
+        listed          -> a1 a2 b1 b2 d1 e1 f1 g1 h1
+    "
+    ));
+}
+
+#[test]
 fn an_alarm_was_false_if_the_tries_that_were_under_way_pass() {
     for (passes, listed) in [(29, TEN_LISTED), (30, "")] {
         for mut site in Site::both(FINAL) {

@@ -17,7 +17,7 @@
 //! discard|redrive SEQUENCE[/DESTINATION] [in_place] [edit ..] | redrive_all SEQUENCE[/DESTINATION],..
 //! resolve SEQUENCE[/DESTINATION] retry|skip|edit|time_up [turn=..|any] [payload=..] [headers=k:v,..]
 //! resolve_key KEY retry|skip|edit [hold=..] [payload=..] | cancel SEQUENCE[/DESTINATION]
-//! resend DESTINATION FIRST LAST                  forget SEQUENCE
+//! resend DESTINATION FIRST LAST                  reprocess DESTINATION SEQUENCE          forget SEQUENCE
 //! update version=.. [as for interface] [release_held] [live] | delete [discard]
 //! by NAME: COMMAND [why=..]                      as an operator gives it; also: by NAME: member NODE
 //! time +MS|-MS                                   lost (a proposal)          position TERM.RUN.N (of the next one)
@@ -57,9 +57,9 @@ use ordo_core::{
     DiscardDeadLetter, Edit, Entry, Epoch, ExpireDeadline, ForgetFinished, Grant, GrantEnd, Header,
     Incarnation, Ingest, Interface, InterfaceId, Loss, MessageId, MessageKey, NoteDelivery,
     Outcome, ProbeStage, ProducerSession, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest,
-    RepairChange, RepairCopy, RepairMessages, RepairPart, Reply, Report, Resend, ResendMessage,
-    Resolve, ResolveKey, ResumeDelivery, RunPosition, Sequence, SetProducerSequence, SkipDelivery,
-    StageNumber, Turn, UpdateInterface, WallTime,
+    RepairChange, RepairCopy, RepairMessages, RepairPart, Reply, Report, Reprocess, Resend,
+    ResendMessage, Resolve, ResolveKey, ResumeDelivery, RunPosition, Sequence, SetProducerSequence,
+    SkipDelivery, StageNumber, Turn, UpdateInterface, WallTime,
 };
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -577,6 +577,18 @@ impl Scenario {
                 destination: self.destination(words.at(1)),
                 messages: self.delivered(words.number(2)..=words.number(3)),
             }),
+            "reprocess" => {
+                let original = Edit {
+                    is_original: true,
+                    ..words.edit()
+                };
+                let message = self.delivered(words.number(2)..=words.number(2)).remove(0);
+                Command::Reprocess(Reprocess {
+                    interface: self.id(words),
+                    destinations: [self.destination(words.at(1))].into_iter().collect(),
+                    messages: vec![(message, original)],
+                })
+            }
             "forget" => Command::ForgetFinished(ForgetFinished {
                 interface: self.id(words),
                 through: Sequence(words.number(1)),

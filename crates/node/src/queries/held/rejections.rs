@@ -37,9 +37,9 @@ impl Reader {
                     let interface = view.state.interface(found.interface);
                     if let Some((interface, wanted)) = interface.zip(found.rejected_by) {
                         let rest = (found.after.map_or(Unbounded, Excluded), Unbounded);
-                        for (&at, dependency) in interface.listed_rejections.range(rest) {
+                        for (&at, listed) in interface.listed_rejections.range(rest) {
                             found.after = Some(at);
-                            if *dependency == wanted {
+                            if listed.dependency == wanted {
                                 let member = Member { generation: 0, at };
                                 found.members.push(member);
                                 added += 1;
@@ -106,7 +106,7 @@ pub(super) fn describe(
     at: DeadLetterKey,
     message: v1::Held,
 ) -> Option<v1::Held> {
-    let dependency = interface.listed_rejections.get(&at)?;
+    let dependency = &interface.listed_rejections.get(&at)?.dependency;
     let alarm = interface.final_rejections.alarms.get(dependency)?;
     Some(v1::Held {
         since_ms: alarm.since.0,
