@@ -211,6 +211,12 @@ bugs! {
     StaleAcceptanceCounts,
     /// The breaker opens only if nothing passes.
     PartialOutageIgnored,
+    /// No number of passes clears the failures of bad messages.
+    FailuresNeverCleared,
+    /// No rejection is final.
+    FinalRejectionsOff,
+    /// The final rejections of an alarm are not listed.
+    RejectionsNotListed,
     /// A gateway's connection writes an old order again.
     OldOrderWrittenAgain,
     /// A gateway takes any silence for a delivery.
@@ -237,9 +243,12 @@ impl Bug {
             Self::PositionBeyondBranchCounts | Self::ArchiveSkipsAhead => Scenario::Disaster,
             Self::NeverGivesWay => Scenario::Partial,
             Self::IdsNotStored => Scenario::Members,
-            Self::BreakerOff | Self::StaleAcceptanceCounts | Self::PartialOutageIgnored => {
-                Scenario::Outages
-            }
+            Self::BreakerOff
+            | Self::StaleAcceptanceCounts
+            | Self::PartialOutageIgnored
+            | Self::FailuresNeverCleared
+            | Self::FinalRejectionsOff
+            | Self::RejectionsNotListed => Scenario::Outages,
             Self::OldOrderWrittenAgain
             | Self::SilenceIsDelivery
             | Self::LateRejectionMisread

@@ -287,6 +287,14 @@ impl Rules for FaultyRules {
         !has(Bug::PartialOutageIgnored) && Production.little_passes(listed, breaker_failures)
     }
 
+    fn clears_failures(&self, enough_have_passed: bool) -> bool {
+        !has(Bug::FailuresNeverCleared) && Production.clears_failures(enough_have_passed)
+    }
+
+    fn lists_rejection(&self, is_alarm: bool) -> bool {
+        !has(Bug::RejectionsNotListed) && Production.lists_rejection(is_alarm)
+    }
+
     fn gives_way(&self) -> bool {
         !has(Bug::NeverGivesWay)
     }

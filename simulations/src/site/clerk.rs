@@ -1,8 +1,11 @@
 //! The site's producer and operator.
 
-use super::plan::{BUSIEST, name_of};
+use super::plan::{BUSIEST, Incident, name_of, number_of};
 use super::{Site, lock};
-use ordo_client::proto::{Decision, ResolveMessageRequest};
+use ordo_client::proto::{
+    Decision, ListHeldRequest, ListProblemsRequest, Problem, ProblemKind, ResolveMessageRequest,
+    Severity,
+};
 use ordo_client::{Admin, Message};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +18,10 @@ pub enum Task {
     /// Says that the messages of the burst are really bad.
     Bypass,
     ReadDeadLetters,
+    /// Checks that no problem is as severe as this.
+    CheckStatus(Severity),
+    /// Notes the messages that the status lists with a dependency.
+    ReadListed,
 }
 
 pub(super) async fn run(site: Arc<Site>) -> turmoil::Result {
@@ -32,13 +39,25 @@ pub(super) async fn run(site: Arc<Site>) -> turmoil::Result {
             // The judge notices a message that was not accepted, because it is never done.
             Task::Send(to) => drop(
                 producer
-                    .enqueue(&name_of(to), Message::new("order"))
+                    .enqueue(&name_of(to), message_for(&site, to))
                     .await?,
             ),
             Task::Bypass => bypass(&site, &admin).await?,
             Task::ReadDeadLetters => read_dead_letters(&site, &admin).await?,
+            Task::CheckStatus(severity) => check_status(&site, &admin, severity).await?,
+            Task::ReadListed => read_listed(&site, &admin).await?,
         }
         lock(&site.tasks).pop_front();
+    }
+}
+
+/// The bad messages of the busiest interface have no key, so that they hold nothing.
+fn message_for(site: &Site, interface: usize) -> Message {
+    let message = Message::new("order");
+    if site.plan.incident == Incident::FinalRejections && interface > BUSIEST {
+        message.with_key("patient")
+    } else {
+        message
     }
 }
 
@@ -94,6 +113,37 @@ async fn read_dead_letters(site: &Site, admin: &Admin) -> turmoil::Result {
             site.record()
                 .message(interface, letter.sequence)
                 .failed_after = Some(letter.attempts);
+        }
+    }
+    Ok(())
+}
+
+async fn check_status(site: &Site, admin: &Admin, severity: Severity) -> turmoil::Result {
+    let status = admin.list_problems(ListProblemsRequest::default()).await?;
+    // The lone bad message with which a run begins is a dead letter.
+    let is_lone =
+        |problem: &Problem| problem.kind() == ProblemKind::DeadLetters && problem.count == 1;
+    let mut problems = status.problems.iter();
+    if let Some(problem) =
+        problems.find(|problem| problem.severity() >= severity && !is_lone(problem))
+    {
+        site.notes
+            .violation("bad_messages_raise_no_alarm", format_args!("{problem:?}"));
+    }
+    Ok(())
+}
+
+async fn read_listed(site: &Site, admin: &Admin) -> turmoil::Result {
+    let status = admin.list_problems(ListProblemsRequest::default()).await?;
+    for problem in status.problems {
+        let request = ListHeldRequest {
+            problem_id: problem.id,
+            ..ListHeldRequest::default()
+        };
+        for held in admin.list_held(request).await?.held {
+            site.record()
+                .message(number_of(&held.interface), held.sequence)
+                .is_listed = true;
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 
 use super::Site;
 use super::plan::{
-    ATTEMPTS, BUSIEST, BYSTANDER, FAILURES, Incident, ONE_ATTEMPT, Plan, Symptom, Traffic,
+    ATTEMPTS, BUSIEST, BYSTANDER, Batch, FAILURES, Incident, ONE_ATTEMPT, Plan, Symptom, Traffic,
 };
 use super::record::{COMMIT_MS, Kind, Message, Record, Try};
 use crate::run::Notes;
@@ -31,6 +31,10 @@ const BYPASSES: &str = "bursts declared really bad";
 const PROBES: &str = "probes at the steady rate";
 const LONG_PAUSES: &str = "pauses longer than that between probes";
 const SINGLE_ATTEMPTS: &str = "failures under max_attempts = 1";
+const BATCHES: &str = "batches with bad messages";
+const BACKLOGS: &str = "backlogs with bad messages";
+const INVALID: &str = "final rejections of invalid messages";
+const LISTED: &str = "final rejections of valid messages";
 
 /// Events that a sweep must have seen to mean anything.
 pub(crate) const COVERAGE: &[&str] = &[
@@ -44,6 +48,10 @@ pub(crate) const COVERAGE: &[&str] = &[
     PROBES,
     LONG_PAUSES,
     SINGLE_ATTEMPTS,
+    BATCHES,
+    BACKLOGS,
+    INVALID,
+    LISTED,
 ];
 
 struct Judge<'a> {
@@ -69,20 +77,18 @@ pub fn judge(site: &Site) {
         record,
         notes: &site.notes,
     };
-    for outage in &record.outages {
-        judge.casualties(outage);
-        if site.plan.incident == Incident::Whole {
-            judge.probes(outage);
-        }
-    }
-    judge.count(RELAPSES, record.outages.len().saturating_sub(1));
-    match record.outages.last() {
-        Some(outage) => judge.recovery(outage.end),
-        None => judge.burst(),
+    match site.plan.incident {
+        Incident::Whole | Incident::Partial => judge.outages(),
+        Incident::Burst(_) => judge.burst(),
+        Incident::Batch(batch) => judge.batch(batch),
+        Incident::FinalRejections => judge.final_rejections(),
     }
     for message in record.messages() {
         judge.ending(message);
-        judge.first_try(message);
+        // The messages of a batch wait for workers.
+        if !matches!(site.plan.incident, Incident::Batch(_)) {
+            judge.first_try(message);
+        }
         judge.reruns(message);
         if message.kind == Kind::LoneBad {
             judge.lone_bad(message);
@@ -129,6 +135,64 @@ impl Judge<'_> {
 
     fn earlier(&self, message: &Message) -> &[Message] {
         &self.record.interfaces[message.interface][..message.sequence as usize - 1]
+    }
+
+    fn outages(&self) {
+        let outages = &self.record.outages;
+        for outage in outages {
+            self.casualties(outage);
+            if self.plan.incident == Incident::Whole {
+                self.probes(outage);
+            }
+        }
+        self.count(RELAPSES, outages.len() - 1);
+        self.recovery(outages[outages.len() - 1].end);
+    }
+
+    /// A batch is finished without an operator, which the run has waited for, and its bad messages cost few tries.
+    fn batch(&self, batch: Batch) {
+        self.notes
+            .count(if batch.is_backlog { BACKLOGS } else { BATCHES });
+        for outage in &self.record.outages {
+            self.casualties(outage);
+        }
+        let bad = || self.affected().filter(|message| message.kind == Kind::Bad);
+        let tries: usize = bad().map(|message| message.tries.len()).sum();
+        self.check(
+            "a_burst_costs_few_tries",
+            tries <= bad().count() * BURST_TRIES_MAX,
+            format_args!("{tries} tries of {} messages", bad().count()),
+        );
+    }
+
+    /// A final rejection ends its message at once, and holds nothing. If the message is valid, the status lists it.
+    fn final_rejections(&self) {
+        for message in self.affected().filter(|message| !message.is_bad()) {
+            let took_ms = self.record.calm_ms(message.sent_ms, done_ms(message));
+            let is_behind_bad = message.interface == BUSIEST;
+            self.check(
+                "a_final_rejection_delays_nothing",
+                is_behind_bad || took_ms <= 2 * PROMPT_MS,
+                message,
+            );
+            let is_final = message.failed_after.is_none()
+                && message
+                    .reruns()
+                    .all(|(earlier, _)| self.record.may_be_lost(earlier));
+            self.check("a_final_rejection_is_final", is_final, message);
+            match message.kind {
+                Kind::Invalid => self.notes.count(INVALID),
+                Kind::Valid | Kind::Cached if !message.is_filed => {
+                    self.notes.count(LISTED);
+                    self.check(
+                        "rejections_of_an_alarm_are_listed",
+                        message.is_listed,
+                        message,
+                    );
+                }
+                _ => {}
+            }
+        }
     }
 
     /// An outage fails at most four messages, and on a busy site none, unless it rejects them.
@@ -334,7 +398,14 @@ impl Judge<'_> {
     fn ending(&self, message: &Message) {
         let is_right = match message.kind {
             Kind::LoneBad | Kind::Bad => message.failed_after.is_some() && !message.is_filed,
-            Kind::Unwanted => message.failed_after.is_none() && !message.is_filed,
+            Kind::Unwanted | Kind::Invalid => message.failed_after.is_none() && !message.is_filed,
+            Kind::Valid | Kind::Cached if self.plan.incident == Incident::FinalRejections => {
+                message.is_filed
+                    || message
+                        .tries
+                        .last()
+                        .is_some_and(|last| last.symptom.is_some())
+            }
             Kind::Valid | Kind::Cached if message.failed_after.is_none() => message.is_filed,
             Kind::Valid | Kind::Cached => self
                 .record

@@ -1,7 +1,7 @@
 //! What a seed decides about the site and its incident.
 
 use crate::bugs::{self, Bug};
-use ordo_client::proto::{DestinationConfig, InterfaceConfig, StageConfig};
+use ordo_client::proto::{DestinationConfig, InterfaceConfig, OnReject, StageConfig};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use std::ops::Range;
@@ -44,6 +44,53 @@ pub enum Incident {
     Partial,
     /// The dependency works, and one interface gets this many bad messages at once.
     Burst(usize),
+    /// A batch arrives at once, and nothing after it. Up to a tenth of its messages are bad.
+    Batch(Batch),
+    /// Some messages are invalid, and their rejections are final. For a time, a faulty release rejects all messages.
+    FinalRejections,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Batch {
+    pub messages: usize,
+    pub layout: Layout,
+    /// The batch arrives during an outage, and so becomes a backlog.
+    pub is_backlog: bool,
+    /// The assignments that a worker takes at once.
+    pub concurrency: u32,
+    /// The longest time that a valid message takes. A bad one fails at once.
+    pub work_ms: u64,
+}
+
+/// Where the bad messages of a batch are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// One in this many is bad, at random.
+    Scattered(u32),
+    /// A tenth of the batch is bad, beginning with this tenth. Only a stage can try the messages behind such a block.
+    Block(usize),
+}
+
+impl Batch {
+    fn draw(rng: &mut StdRng, dependency: Dependency) -> Self {
+        let (messages, layout) = match rng.random_range(0..4) {
+            0 if dependency.is_stage() => (1_000, Layout::Block(one_of(rng, &[0, 4, 8]))),
+            1 if dependency.is_stage() => (3_000, Layout::Scattered(one_of(rng, &[10, 100]))),
+            _ => (600, Layout::Scattered(one_of(rng, &[10, 10, 30]))),
+        };
+        let concurrency = one_of(rng, &[4, 64, 2_000]);
+        Self {
+            messages,
+            layout,
+            is_backlog: matches!(layout, Layout::Scattered(_)) && rng.random_ratio(1, 3),
+            concurrency,
+            work_ms: if dependency.is_stage() && concurrency > 4 {
+                400
+            } else {
+                20
+            },
+        }
+    }
 }
 
 /// What a program says about a message that does not pass.
@@ -102,7 +149,7 @@ impl Plan {
             3 => (Incident::Burst(12), Traffic::Quiet),
             _ => (Incident::Whole, traffic),
         };
-        Self {
+        let mut plan = Self {
             dependency,
             traffic,
             incident,
@@ -115,7 +162,24 @@ impl Plan {
             has_replies: rng.random(),
             has_elections: rng.random(),
             has_restarts: !dependency.is_stage() && rng.random(),
+        };
+        match rng.random_range(0..10) {
+            0..3 => {
+                plan.incident = Incident::Batch(Batch::draw(rng, dependency));
+                plan.traffic = one_of(rng, &[Traffic::Busy, Traffic::Single]);
+                plan.after_ms = 1_000;
+                plan.has_stragglers = false;
+            }
+            3 => {
+                plan.incident = Incident::FinalRejections;
+                plan.traffic = Traffic::Busy;
+                plan.outage_symptom = Symptom::Reject;
+                plan.bad_symptom = Symptom::Retry;
+                plan.has_stragglers = false;
+            }
+            _ => {}
         }
+        plan
     }
 
     /// The ordinary interfaces.
@@ -151,7 +215,11 @@ impl Plan {
         } else {
             ATTEMPTS
         };
+        let has_rejections = self.incident == Incident::FinalRejections;
+        let on_reject = (has_rejections && !bugs::has(Bug::FinalRejectionsOff))
+            .then_some(OnReject::Final.into());
         let stage = self.dependency.is_stage().then(|| StageConfig {
+            on_reject,
             name: self.stage(interface).to_owned(),
             max_attempts,
             ..StageConfig::default()
@@ -161,9 +229,13 @@ impl Plan {
             destinations: vec![DestinationConfig {
                 name: "default".to_owned(),
                 max_attempts,
+                on_reject,
                 ..DestinationConfig::default()
             }],
             breaker_failures: (!bugs::has(Bug::BreakerOff)).then_some(FAILURES as u32),
+            keep_payload_hours: u32::from(has_rejections),
+            keep_original: has_rejections.then_some(true),
+            hold_key: has_rejections,
             ..InterfaceConfig::default()
         }
     }

@@ -60,6 +60,9 @@ fn start_worker(
     if site.plan.dependency == Dependency::StageWithPrefix {
         worker = worker.interface_prefix(prefix_of(interface));
     }
+    if let Incident::Batch(batch) = site.plan.incident {
+        worker = worker.concurrency(batch.concurrency);
+    }
     let shared = Arc::clone(site);
     let handler = move |assignment| work(Arc::clone(&shared), number, assignment);
     worker.stage(site.plan.stage(interface), handler).start()
@@ -169,6 +172,7 @@ async fn try_message(
         Kind::Cached if plan.incident == Incident::Partial => None,
         _ if is_broken => Some(plan.outage_symptom),
         Kind::LoneBad | Kind::Bad => Some(plan.bad_symptom),
+        Kind::Invalid => Some(Symptom::Reject),
         Kind::Valid | Kind::Cached => None,
     };
     let after_ms = match symptom {
@@ -189,6 +193,11 @@ async fn try_message(
         "SITE tries {} #{sequence}, {kind:?}: {symptom:?}",
         name_of(interface)
     ));
+    if let Incident::Batch(batch) = plan.incident
+        && symptom.is_none()
+    {
+        sleep(Duration::from_millis(site.draw(0..batch.work_ms))).await;
+    }
     let breaks_in_ms = site
         .record()
         .outages

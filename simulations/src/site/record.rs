@@ -20,6 +20,8 @@ pub enum Kind {
     LoneBad,
     /// It never passes, and comes in a burst or during an outage.
     Bad,
+    /// It is always rejected, and the rejection is final.
+    Invalid,
 }
 
 /// One call of a handler at the dependency.
@@ -47,6 +49,8 @@ pub struct Message {
     pub done_ms: Option<u64>,
     /// The attempts in its dead letter, if it has one.
     pub failed_after: Option<u32>,
+    /// The status lists it among the failures of a dependency.
+    pub is_listed: bool,
 }
 
 impl Message {
@@ -60,6 +64,7 @@ impl Message {
             is_filed: false,
             done_ms: None,
             failed_after: None,
+            is_listed: false,
         }
     }
 

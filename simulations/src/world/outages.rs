@@ -1,13 +1,16 @@
-//! A run in which a [site](crate::site) has an outage or a burst of bad messages, between two lone bad messages, while
-//! leaders change and consumers restart.
+//! A run in which a [site](crate::site) has an outage, a burst or a batch with bad messages, or final rejections, between
+//! two lone bad messages, while leaders change and consumers restart.
 
 use super::{TICK_MS, World};
 use crate::faults::{Fault, Who};
 use crate::operator::Job;
 use crate::points::Down;
-use crate::site::plan::{BUSIEST, BYSTANDER, Incident, ONE_ATTEMPT, Symptom, Traffic};
+use crate::site::plan::{
+    BUSIEST, BYSTANDER, Batch, FAILURES, Incident, Layout, ONE_ATTEMPT, Symptom, Traffic,
+};
 use crate::site::record::{COMMIT_MS, DISTURBED_MS, Kind};
 use crate::site::{Site, Task, judge};
+use ordo_client::proto::Severity;
 use rand::RngExt;
 use std::sync::Arc;
 
@@ -56,6 +59,8 @@ impl World<'_, Arc<Site>> {
         match site.plan.incident {
             Incident::Burst(messages) => self.send_burst(messages, aftermath)?,
             Incident::Whole | Incident::Partial => self.break_dependency()?,
+            Incident::Batch(batch) => self.finish_batch(batch)?,
+            Incident::FinalRejections => self.reject_finally()?,
         }
         self.finish_sent(aftermath)?;
         self.finish_sent(IDLE)?;
@@ -66,6 +71,7 @@ impl World<'_, Arc<Site>> {
         self.heal();
         let healed_ms = self.converge()?;
         site.ask(Task::ReadDeadLetters);
+        site.ask(Task::ReadListed);
         self.await_clerk()?;
         judge::judge(&site);
         self.step().map(|()| healed_ms)
@@ -114,6 +120,63 @@ impl World<'_, Arc<Site>> {
             self.await_clerk()?;
         }
         Some(())
+    }
+
+    /// Sends a batch and nothing else, and watches the status until the batch is done and a minute has passed.
+    fn finish_batch(&mut self, batch: Batch) -> Option<()> {
+        let site = Arc::clone(&self.workload);
+        let begun_ms = self.now_ms();
+        if batch.is_backlog {
+            site.record().outages.push(begun_ms..begun_ms + 20_000);
+        }
+        let mut bad_in_a_row = vec![0; site.plan.interfaces().end];
+        for number in 0..batch.messages {
+            let interface = self.rng.random_range(site.plan.interfaces());
+            let is_bad = match batch.layout {
+                Layout::Block(tenth) => number * 10 / batch.messages == tenth,
+                // A destination cannot try what is behind its head, so it takes five bad messages in a row for an outage.
+                Layout::Scattered(one_in) => {
+                    self.rng.random_ratio(1, one_in) && bad_in_a_row[interface] < FAILURES - 1
+                }
+            };
+            bad_in_a_row[interface] = if is_bad {
+                bad_in_a_row[interface] + 1
+            } else {
+                0
+            };
+            site.send(interface, if is_bad { Kind::Bad } else { Kind::Valid });
+        }
+        if batch.is_backlog {
+            return self.finish_sent(IDLE);
+        }
+        let mut quiet_ms = 0;
+        while quiet_ms < 60_000 && self.now_ms() < begun_ms + WITHIN_MS {
+            let is_done = site.record().unfinished(u64::MAX).is_none();
+            let pause_ms = if is_done { 10_000 } else { 2_000 };
+            quiet_ms += if is_done { pause_ms } else { 0 };
+            self.pass(pause_ms)?;
+            site.ask(Task::CheckStatus(Severity::Critical));
+        }
+        self.finish_sent(IDLE)
+    }
+
+    /// An ordinary period, which the status must not mention, and then a release that rejects everything.
+    fn reject_finally(&mut self) -> Option<()> {
+        let site = Arc::clone(&self.workload);
+        for period in 0..4 {
+            // More invalid messages in a row than would open the breaker.
+            let invalid = if period == 2 { FAILURES + 1 } else { 2 };
+            for _ in 0..invalid {
+                site.send(self.rng.random_range(site.plan.interfaces()), Kind::Invalid);
+            }
+            self.go_on(5_000, ORDINARY)?;
+            site.ask(Task::CheckStatus(Severity::Warning));
+            self.await_clerk()?;
+        }
+        let start_ms = self.now_ms();
+        let length_ms = self.rng.random_range(15_000..30_000);
+        site.record().outages.push(start_ms..start_ms + length_ms);
+        self.go_on(length_ms, TROUBLED)
     }
 
     /// Sends valid messages one by one, and waits until they are done.
