@@ -47,8 +47,8 @@ struct AcceptedMessage {
     sequence: u64,
     /// True if it was known already, and this repeats the first response.
     duplicate: bool,
-    /// Only for a duplicate, and only if true: an operator has discarded a dead letter of the original, and the same
-    /// contents do not bring it back.
+    /// Only for a duplicate, and only if true: an operator has discarded a dead letter of the original, or a stage has
+    /// finally rejected it, and the same contents do not bring it back.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     original_discarded: Option<bool>,

@@ -38,7 +38,7 @@ class Accepted:
     """The id was already known, and this repeats the first answer."""
     message_id: UUID
     original_discarded: bool = False
-    """It is a duplicate, and the original's dead letter was discarded. The same contents do not bring it back."""
+    """It is a duplicate, and the original was discarded or finally rejected. The same contents do not bring it back."""
     other_key: bool = False
     """It is a duplicate, and the original was sent with another key."""
 

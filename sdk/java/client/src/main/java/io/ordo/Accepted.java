@@ -5,8 +5,8 @@ package io.ordo;
  *
  * @param sequence the message's number on its interface
  * @param duplicate true if the message was already known, and this repeats the first response
- * @param originalDiscarded true for a duplicate whose original's dead letter was discarded; the
- *     same contents do not bring it back
+ * @param originalDiscarded true for a duplicate whose original's dead letter was discarded, or
+ *     whose original a stage has finally rejected; the same contents do not bring it back
  * @param otherKey true for a duplicate whose original was sent with another key
  */
 public record Accepted(
