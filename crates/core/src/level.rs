@@ -40,6 +40,9 @@ impl FeatureLevel {
     pub const CLEARED_FAILURES: Self = Self::V9;
     /// Below this level, no stage or destination can have `on_reject = final`.
     pub const FINAL_REJECTIONS: Self = Self::V9;
+    /// Below this level, a watch reports a discard for all destinations without `may_come`, although one of them may
+    /// still get another copy of the message.
+    pub const COPIES_OUTLIVE_DISCARDS: Self = Self::V9;
 
     /// Selects from a table of levels, settings and whether they are in use.
     pub(crate) fn needed_by(

@@ -65,10 +65,14 @@ impl InterfaceContext<'_> {
         self.note_withdrawal(key);
         let place = self.place_of(key);
         self.event(key.sequence, EventKind::Discarded, place, String::new());
-        let event = self.dead_letter_event(key.sequence, dead_letter, WatchKind::Discarded);
-        self.tell(key.destination, &[event]);
+        let mut event = self.dead_letter_event(key.sequence, dead_letter, WatchKind::Discarded);
         self.retain_id(dead_letter.body.origin());
         self.remove_dead_letter(key);
+        // A copy for one destination can fail in a stage while a copy for another destination is on its way.
+        event.may_come = self.level >= FeatureLevel::COPIES_OUTLIVE_DISCARDS
+            && key.destination.is_none()
+            && self.has_others(key.sequence, event.origin);
+        self.tell(key.destination, &[event]);
         self.let_correct(dead_letter.body.origin());
     }
 

@@ -3,7 +3,7 @@
 use super::model::Model;
 use super::model_watch::ExpectedEvent;
 use super::store::Store;
-use ordo_core::{AuditHash, InterfaceId, Sequence, State, WatchKind};
+use ordo_core::{AuditHash, FeatureLevel, InterfaceId, Sequence, State, WatchKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What was reported so far.
@@ -62,7 +62,7 @@ impl Account {
             "reported by entry {entry}"
         );
         for reported in &model.watch_events {
-            self.stays_over(reported);
+            self.stays_over(reported, state.level());
             self.end(reported);
         }
         self.counts(state);
@@ -70,7 +70,7 @@ impl Account {
     }
 
     /// No message is reported as lost, or done, and delivered later.
-    fn stays_over(&mut self, reported: &ExpectedEvent) {
+    fn stays_over(&mut self, reported: &ExpectedEvent, level: FeatureLevel) {
         if reported.is_resend {
             return;
         }
@@ -80,7 +80,10 @@ impl Account {
             let over = over.iter().any(|there| self.over.contains(there));
             assert!(!over, "{reported:?} after its end");
         }
-        if !reported.event.may_come {
+        let is_unreliable = level < FeatureLevel::COPIES_OUTLIVE_DISCARDS
+            && reported.event.kind == WatchKind::Discarded
+            && reported.event.origin != reported.event.sequence;
+        if !reported.event.may_come && !is_unreliable {
             self.over.insert(of(&reported.destination));
         }
     }

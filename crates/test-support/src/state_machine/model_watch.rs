@@ -24,6 +24,11 @@ impl InterfaceModel {
             WatchKind::Failed(_) => !message.is_without_dead_letter(),
             WatchKind::Skipped(ordo_core::Status::Failed(_) | ordo_core::Status::Parked)
             | WatchKind::Cancelled => self.may_come(sequence),
+            WatchKind::Discarded => {
+                self.level >= ordo_core::FeatureLevel::COPIES_OUTLIVE_DISCARDS
+                    && destination.is_none()
+                    && self.may_come(sequence)
+            }
             _ => false,
         };
         let event = WatchEvent {
