@@ -168,7 +168,9 @@ impl Part {
             let is_final = store.events(self.interface, sequence)?.iter().any(|event| {
                 event.kind == EventKind::RejectionFinal && event.place == account.destination
             });
-            account.finally_rejected += u64::from(is_final);
+            if is_final {
+                account.finally_rejected += 1;
+            }
         }
         Ok(part)
     }
@@ -226,7 +228,9 @@ fn count_slot(
     (checkpoint, watermark): (Sequence, Sequence),
 ) {
     let is_meant = sequence.0 > account.since_sequence && slot.destinations.contains(number);
-    account.finally_rejected += u64::from(is_meant && slot.given_up() == Some(GivenUp::Rejected));
+    if is_meant && slot.given_up() == Some(GivenUp::Rejected) {
+        account.finally_rejected += 1;
+    }
     if sequence > watermark {
         account.unreleased += 1;
     } else if !is_meant {
@@ -258,7 +262,9 @@ fn count_record(
         account.parked += 1;
     } else {
         count(account, record.status);
-        account.finally_rejected += u64::from(record.is_finally_rejected());
+        if record.is_finally_rejected() {
+            account.finally_rejected += 1;
+        }
     }
 }
 

@@ -146,7 +146,9 @@ impl Counting {
             let is_final = events
                 .iter()
                 .any(|event| event.kind == EventKind::RejectionFinal);
-            self.response.counts[period].finally_rejected += u64::from(is_final);
+            if is_final {
+                self.response.counts[period].finally_rejected += 1;
+            }
         }
         Ok(self)
     }
