@@ -243,6 +243,21 @@ impl InterfaceContext<'_> {
         }
     }
 
+    /// Ends the right to correct a message that an operator reprocesses, because the receiver would get both versions.
+    /// Interfaces without final rejections keep that right after a discard, as before feature level 9.
+    pub(super) fn end_correction(&mut self, origin: Sequence) {
+        let stages = &self.interface.config.stages;
+        if stages
+            .iter()
+            .any(|stage| stage.on_reject == OnReject::Final)
+            && let Some(mut variant) = self.interface.variants.get(origin).copied()
+            && variant.discarded
+        {
+            variant.discarded = false;
+            self.put_variant(origin, variant);
+        }
+    }
+
     /// Drops the counts of stages and destinations that an update has removed.
     pub(super) fn forget_rejections_of_removed_places(&mut self) {
         let config = &self.interface.config;

@@ -167,6 +167,7 @@ impl InterfaceContext<'_> {
         self.unlist_copied(source, slot.destinations);
         if is_original {
             self.copied(source, EventKind::Reprocessed, String::new(), next);
+            self.end_correction(slot.origin());
             slot.details_mut().only_for = slot.destinations;
             slot.details_mut().stage_list = self.interface.stage_lists.current_version();
             self.skip_stages_before_edit(&mut slot);
