@@ -17,12 +17,12 @@ use crate::ids::{ClusterTime, ConsumerId, DeadLetterKey, InterfaceId};
 use crate::interface::{Pace, RejectionAlarm};
 use crate::limits::{BREAKER_FAILURES_MAX, BREAKER_KEPT_MS, BREAKERS_MAX};
 use doubt::Doubt;
-pub(crate) use doubt::EarlierTries;
+pub(crate) use doubt::{BEHIND_MAX, EarlierTries, Overtaking};
 use evidence::Evidence;
 use failures::Failures;
 use first_tries::FirstTries;
 use rejections::RecentRejections;
-pub(crate) use rejections::Rejection;
+pub(crate) use rejections::{InterfaceRejections, Rejection};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -115,6 +115,12 @@ impl Breaker {
         self.extension.first_tries.are_confined(self.troubled_at)
     }
 
+    /// True if passes have cleared every excused failure, so that its waiters only wait for their next try.
+    #[must_use]
+    pub const fn is_cleared(&self) -> bool {
+        self.extension.doubt.is_cleared()
+    }
+
     /// True if the breaker has evidence of an outage, or final rejections that an alarm would list.
     pub(crate) fn has_failures_on_record(&self) -> bool {
         !self.evidence.is_empty() || self.extension.rejections.has_run()
@@ -149,6 +155,12 @@ impl Breaker {
         extension
             .presumed_casualties
             .extend(listed.into_iter().take(room));
+    }
+
+    /// Drops the evidence, because its failures have been cleared.
+    pub(crate) fn close(&mut self) {
+        self.evidence = Evidence::default();
+        self.review_casualties();
     }
 
     /// Takes the presumed casualties off the list if the messages that opened the breaker were bad: other messages have

@@ -7,10 +7,10 @@ mod destination;
 mod stage;
 
 use super::InterfaceContext;
-use crate::breaker::{Breaker, DependencyId, EarlierTries, Listing, Rejection};
+use crate::breaker::{Breaker, DependencyId, EarlierTries, Listing, Overtaking, Rejection};
 use crate::effect::Effect;
 use crate::ids::{ClusterTime, DeadLetterKey, Sequence};
-use crate::interface::{RejectionAlarm, Standing, Trouble, normalize_reason};
+use crate::interface::{RejectionAlarm, Slot, Standing, Trouble, normalize_reason};
 use crate::level::FeatureLevel;
 use crate::mutation::Key;
 use xxhash_rust::xxh3::xxh3_64;
@@ -20,6 +20,7 @@ struct FailedTry {
     dependency: DependencyId,
     message: DeadLetterKey,
     earlier: EarlierTries,
+    overtaking: Overtaking,
     max_attempts: u32,
 }
 
@@ -79,12 +80,19 @@ impl InterfaceContext<'_> {
         if is_first {
             self.count_first_failure(failed.dependency, failed.message.sequence);
         }
+        let now = self.clock.cluster_time;
         let breaker = self.troubled(failed.dependency);
+        if !is_first && breaker.extension.doubt.clear_overtaken(rules, now) {
+            breaker.close();
+        }
         if is_evidence && clears_failures {
             if breaker.evidence.is_empty() {
                 breaker.extension.doubt.drop_unless_excused();
             }
-            is_evidence = breaker.extension.doubt.fail(failed.earlier, index);
+            is_evidence = breaker
+                .extension
+                .doubt
+                .fail(failed.earlier, failed.overtaking, index);
         }
         if is_evidence {
             breaker.evidence.add(message, is_first, index);
@@ -127,6 +135,7 @@ impl InterfaceContext<'_> {
         let message = (self.interface.id, key);
         let now = self.clock.cluster_time;
         let index = self.index;
+        let clustered = self.clustered_rejections(key, &alarm.place);
         let rules = self.rules;
         let breaker = self.troubled(dependency);
         let rejection = Rejection {
@@ -134,23 +143,35 @@ impl InterfaceContext<'_> {
             reason_hash: hash_of(&alarm.reason),
             outcome: breaker.failures.count(message, now),
         };
-        let is_alarm = rules.lists_rejection(breaker.fails_many(now));
+        let is_alarm = breaker.fails_many(now) || breaker.failures.are_clustered();
         let rejections = &mut breaker.extension.rejections;
-        let listed = rejections.add(rejection, is_alarm, (index, now));
+        let mut listed = rejections.add(rejection, rules.lists_rejection(is_alarm), (index, now));
+        if rules.lists_rejection(!clustered.is_empty()) {
+            rejections.forget(&clustered);
+            listed.extend(clustered);
+        }
         if !listed.is_empty() {
             let listing = Listing::Add(dependency, alarm, listed);
             self.breakers.listings.push(listing);
         }
     }
 
-    /// Counts a message that is about to fail for good. A redrive counts only during an outage, so that it stays listed
-    /// with that if it was sent too early.
+    /// Counts a message that is about to fail for good. A redrive or a repair's copy counts only during an outage, so that
+    /// it stays listed with that if it was sent too early. If it fails afterward, the fault is its own.
     fn count_failure(&mut self, dependency: DependencyId, key: DeadLetterKey, reason: &str) {
-        let is_redrive = self.is_redrive(key.sequence);
+        let clears_failures = self.clears_failures();
+        let slot = self.interface.slot(key.sequence);
+        let is_in_place = slot.is_some_and(|slot| slot.redrive_of() == Some(&key));
+        let is_sent_again = self.is_redrive(key.sequence)
+            || clears_failures && slot.is_some_and(Slot::is_sent_again);
         let now = self.clock.cluster_time;
         let message = (self.interface.id, key);
         let breaker = self.troubled(dependency);
-        if is_redrive && !breaker.is_failing(now) {
+        let has_recovered = clears_failures && breaker.failures.have_stopped();
+        if is_sent_again && (has_recovered || !breaker.is_failing(now)) {
+            if has_recovered && is_in_place {
+                breaker.failures.forget(message);
+            }
             return;
         }
         let reason_hash = hash_of(reason);
@@ -182,8 +203,7 @@ impl InterfaceContext<'_> {
                 extension.presumed_casualties.clear();
             }
             if extension.doubt.pass(self.rules, messages, began_index, now) {
-                breaker.evidence = Default::default();
-                breaker.review_casualties();
+                breaker.close();
             }
         }
         breaker

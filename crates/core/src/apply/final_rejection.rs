@@ -6,7 +6,7 @@
 
 use super::report::Assigned;
 use super::{CommandContext, InterfaceContext};
-use crate::breaker::{DependencyId, Listing};
+use crate::breaker::{DependencyId, Listing, TriedMessage};
 use crate::command::{DismissFinalRejections, ReceiverReply};
 use crate::config::OnReject;
 use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, Sequence};
@@ -94,11 +94,7 @@ impl InterfaceContext<'_> {
             // A stage that a live change has removed keeps its settings, whatever the retention has become.
             && self.interface.config.keep_payload_hours > 0
             && self.totals.listed_rejections < LISTED_REJECTIONS_MAX
-            && self.interface.slot(sequence).is_some_and(|slot| {
-                let details = slot.details.as_deref();
-                slot.redrive_of().is_none()
-                    && details.is_none_or(|details| details.resend_of.is_none())
-            })
+            && self.interface.slot(sequence).is_some_and(|slot| !slot.is_sent_again())
     }
 
     /// Makes a message that its stage has just rejected a skip marker, and lets its sender correct it.
@@ -154,6 +150,27 @@ impl InterfaceContext<'_> {
         }
     }
 
+    /// Adds a rejection to the last ones of this interface, and returns those that are to be listed for their number.
+    pub(super) fn clustered_rejections(
+        &mut self,
+        key: DeadLetterKey,
+        place: &RejectionPlace,
+    ) -> Vec<TriedMessage> {
+        let interface = &mut *self.interface;
+        // Messages that are routed to other destinations leave gaps in a destination's sequences.
+        let destination = key
+            .destination
+            .and_then(|number| interface.destination(number));
+        let number = destination.map_or(key.sequence.0, |at| at.delivered + at.skipped);
+        let recent = interface.rare.final_rejections.recent.entry(place.clone());
+        let clustered = recent.or_default().add(key.sequence, number).into_iter();
+        let id = interface.id;
+        self.put_final_rejections();
+        clustered
+            .map(|sequence| (id, DeadLetterKey { sequence, ..key }))
+            .collect()
+    }
+
     /// Lists a rejection, unless its message has been corrected or its record has expired since.
     fn list_rejection(
         &mut self,
@@ -178,10 +195,11 @@ impl InterfaceContext<'_> {
             };
             alarm.place = RejectionPlace::Destination(destination.name.clone());
         }
-        let alarms = &mut interface.rare.final_rejections.alarms;
-        let kept = alarms.entry(dependency).or_insert_with(|| alarm.clone());
-        kept.listed += 1;
-        kept.reason = alarm.reason;
+        let rejections = &mut interface.rare.final_rejections;
+        if let Some(recent) = rejections.recent.get_mut(&alarm.place) {
+            recent.note_listed(key.sequence);
+        }
+        rejections.alarms.entry(dependency).or_insert(alarm).listed += 1;
         self.totals.listed_rejections += 1;
         let listed = ListedRejection {
             dependency,
@@ -268,6 +286,7 @@ impl InterfaceContext<'_> {
         let places = self.interface.final_rejections.counts.keys();
         for place in places.filter(is_removed).cloned().collect::<Vec<_>>() {
             self.interface.rare.final_rejections.counts.remove(&place);
+            self.interface.rare.final_rejections.recent.remove(&place);
             self.put_final_rejections();
         }
     }

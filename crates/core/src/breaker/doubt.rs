@@ -11,6 +11,9 @@
 //! For example, 1,000 messages are assigned at once. Ten fail at once and open the breaker. The other 990 pass, which
 //! clears the ten, so they use up their attempts. If 800 had failed, the 200 others could have been under way before an
 //! outage, and would clear nothing.
+//!
+//! Bad messages that take longer to fail than valid ones take to pass are the last of their batch, so nothing passes after
+//! them. They are cleared at their next try if they were *overtaken*: most of the messages behind them had passed.
 
 use crate::ids::ClusterTime;
 use crate::rules::Rules;
@@ -22,6 +25,16 @@ const PASSES_PER_FAILURE: u64 = 2;
 const PASSES_MIN: u64 = 10;
 /// Acceptances in a row that clear any number of failures. If 30% pass in an outage, their chance is 3 in 10^11.
 const STREAK: u64 = 20;
+
+/// Messages behind a failed one that are examined.
+pub(crate) const BEHIND_MAX: usize = 20;
+
+/// The messages behind a failed one on its interface, and how many of them passed the stage during its try.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Overtaking {
+    pub(crate) behind: u64,
+    pub(crate) passed: u64,
+}
 
 /// What a message's earlier tries in the same stage or at the same destination have led to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,11 +67,20 @@ struct Tally {
     /// The acceptances since a message last failed for the first time.
     streak: u64,
     has_excused: bool,
+    /// The sum over the failures.
+    overtaking: Overtaking,
+    /// The failures behind which any message had passed.
+    overtaken: u64,
 }
 
 impl Doubt {
     /// Counts a failed try. Returns true if it is evidence of an outage.
-    pub(crate) fn fail(&mut self, earlier: EarlierTries, index: u64) -> bool {
+    pub(crate) fn fail(
+        &mut self,
+        earlier: EarlierTries,
+        overtaking: Overtaking,
+        index: u64,
+    ) -> bool {
         match earlier {
             EarlierTries::Counted => return false,
             EarlierTries::Excused(at) if at >= self.outage_ended_at => {
@@ -74,6 +96,11 @@ impl Doubt {
         }
         self.tally.failed += 1;
         self.tally.streak = 0;
+        self.tally.overtaking.behind += overtaking.behind;
+        self.tally.overtaking.passed += overtaking.passed;
+        if overtaking.passed > 0 {
+            self.tally.overtaken += 1;
+        }
         true
     }
 
@@ -114,7 +141,22 @@ impl Doubt {
             tally.streak += messages;
         }
         let needed = PASSES_MIN.max(PASSES_PER_FAILURE * tally.failed);
-        let clears = rules.clears_failures(tally.passed >= needed || tally.streak >= STREAK);
+        let have_passed = tally.passed >= needed || tally.streak >= STREAK;
+        self.clear_if(rules.clears_failures(have_passed), now)
+    }
+
+    /// Clears excused failures if most of them were overtaken, by four fifths of the messages behind them. Returns true
+    /// if it has done so.
+    pub(crate) fn clear_overtaken(&mut self, rules: &dyn Rules, now: ClusterTime) -> bool {
+        let Overtaking { behind, passed } = self.tally.overtaking;
+        let are_overtaken = self.tally.has_excused
+            && 2 * self.tally.overtaken > self.tally.failed
+            && passed >= PASSES_MIN
+            && 5 * passed >= 4 * behind;
+        self.clear_if(rules.clears_failures(are_overtaken), now)
+    }
+
+    fn clear_if(&mut self, clears: bool, now: ClusterTime) -> bool {
         if clears {
             self.cleared_at = Some(now);
             self.tally = Tally::default();

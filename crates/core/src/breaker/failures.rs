@@ -13,6 +13,10 @@ use std::collections::VecDeque;
 pub(super) const PERIOD_MS: u64 = 15_000;
 pub(super) const RECENT_MIN: u64 = 40;
 pub(super) const MANY: u64 = 10;
+/// Failures that are at most this many outcomes apart are as dense as those of an alarm.
+pub(super) const DENSE: u64 = 4;
+/// Outcomes among which [`MANY`] failures are no coincidence. If a tenth are bad, the chance is 2 in 10^7.
+pub(super) const CLUSTER: u64 = 15;
 /// Failures belong to one *run* while at most this many messages pass between two of them.
 const GAP_MAX: u64 = 20;
 /// Casualties that one log entry examines.
@@ -72,14 +76,27 @@ impl Failures {
     pub(super) fn pass(&mut self, messages: u64, now: ClusterTime) -> bool {
         self.periods.count(messages, 0, now);
         self.outcomes += messages;
-        let ends_run = self
-            .last
-            .back()
-            .is_none_or(|(_, outcome)| self.outcomes - outcome > GAP_MAX);
+        let ends_run = self.passed_since_failure() > GAP_MAX;
         if ends_run {
             self.run.clear();
         }
         ends_run
+    }
+
+    fn passed_since_failure(&self) -> u64 {
+        let last = self.last.back();
+        last.map_or(u64::MAX, |(_, outcome)| self.outcomes - outcome)
+    }
+
+    /// True if the failures have stopped coming as densely as in an alarm, which outlasts them by up to 30 s.
+    pub(crate) fn have_stopped(&self) -> bool {
+        self.passed_since_failure() > DENSE
+    }
+
+    /// True if ten of the last 15 outcomes are failures, however short a time they took.
+    pub(crate) fn are_clustered(&self) -> bool {
+        let tenth_last = self.last.iter().nth_back(MANY as usize - 1);
+        tenth_last.is_some_and(|(_, outcome)| self.outcomes - outcome < CLUSTER)
     }
 
     /// Counts a failure that cannot become a casualty, because it leaves no dead letter. Returns the number of its outcome.
@@ -132,7 +149,7 @@ impl Failures {
     }
 
     /// Takes a message off all lists. Returns false if it was on none.
-    pub(super) fn forget(&mut self, message: TriedMessage) -> bool {
+    pub(crate) fn forget(&mut self, message: TriedMessage) -> bool {
         let listed = |lists: &Self| lists.last.len() + lists.run.len() + lists.casualties.len();
         let before = listed(self);
         self.last.retain(|(failed, _)| *failed != message);

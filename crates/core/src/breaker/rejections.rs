@@ -4,14 +4,12 @@
 //! rejections, so the recent ones are kept here until it is clear whether they were ordinary.
 
 use super::TriedMessage;
-use super::failures::MANY;
-use crate::ids::ClusterTime;
+use super::failures::{CLUSTER, DENSE, MANY};
+use crate::ids::{ClusterTime, Sequence};
 use serde::{Deserialize, Serialize};
 
 /// The longest run. A run of this length is listed even without an alarm, so that no rejection of an alarm is left out.
 const RUN_MAX: usize = 1_000;
-/// Rejections that are at most this many outcomes apart are as dense as those of an alarm.
-const DENSE: u64 = 4;
 /// Passes for each listed rejection, in tries that were already under way, which show that an alarm was false.
 const CONCURRENT_PASSES: u64 = 3;
 /// Time after which an alarm can no longer turn out to be false, in milliseconds.
@@ -38,11 +36,48 @@ pub(crate) struct Rejection {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Onset {
     at: ClusterTime,
-    /// The log index of the rejection that raised the alarm.
+    /// The log index of the last listed rejection.
     index: u64,
     listed: Vec<TriedMessage>,
     /// The messages that have passed since, in tries that began before `index`.
     concurrent_passes: u64,
+}
+
+/// One interface's final rejections among its last messages in a stage or at a destination. A quiet interface whose
+/// messages are all rejected is too small a share of its dependency to raise an alarm there.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct InterfaceRejections(Vec<InterfaceRejection>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct InterfaceRejection {
+    sequence: Sequence,
+    /// The message's number among those that came to the stage or destination.
+    number: u64,
+    was_listed: bool,
+}
+
+impl InterfaceRejections {
+    /// Counts a rejection. If ten of the last 15 messages were rejected, returns those that were never listed.
+    pub(crate) fn add(&mut self, sequence: Sequence, number: u64) -> Vec<Sequence> {
+        self.0
+            .retain(|earlier| earlier.number.abs_diff(number) < CLUSTER);
+        self.0.push(InterfaceRejection {
+            sequence,
+            number,
+            was_listed: false,
+        });
+        if (self.0.len() as u64) < MANY {
+            return Vec::new();
+        }
+        let unlisted = self.0.iter().filter(|rejection| !rejection.was_listed);
+        unlisted.map(|rejection| rejection.sequence).collect()
+    }
+
+    pub(crate) fn note_listed(&mut self, sequence: Sequence) {
+        for rejection in &mut self.0 {
+            rejection.was_listed |= rejection.sequence == sequence;
+        }
+    }
 }
 
 impl RecentRejections {
@@ -70,20 +105,25 @@ impl RecentRejections {
             listed: Vec::new(),
             concurrent_passes: 0,
         });
+        onset.index = index;
         let room = RUN_MAX - onset.listed.len();
         onset.listed.extend(listed.iter().take(room));
         listed
     }
 
     /// The number of rejections at the start of the run that are ordinary invalid messages: they have another reason than
-    /// the alarm's, and come before the dense part.
+    /// the alarm's, and no other rejection follows them closely.
     fn ordinary_before(&self, reason_hash: u64) -> usize {
-        let mut pairs = self.run.windows(2);
-        let last_gap = pairs.rposition(|pair| pair[1].outcome - pair[0].outcome > DENSE);
-        let sparse = self.run.iter().take(last_gap.map_or(0, |at| at + 1));
-        sparse
-            .take_while(|rejection| rejection.reason_hash != reason_hash)
-            .count()
+        let is_ordinary = |pair: &&[Rejection]| {
+            pair[0].reason_hash != reason_hash && pair[1].outcome - pair[0].outcome > DENSE
+        };
+        self.run.windows(2).take_while(is_ordinary).count()
+    }
+
+    /// Takes rejections out of the run that are listed for another cause, so that none is listed a second time.
+    pub(crate) fn forget(&mut self, listed: &[TriedMessage]) {
+        self.run
+            .retain(|rejection| !listed.contains(&rejection.message));
     }
 
     /// Counts messages that have passed, and returns the listed rejections that have turned out to be ordinary.

@@ -1,10 +1,10 @@
 //! What an interface keeps of final rejections: their counts, and those that are listed for an operator.
 //!
-//! A final rejection leaves no dead letter. It is *listed* only if it was part of an alarm of its dependency, because the
+//! A final rejection leaves no dead letter. It is *listed* only if it was one of unusually many, because the
 //! message may then be valid. It stays listed until it is sent again, corrected or dismissed.
 
 use super::Interface;
-use crate::breaker::DependencyId;
+use crate::breaker::{DependencyId, InterfaceRejections};
 use crate::ids::{DeadLetterKey, DestinationSet, WallTime};
 use crate::level::FeatureLevel;
 use serde::{Deserialize, Serialize};
@@ -35,7 +35,7 @@ pub struct RejectionAlarm {
     pub place: RejectionPlace,
     /// The time at which the first of them was listed.
     pub since: WallTime,
-    /// The beginning of the reason of the dependency's rejection by which the last of them was listed.
+    /// The beginning of the reason of the dependency's rejection by which the first of them was listed.
     pub reason: String,
     /// The number of listed rejections.
     pub listed: u64,
@@ -57,12 +57,15 @@ pub struct FinalRejections {
     pub counts: BTreeMap<RejectionPlace, u64>,
     /// The dependencies that have listed rejections on this interface.
     pub alarms: BTreeMap<DependencyId, RejectionAlarm>,
+    /// The last rejections in each stage and at each destination.
+    pub(crate) recent: BTreeMap<RejectionPlace, InterfaceRejections>,
 }
 
 impl FinalRejections {
     pub(super) const NONE: Self = Self {
         counts: BTreeMap::new(),
         alarms: BTreeMap::new(),
+        recent: BTreeMap::new(),
     };
 }
 

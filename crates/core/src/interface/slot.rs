@@ -186,6 +186,12 @@ impl Slot {
         WallTime(self.accepted_at.0.saturating_add(after_ms))
     }
 
+    /// True for a redrive, and for a repair's copy.
+    pub(crate) fn is_sent_again(&self) -> bool {
+        let details = self.details.as_deref();
+        self.redrive_of().is_some() || details.is_some_and(|details| details.resend_of.is_some())
+    }
+
     /// If a repair repeats it only to follow redriven messages, their sequences. Since feature level 8.
     #[must_use]
     pub fn repeats_for(&self) -> &[Sequence] {

@@ -138,6 +138,44 @@ fn passes_clear_the_failures_of_a_batch_whenever_their_tries_began() {
 }
 
 #[test]
+fn bad_messages_that_fail_last_are_cleared_if_those_behind_them_have_passed() {
+    let spread: Vec<u64> = (0..8).map(|bad| 1 + 10 * bad).collect();
+    for (bad, waiting) in [(spread, false), ((73..=80).collect(), true)] {
+        let mut site = Site::new(true, "");
+        site.play("use a");
+        (1..=80).for_each(|sequence| site.play(&format!("ingest {sequence} -> {sequence}")));
+        for valid in (1..=80).filter(|sequence| !bad.contains(sequence)) {
+            site.play(&format!("complete {valid} check -> done"));
+        }
+        for sequence in bad.iter().chain(&bad[2..]) {
+            site.play(&format!("reject {sequence} check -> done"));
+        }
+        assert_eq!(site.scenario.interface().watermark.0 < 80, waiting);
+    }
+}
+
+#[test]
+fn a_casualty_that_fails_again_after_the_outage_is_no_longer_listed_with_it() {
+    for (passes, casualties) in [
+        (4, "a1 a2 a3 b1 b2 c1 d1 e1 f1 g1 h1"),
+        (5, "a1 a2 b1 b2 c1 d1 e1 f1 g1 h1"),
+    ] {
+        let mut site = Site::new(true, "breaker=0");
+        site.send("a b c d e f g h a b", "reject");
+        site.send(&vec!["h"; passes].join(" "), "complete");
+        site.play(&format!(
+            "
+            use a
+            discard 2       -> done
+            redrive 1       -> as 3
+            reject 3 check  -> done
+            casualties      -> {casualties}
+        "
+        ));
+    }
+}
+
+#[test]
 fn a_waiter_that_passes_keeps_the_others_in_doubt_for_a_relapse() {
     for mut site in Site::both("") {
         site.send("a b c d e f g", "reject");

@@ -141,3 +141,52 @@ fn an_alarm_lists_its_rejections_whatever_their_reasons_and_no_ordinary_ones_aro
     site.send("g", "reject");
     site.play("listed -> a1 a2 b1 b2 c1 d1 e1 f1 g1 h7");
 }
+
+#[test]
+fn ten_rejections_in_a_row_are_listed_however_many_messages_have_just_passed() {
+    for mut site in Site::both(FINAL) {
+        site.send("h", "reject");
+        site.send(&["h"; 100].join(" "), "complete");
+        site.send("a b c d e f g a b c", "reject");
+        site.play("failing -> no \n listed -> a1 a2 b1 b2 c1 c2 d1 e1 f1 g1");
+    }
+}
+
+#[test]
+fn an_alarm_that_an_ordinary_rejection_raises_lists_the_run_before_it() {
+    let mut site = Site::new(true, FINAL);
+    site.send("a b c d e f g a b", "reject why=release");
+    site.send("h h h h h h h h", "complete");
+    site.send("h", "reject why=ordinary");
+    site.play("listed -> a1 a2 b1 b2 c1 d1 e1 f1 g1 h9");
+}
+
+#[test]
+fn the_rejections_of_a_quiet_interface_are_listed_once_if_hardly_any_of_its_messages_pass() {
+    for mut site in Site::both(FINAL) {
+        let reject = |site: &mut Site| {
+            site.send("b c d e f g h", "complete");
+            site.send("a", "reject");
+        };
+        (0..9).for_each(|_| reject(&mut site));
+        site.play("listed ->");
+        reject(&mut site);
+        let key = site.key(9);
+        site.play(&format!("dismiss {key} -> 1 dismissed, 9 left"));
+        reject(&mut site);
+        site.play("failing -> no \n listed -> a1 a10 a11 a2 a3 a4 a5 a6 a7 a8");
+    }
+}
+
+#[test]
+fn a_sender_cannot_correct_a_message_that_was_reprocessed() {
+    let mut site = Site::new(true, FINAL);
+    site.send("a", "reject");
+    site.play(
+        "
+        ack default 1           -> checkpoint 1
+        reprocess default 1     -> 1 from 2
+        ingest 1 payload=mended -> refused: the message_id was already accepted as sequence 1 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
+    ",
+    );
+}

@@ -98,6 +98,7 @@ impl InterfaceContext<'_> {
                 destination: Some(number),
             },
             earlier: earlier_tries(attempts, self.head_excused_at(number)),
+            overtaking: Default::default(),
             max_attempts: self.interface.config.destinations[usize::from(number.0)].max_attempts,
         };
         self.change_standing(number, |standing| standing.unavailable = None);

@@ -6,10 +6,10 @@
 use super::{FailedTry, PassedTries, earlier_tries};
 use crate::apply::InterfaceContext;
 use crate::apply::report::Assigned;
-use crate::breaker::DependencyId;
+use crate::breaker::{BEHIND_MAX, DependencyId, Overtaking};
 use crate::effect::Effect;
 use crate::ids::{ClusterTime, DeadLetterKey, Sequence, StageNumber, Turn};
-use crate::interface::{FailCause, RejectionAlarm, Standing, Waiter};
+use crate::interface::{FailCause, RejectionAlarm, Standing, Status, Waiter};
 use crate::limits::PROBE_MS;
 use crate::mutation::EventKind;
 use crate::reply::Refusal;
@@ -73,6 +73,7 @@ impl InterfaceContext<'_> {
             dependency,
             message: DeadLetterKey::of(sequence),
             earlier: earlier_tries(attempts, last_waiter.map(|waiter| waiter.tried_at)),
+            overtaking: self.overtaking(sequence),
             max_attempts: config.max_attempts,
         };
         if !self.is_excused(&failed, reason) {
@@ -96,6 +97,37 @@ impl InterfaceContext<'_> {
         self.interface.touch_slot(sequence);
         self.work(sequence);
         Ok(true)
+    }
+
+    /// Examines the messages behind one whose try has failed, for those that have passed since it could be tried.
+    /// If it was deferred, lost or sent again, that time is unknown.
+    fn overtaking(&self, sequence: Sequence) -> Overtaking {
+        let mut overtaking = Overtaking::default();
+        let Some(failed) = self.interface.slot(sequence) else {
+            return overtaking;
+        };
+        let details = failed.details.as_deref();
+        let was_deferred = details.is_some_and(|details| details.deferrals > 0);
+        if was_deferred || failed.losses > 0 || failed.is_sent_again() {
+            return overtaking;
+        }
+        let excused_ms = failed.last_waiter().map_or(0, |waiter| {
+            let ago_ms = self.clock.cluster_time.0.saturating_sub(waiter.tried_at.0);
+            self.clock.wall_time.0.saturating_sub(ago_ms)
+        });
+        let since_ms = failed.last_progress().0.max(excused_ms);
+        let later = (sequence.0 + 1..).map_while(|later| self.interface.slot(Sequence(later)));
+        for slot in later.take(BEHIND_MAX) {
+            let after_ms = slot.stage_times().get(failed.stage_times().len());
+            let passed_at = after_ms.map(|after_ms| slot.accepted_at.0 + u64::from(*after_ms));
+            if passed_at >= Some(since_ms) {
+                overtaking.passed += 1;
+            }
+            if passed_at.is_some() || slot.status != Status::Filtered {
+                overtaking.behind += 1;
+            }
+        }
+        overtaking
     }
 
     pub(in crate::apply) fn count_failure_in_stage(
