@@ -141,7 +141,7 @@ pub fn check_plan(given: Option<&str>, current: &str) -> Result<(), CallError> {
         }
         _ => {
             "the plan is not that of the dry run: an interface was deleted and created again, or the selection has changed, \
-             or the later messages of its keys have"
+             or the later messages of its keys have, which `ordo delivery hold` prevents"
         }
     };
     let text = format!("{cause}, so nothing was changed; repeat the dry run");
