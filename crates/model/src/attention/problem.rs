@@ -68,6 +68,8 @@ pub struct Problem {
     pub count: u64,
     /// Number of final rejections among `count`.
     pub final_rejections: u64,
+    /// For an outage: the number of messages that are parked behind keys which its failed messages hold.
+    pub parked: u64,
     /// For held keys and dead letters: the part of `interfaces`, `waiting` and `count` that the problem of an outage
     /// has too. The sentence and the commands leave it out.
     pub in_outage: OutageShare,
@@ -177,6 +179,7 @@ impl Problem {
             waiting: wire.waiting,
             count: wire.count,
             final_rejections: wire.final_rejections,
+            parked: wire.parked,
             since_ms: wire.since_ms,
             dead_letter_group: wire.dead_letter_group,
             last_failed_at_ms: wire.last_failed_at_ms,

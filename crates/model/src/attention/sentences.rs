@@ -23,6 +23,10 @@ pub(super) fn sentence(problem: &proto::Problem, now_ms: u64) -> String {
     if problem.waiting > 0 {
         text += &format!(" ({} waiting)", counted(problem.waiting, "message"));
     }
+    if problem.parked > 0 {
+        let parked = counted(problem.parked, "later message");
+        text += &format!(" ({parked} parked behind held keys)");
+    }
     let reason = &problem.reason;
     let is_stated = matches!(
         problem.kind(),

@@ -9,11 +9,11 @@ use super::findings::{Examination, Finding, Member};
 use super::key_holds::HOLDS_EXAMINED_MAX;
 use super::survey::Row;
 use crate::fixed_map::FixedMap;
-use crate::ids::DestinationKey;
+use crate::ids::{DestinationKey, MessageRef};
 use crate::leader::LeaderView;
 use ordo_core::{
     Breaker, DeadLetterKey, DeadLetterPlace, DependencyId, DestinationNumber, Interface,
-    InterfaceId, RejectionPlace, Sequence, Trouble,
+    InterfaceId, RejectionPlace, Sequence, Trouble, WallTime,
 };
 use ordo_wire::v1::{self, ProblemKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +21,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Unresolved recent failures below which a dependency no longer counts as failing. Without this, a quiet one would stay
 /// critical after an operator has dealt with everything.
 const UNRESOLVED_MIN: usize = 10;
+/// Longest time for which tries that were under way put off a dependency's problem, in milliseconds.
+const OPEN_TRIES_MS: u64 = 30_000;
+/// Unreleased messages of an interface among which such a try is looked for.
+const OPEN_TRIES_EXAMINED: usize = 20;
 /// The only stage of the interface in which the gateway stores refused frames.
 const REFUSED_STAGE: &str = "refused";
 
@@ -59,6 +63,12 @@ pub(super) struct OutagePart {
     excused: Vec<Member>,
     /// The number of its listed final rejections. There can be a million, so they are not among the members.
     pub(super) rejections: u64,
+    /// The number of messages that are parked behind the keys that its casualties hold.
+    pub(super) parked: u64,
+    /// The kind of problem that its waiting and its finally rejected messages make, unless open tries put that off.
+    presumed_kind: ProblemKind,
+    /// True while tries that were under way may still pass, and show that those messages are bad.
+    has_open_tries: bool,
 }
 
 impl Casualties {
@@ -125,6 +135,9 @@ impl Parts {
                     reasons: Vec::new(),
                     excused: Vec::new(),
                     rejections: 0,
+                    parked: 0,
+                    presumed_kind: ProblemKind::Unspecified,
+                    has_open_tries: false,
                 },
             )
         })
@@ -181,14 +194,17 @@ impl Examination<'_> {
             finding.since_ms = self.view.time_ms(trouble.since);
             finding.head = (sequence, 0);
         }
-        if self.has_lasted(finding) {
-            let breaker = self.view.state.breakers().get(trouble.dependency);
+        let breaker = self.view.state.breakers().get(trouble.dependency);
+        let is_settling = breaker.is_some_and(Breaker::is_cleared)
+            && self.view.age_ms(trouble.since) < OPEN_TRIES_MS;
+        if self.has_lasted(finding) && !is_settling {
             let kind = if breaker.is_some_and(Breaker::is_confined) {
                 ProblemKind::FailureBurst
             } else {
                 ProblemKind::DependencyFailing
             };
-            raise(&mut finding.kind, kind);
+            raise(&mut part.presumed_kind, kind);
+            part.has_open_tries |= self.has_open_tries(place, trouble.since);
         }
         finding.waiting += last.0.saturating_sub(sequence.0) + 1;
         part.reasons
@@ -202,34 +218,49 @@ impl Examination<'_> {
         });
     }
 
+    /// True if a worker still has the first try of a message that reached the stage by the time `since`.
+    fn has_open_tries(&self, place: DeadLetterPlace, since: WallTime) -> bool {
+        let interface = self.interface;
+        let later = (interface.watermark.0 + 1..).map(Sequence);
+        let slots = later.map_while(|sequence| Some((sequence, interface.slot(sequence)?)));
+        self.view.age_ms(since) < OPEN_TRIES_MS
+            && slots.take(OPEN_TRIES_EXAMINED).any(|(sequence, slot)| {
+                place == DeadLetterPlace::Stage(slot.stage)
+                    && slot.last_waiter().is_none()
+                    && slot.attempts == 0
+                    && slot.last_progress() <= since
+                    && self.view.is_assigned(MessageRef {
+                        interface: interface.id,
+                        sequence,
+                    })
+            })
+    }
+
     fn add_casualties(&self, parts: &mut Parts, casualties: &[Casualty]) {
         let interface = self.interface;
         // A message that was retried in place and failed again is listed twice.
-        let mut unresolved: BTreeMap<DeadLetterKey, (&Casualty, u64)> = casualties
+        let mut unresolved: BTreeMap<DeadLetterKey, (&Casualty, u64, u64)> = casualties
             .iter()
             .filter(|casualty| {
                 interface.is_unresolved(casualty.at) && !interface.is_listed(casualty.at)
             })
-            .map(|casualty| (casualty.at, (casualty, 0)))
+            .map(|casualty| (casualty.at, (casualty, 0, 0)))
             .collect();
         if unresolved.is_empty() {
             return;
         }
         for destination in interface.hold_scopes() {
-            for held in interface
-                .holds(destination)
-                .values()
-                .take(HOLDS_EXAMINED_MAX)
-            {
-                if let Some((_, generation)) = unresolved.get_mut(&DeadLetterKey {
+            for (key, held) in interface.holds(destination).iter().take(HOLDS_EXAMINED_MAX) {
+                if let Some((_, generation, parked)) = unresolved.get_mut(&DeadLetterKey {
                     sequence: held.failed,
                     destination,
                 }) {
                     *generation = held.generation;
+                    *parked = interface.parked_count(destination, key) as u64;
                 }
             }
         }
-        for (at, (casualty, generation)) in unresolved {
+        for (at, (casualty, generation, parked)) in unresolved {
             let Some((place, reason)) = self.failure_of(at) else {
                 continue;
             };
@@ -239,6 +270,7 @@ impl Examination<'_> {
                 finding.kind = ProblemKind::DependencyFailing;
             }
             finding.count += 1;
+            part.parked += parked;
             finding.members.push(Member { generation, at });
             part.reasons.push((reason, casualty.is_current));
         }
@@ -259,14 +291,17 @@ impl Examination<'_> {
             let (finding, part) = parts.of(*dependency, place);
             let since_ms = self.view.time_ms(alarm.since);
             if self.has_lasted(&Finding::new(ProblemKind::ManyRejections, since_ms, 0)) {
-                raise(&mut finding.kind, ProblemKind::ManyRejections);
+                raise(&mut part.presumed_kind, ProblemKind::ManyRejections);
                 if self.casualties.failing.contains(dependency) {
-                    finding.kind = ProblemKind::DependencyFailing;
+                    part.presumed_kind = ProblemKind::DependencyFailing;
                 }
+                part.has_open_tries |=
+                    place.is_some_and(|place| self.has_open_tries(place, alarm.since));
             }
             finding.count += alarm.listed;
             part.rejections = alarm.listed;
-            let is_current = finding.kind == ProblemKind::DependencyFailing;
+            let is_current =
+                [finding.kind, part.presumed_kind].contains(&ProblemKind::DependencyFailing);
             let reason = Reason::Text(alarm.reason.as_str().into());
             part.reasons.push((reason, is_current));
         }
@@ -307,10 +342,16 @@ fn raise(kind: &mut ProblemKind, other: ProblemKind) {
 /// For example, interface A has waited for a minute, B for a second, and C has only a casualty. All three belong to the
 /// failing dependency. Without A, the wait of B is no problem yet, and C has failed in an outage that is over.
 pub(super) fn conclude(rows: &mut [Row]) {
+    let findings = rows.iter().flat_map(|row| &row.findings);
+    let parts = findings.filter_map(|finding| Some((finding.kind, finding.outage.as_deref()?)));
+    let open = parts.clone().filter(|(_, part)| part.has_open_tries);
+    let undecided: BTreeSet<_> = open.map(|(_, part)| part.dependency).collect();
     let mut kinds = BTreeMap::new();
-    for finding in rows.iter().flat_map(|row| &row.findings) {
-        if let Some(part) = &finding.outage {
-            raise(kinds.entry(part.dependency).or_default(), finding.kind);
+    for (kind, part) in parts {
+        let shared = kinds.entry(part.dependency).or_default();
+        raise(shared, kind);
+        if !undecided.contains(&part.dependency) {
+            raise(shared, part.presumed_kind);
         }
     }
     for row in rows {

@@ -44,6 +44,7 @@ struct Group<'a> {
     waiting: u64,
     count: u64,
     final_rejections: u64,
+    parked: u64,
     since_ms: Option<u64>,
     last_failed_at_ms: u64,
     reasons: BTreeMap<ProblemId, Tally<'a>>,
@@ -124,6 +125,7 @@ impl<'a> Group<'a> {
             waiting: 0,
             count: 0,
             final_rejections: 0,
+            parked: 0,
             since_ms: None,
             last_failed_at_ms: 0,
             reasons: BTreeMap::new(),
@@ -169,6 +171,7 @@ impl<'a> Group<'a> {
         self.waiting += finding.waiting;
         self.count += finding.count;
         self.final_rejections += finding.outage.as_ref().map_or(0, |part| part.rejections);
+        self.parked += finding.outage.as_ref().map_or(0, |part| part.parked);
         self.last_failed_at_ms = self.last_failed_at_ms.max(finding.last_failed_at_ms);
         let since_ms = Some(finding.since_ms).filter(|ms| *ms > 0);
         self.since_ms = self.since_ms.into_iter().chain(since_ms).min();
@@ -211,6 +214,7 @@ impl<'a> Group<'a> {
             waiting: self.waiting,
             count: self.count,
             final_rejections: self.final_rejections,
+            parked: self.parked,
             since_ms: self.since_ms.unwrap_or(0),
             last_failed_at_ms: self.last_failed_at_ms,
             examples: examples.iter().map(example).collect(),

@@ -648,6 +648,11 @@ impl InterfaceModel {
             again.headers_set = size_of(&original.headers);
             again.start_with(&self.list);
             again.only_for = Some(named.clone());
+            let is_final =
+                |stage: &ordo_core::StageConfig| stage.on_reject == ordo_core::OnReject::Final;
+            if self.config.stages.iter().any(is_final) {
+                self.message_mut(again.root).discarded = false;
+            }
             if let Some(key) = &again.producer_key {
                 again.key.clone_from(key);
             }

@@ -93,6 +93,21 @@ fn an_outage_has_the_commonest_reason_in_scope_and_keeps_its_id_when_it_is_over(
 }
 
 #[test]
+fn an_outage_counts_the_messages_that_are_parked_behind_its_keys() {
+    let mut cluster = cluster();
+    let config = InterfaceConfig {
+        hold_key: true,
+        ..one_stage()
+    };
+    cluster.create("a", config);
+    (0..10).for_each(|_| process(&mut cluster, "a", Some("no table")));
+    cluster.ingest("a", "3");
+    cluster.report("a", 11, complete());
+    let outage = problems(&cluster).remove(0);
+    assert_eq!((outage.count, outage.waiting, outage.parked), (10, 0, 1));
+}
+
+#[test]
 fn held_keys_with_rare_reasons_share_one_problem() {
     let mut cluster = cluster();
     cluster.create(

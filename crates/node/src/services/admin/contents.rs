@@ -167,7 +167,7 @@ classify! {
     GetActivityResponse { samples interval_ms }
     Problem {
         id kind severity stage destination reason interfaces waiting count since_ms examples dead_letter_group cause
-        common_prefix last_failed_at_ms can_be_repaired dependency has_answered restartable_group in_outage final_rejections
+        common_prefix last_failed_at_ms can_be_repaired dependency has_answered restartable_group in_outage final_rejections parked
     }
     OutageShare { count waiting interfaces }
     ProblemExample { interface sequence turn instance }
