@@ -99,7 +99,15 @@ impl Site {
 
     /// Gives up invalid orders and sends the others, with a preview wherever that prints an id.
     async fn follow(&mut self, problem: &Value) {
-        let is_invalid = problem["reason"].as_str().unwrap().contains(INVALID);
+        let in_outage = problem["in_outage"]["count"].as_u64().unwrap();
+        let own = problem["count"].as_u64().unwrap() - in_outage;
+        if in_outage > 0 && (own == 0 || problem["kind"] == "dead_letters") {
+            // The advice is to deal with the outage first.
+            return;
+        }
+        // An invalid order that failed in the outage is sent too, and is listed by its reason when it fails again.
+        let is_outage = problem["troubleshooting"] == "a-dependency-is-failing";
+        let is_invalid = !is_outage && problem["reason"].as_str().unwrap().contains(INVALID);
         let verbs = if is_invalid {
             ["dlq discard", " skip"]
         } else {
@@ -134,7 +142,7 @@ impl Site {
             .chain(steps)
             .filter_map(Value::as_u64)
             .sum();
-        assert_eq!(problem["count"], acted, "{problem}: {done}");
+        assert_eq!(own, acted, "{problem}: {done}");
     }
 }
 
@@ -212,7 +220,7 @@ async fn run(seed: u64) {
         site.send(20, 1).await;
         for _ in 0..ROUNDS {
             for listed in site.problems().await {
-                // An outage's failures are also listed by their reasons, so one command can end several problems.
+                // The JSON also counts an outage's failures by their reasons, so one command can end several problems.
                 let mut current = site.problems().await.into_iter();
                 if let Some(problem) = current.find(|it| it["id"] == listed["id"]) {
                     site.follow(&problem).await;
