@@ -215,7 +215,7 @@ impl Judge<'_> {
                         .iter()
                         .all(|message| self.has_failed_early(message, outage)) =>
             {
-                FAILURES - 1
+                2 * FAILURES
             }
             Symptom::Retry if plan.traffic == Traffic::Busy => 0,
             Symptom::Reject if is_partial => {
@@ -244,7 +244,7 @@ impl Judge<'_> {
             .filter(|other| other.kind != Kind::Unwanted)
             .filter_map(|other| other.tries.first());
         let (failing, passing): (Vec<&Try>, Vec<&Try>) = first_tries
-            .filter(|first| (outage.start..=until_ms).contains(&first.at_ms))
+            .filter(|first| (outage.start..until_ms).contains(&first.at_ms))
             .partition(|first| first.symptom.is_some());
         failing.len() < passing.len() + FAILURES
     }

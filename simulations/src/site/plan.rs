@@ -58,8 +58,10 @@ pub struct Batch {
     pub is_backlog: bool,
     /// The assignments that a worker takes at once.
     pub concurrency: u32,
-    /// The longest time that a valid message takes. A bad one fails at once.
-    pub work_ms: u64,
+    /// The shortest and the longest time that a valid message takes.
+    pub work_ms: (u64, u64),
+    /// The time that a bad one takes.
+    pub fail_ms: u64,
 }
 
 /// Where the bad messages of a batch are.
@@ -79,16 +81,21 @@ impl Batch {
             _ => (600, Layout::Scattered(one_of(rng, &[10, 10, 30]))),
         };
         let concurrency = one_of(rng, &[4, 64, 2_000]);
+        let is_scattered = matches!(layout, Layout::Scattered(_));
+        let (work_ms, fail_ms) = match rng.random_range(0..3) {
+            _ if !dependency.is_stage() || concurrency == 4 => ((0, 20), 0),
+            // Nothing passes after slow failures, and nothing passes for a while after quick ones.
+            0 if is_scattered => ((0, 400), 1_500),
+            1 if is_scattered && concurrency > 64 => ((8_000, 12_000), 0),
+            _ => ((0, 400), 0),
+        };
         Self {
             messages,
             layout,
-            is_backlog: matches!(layout, Layout::Scattered(_)) && rng.random_ratio(1, 3),
+            is_backlog: is_scattered && rng.random_ratio(1, 3),
             concurrency,
-            work_ms: if dependency.is_stage() && concurrency > 4 {
-                400
-            } else {
-                20
-            },
+            work_ms,
+            fail_ms,
         }
     }
 }

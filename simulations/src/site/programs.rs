@@ -193,10 +193,19 @@ async fn try_message(
         "SITE tries {} #{sequence}, {kind:?}: {symptom:?}",
         name_of(interface)
     ));
-    if let Incident::Batch(batch) = plan.incident
-        && symptom.is_none()
-    {
-        sleep(Duration::from_millis(site.draw(0..batch.work_ms))).await;
+    if let Incident::Batch(batch) = plan.incident {
+        match symptom {
+            None => {
+                sleep(Duration::from_millis(
+                    site.draw(batch.work_ms.0..batch.work_ms.1),
+                ))
+                .await
+            }
+            Some(_) if kind == Kind::Bad && batch.fail_ms > 0 => {
+                sleep(Duration::from_millis(batch.fail_ms)).await
+            }
+            Some(_) => {}
+        }
     }
     let breaks_in_ms = site
         .record()

@@ -133,6 +133,8 @@ impl World<'_, Arc<Site>> {
         for number in 0..batch.messages {
             let interface = self.rng.random_range(site.plan.interfaces());
             let is_bad = match batch.layout {
+                // If the only head is bad when an outage ends, nothing can show that it has ended.
+                _ if batch.is_backlog && number < 2 * FAILURES => false,
                 Layout::Block(tenth) => number * 10 / batch.messages == tenth,
                 // A destination cannot try what is behind its head, so it takes five bad messages in a row for an outage.
                 Layout::Scattered(one_in) => {
