@@ -21,8 +21,8 @@ pub(crate) use doubt::{BEHIND_MAX, EarlierTries, Overtaking};
 use evidence::Evidence;
 use failures::Failures;
 use first_tries::FirstTries;
+pub(crate) use rejections::InterfaceRejections;
 use rejections::RecentRejections;
-pub(crate) use rejections::{InterfaceRejections, Rejection};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -178,10 +178,11 @@ impl Breaker {
         }
     }
 
-    /// Counts messages as successes in the alarm for a failing dependency.
-    pub(crate) fn count_successes(&mut self, messages: u64, now: ClusterTime) {
-        if self.failures.pass(messages, now) {
-            self.extension.rejections.end_run();
+    /// Notes that an excused message has passed, so that the failures before it were an outage's, on whichever interfaces.
+    pub(crate) fn confirm_outage(&mut self) {
+        self.extension.presumed_casualties.clear();
+        if let Some(reason_hash) = self.failures.last_reason() {
+            self.note_outage(reason_hash);
         }
     }
 }

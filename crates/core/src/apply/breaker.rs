@@ -7,7 +7,7 @@ mod destination;
 mod stage;
 
 use super::InterfaceContext;
-use crate::breaker::{Breaker, DependencyId, EarlierTries, Listing, Overtaking, Rejection};
+use crate::breaker::{Breaker, DependencyId, EarlierTries, Listing, Overtaking};
 use crate::effect::Effect;
 use crate::ids::{ClusterTime, DeadLetterKey, Sequence};
 use crate::interface::{RejectionAlarm, Slot, Standing, Trouble, normalize_reason};
@@ -78,7 +78,11 @@ impl InterfaceContext<'_> {
         let rules = self.rules;
         let index = self.index;
         if is_first {
-            self.count_first_failure(failed.dependency, failed.message.sequence);
+            self.count_first_failure(
+                failed.dependency,
+                failed.message.sequence,
+                failed.overtaking,
+            );
         }
         let now = self.clock.cluster_time;
         let breaker = self.troubled(failed.dependency);
@@ -115,12 +119,20 @@ impl InterfaceContext<'_> {
     }
 
     /// Counts the first failed try of a message in the alarm for a failing dependency.
-    fn count_first_failure(&mut self, dependency: DependencyId, sequence: Sequence) {
+    fn count_first_failure(
+        &mut self,
+        dependency: DependencyId,
+        sequence: Sequence,
+        overtaking: Overtaking,
+    ) {
         if self.clears_failures() && !self.is_redrive(sequence) {
             let interface = self.interface.id;
             let now = self.clock.cluster_time;
-            let first_tries = &mut self.troubled(dependency).extension.first_tries;
-            first_tries.fail(interface, now);
+            let extension = &mut self.troubled(dependency).extension;
+            extension
+                .first_tries
+                .fail(interface, overtaking.is_clear(), now);
+            extension.rejections.count_others(1);
         }
     }
 
@@ -129,23 +141,31 @@ impl InterfaceContext<'_> {
         &mut self,
         dependency: DependencyId,
         key: DeadLetterKey,
+        overtaking: Overtaking,
         alarm: RejectionAlarm,
     ) {
-        self.count_first_failure(dependency, key.sequence);
         let message = (self.interface.id, key);
         let now = self.clock.cluster_time;
         let index = self.index;
         let clustered = self.clustered_rejections(key, &alarm.place);
         let rules = self.rules;
         let breaker = self.troubled(dependency);
-        let rejection = Rejection {
-            message,
-            reason_hash: hash_of(&alarm.reason),
-            outcome: breaker.failures.count(message, now),
-        };
-        let is_alarm = breaker.fails_many(now) || breaker.failures.are_clustered();
+        let is_overtaken = overtaking.is_clear();
+        breaker
+            .extension
+            .first_tries
+            .fail(message.0, is_overtaken, now);
+        breaker.failures.count(message, now);
+        let fails_many = breaker.fails_many(now);
         let rejections = &mut breaker.extension.rejections;
-        let mut listed = rejections.add(rejection, rules.lists_rejection(is_alarm), (index, now));
+        // Slow rejections come together, after the valid messages of their batch.
+        let mut listed = if is_overtaken && !rejections.is_listing() {
+            rejections.count_others(1);
+            Vec::new()
+        } else {
+            let rejection = (message, hash_of(&alarm.reason));
+            rejections.add(rules, rejection, fails_many, (index, now))
+        };
         if rules.lists_rejection(!clustered.is_empty()) {
             rejections.forget(&clustered);
             listed.extend(clustered);
@@ -196,15 +216,15 @@ impl InterfaceContext<'_> {
         let Some(breaker) = self.breakers.get_mut(dependency) else {
             return;
         };
+        if clears_failures
+            && excused_at.is_some_and(|at| breaker.extension.doubt.prove_outage(at, now))
+        {
+            breaker.confirm_outage();
+        }
         breaker.evidence.accept(self.rules, messages, began_index);
-        if clears_failures {
-            let extension = &mut breaker.extension;
-            if excused_at.is_some_and(|at| extension.doubt.prove_outage(at, now)) {
-                extension.presumed_casualties.clear();
-            }
-            if extension.doubt.pass(self.rules, messages, began_index, now) {
-                breaker.close();
-            }
+        let doubt = &mut breaker.extension.doubt;
+        if clears_failures && doubt.pass(self.rules, messages, began_index, now) {
+            breaker.close();
         }
         breaker
             .unavailable_index
@@ -221,7 +241,7 @@ impl InterfaceContext<'_> {
         let Some(breaker) = self.breakers.get_mut(dependency) else {
             return;
         };
-        breaker.count_successes(messages, now);
+        breaker.failures.pass(messages, now);
         if clears_failures && messages > 0 {
             let extension = &mut breaker.extension;
             extension.first_tries.pass(self.interface.id, messages, now);
@@ -256,7 +276,11 @@ impl InterfaceContext<'_> {
             .take()
             .filter(|trouble| trouble.sequence == sequence);
         let index = self.index;
+        let is_first = self.clears_failures() && earlier.is_none();
         let breaker = self.troubled(dependency);
+        if is_first {
+            breaker.extension.rejections.count_others(1);
+        }
         if earlier
             .as_ref()
             .is_none_or(|trouble| trouble.dependency != dependency)

@@ -36,6 +36,13 @@ pub(crate) struct Overtaking {
     pub(crate) passed: u64,
 }
 
+impl Overtaking {
+    /// True if there are such messages, and four fifths of them have passed.
+    pub(crate) const fn is_clear(self) -> bool {
+        self.passed > 0 && 5 * self.passed >= 4 * self.behind
+    }
+}
+
 /// What a message's earlier tries in the same stage or at the same destination have led to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EarlierTries {
@@ -148,11 +155,10 @@ impl Doubt {
     /// Clears excused failures if most of them were overtaken, by four fifths of the messages behind them. Returns true
     /// if it has done so.
     pub(crate) fn clear_overtaken(&mut self, rules: &dyn Rules, now: ClusterTime) -> bool {
-        let Overtaking { behind, passed } = self.tally.overtaking;
         let are_overtaken = self.tally.has_excused
             && 2 * self.tally.overtaken > self.tally.failed
-            && passed >= PASSES_MIN
-            && 5 * passed >= 4 * behind;
+            && self.tally.overtaking.passed >= PASSES_MIN
+            && self.tally.overtaking.is_clear();
         self.clear_if(rules.clears_failures(are_overtaken), now)
     }
 

@@ -15,10 +15,8 @@ pub(super) const RECENT_MIN: u64 = 40;
 pub(super) const MANY: u64 = 10;
 /// Failures that are at most this many outcomes apart are as dense as those of an alarm.
 pub(super) const DENSE: u64 = 4;
-/// Outcomes among which [`MANY`] failures are no coincidence. If a tenth are bad, the chance is 2 in 10^7.
-pub(super) const CLUSTER: u64 = 15;
 /// Failures belong to one *run* while at most this many messages pass between two of them.
-const GAP_MAX: u64 = 20;
+pub(super) const GAP_MAX: u64 = 20;
 /// Casualties that one log entry examines.
 const TIDIED_AT_ONCE: usize = 256;
 
@@ -72,15 +70,13 @@ impl Periods {
 }
 
 impl Failures {
-    /// Counts messages that have passed. Returns true if there is no run of failures any more.
-    pub(super) fn pass(&mut self, messages: u64, now: ClusterTime) -> bool {
+    /// Counts messages that have passed.
+    pub(crate) fn pass(&mut self, messages: u64, now: ClusterTime) {
         self.periods.count(messages, 0, now);
         self.outcomes += messages;
-        let ends_run = self.passed_since_failure() > GAP_MAX;
-        if ends_run {
+        if self.passed_since_failure() > GAP_MAX {
             self.run.clear();
         }
-        ends_run
     }
 
     fn passed_since_failure(&self) -> u64 {
@@ -93,14 +89,8 @@ impl Failures {
         self.passed_since_failure() > DENSE
     }
 
-    /// True if ten of the last 15 outcomes are failures, however short a time they took.
-    pub(crate) fn are_clustered(&self) -> bool {
-        let tenth_last = self.last.iter().nth_back(MANY as usize - 1);
-        tenth_last.is_some_and(|(_, outcome)| self.outcomes - outcome < CLUSTER)
-    }
-
-    /// Counts a failure that cannot become a casualty, because it leaves no dead letter. Returns the number of its outcome.
-    pub(crate) fn count(&mut self, message: TriedMessage, now: ClusterTime) -> u64 {
+    /// Counts a failure that cannot become a casualty, because it leaves no dead letter.
+    pub(crate) fn count(&mut self, message: TriedMessage, now: ClusterTime) {
         self.periods.count(1, 1, now);
         self.outcomes += 1;
         push_bounded(
@@ -108,7 +98,6 @@ impl Failures {
             (message, self.outcomes),
             RECENT_MIN as usize,
         );
-        self.outcomes
     }
 
     pub(crate) fn fail(&mut self, message: TriedMessage, reason_hash: u64, now: ClusterTime) {
@@ -146,6 +135,11 @@ impl Failures {
             push_bounded(&mut self.casualties, *message, CASUALTIES_MAX);
         }
         listed
+    }
+
+    /// The hash of the reason of the last failure that is not a casualty, while its run lasts.
+    pub(super) fn last_reason(&self) -> Option<u64> {
+        self.run.back().map(|(_, reason_hash)| *reason_hash)
     }
 
     /// Takes a message off all lists. Returns false if it was on none.

@@ -35,9 +35,11 @@ impl FirstTries {
         self.passed_on[0] = Some((interface, now));
     }
 
-    pub(crate) fn fail(&mut self, interface: InterfaceId, now: ClusterTime) {
-        self.periods.count(1, 1, now);
-        self.failed_bits = self.failed_bits << 1 | 1;
+    /// A failure that later messages have overtaken stands for their passes too, which may have come too early to count.
+    pub(crate) fn fail(&mut self, interface: InterfaceId, is_overtaken: bool, now: ClusterTime) {
+        let failed = u64::from(!is_overtaken);
+        self.periods.count(1, failed, now);
+        self.failed_bits = self.failed_bits << 1 | failed;
         push_bounded(&mut self.failed_on, interface, SOURCES);
     }
 

@@ -62,10 +62,26 @@ impl Site {
         }
     }
 
+    /// Gives `a` a batch, all of which passes the stage except these sequences.
+    pub fn pass_batch_except(&mut self, bad: &[u64]) {
+        self.play("use a");
+        (1..=BATCH).for_each(|sequence| self.play(&format!("ingest {sequence} -> {sequence}")));
+        for valid in (1..=BATCH).filter(|sequence| !bad.contains(sequence)) {
+            self.play(&format!("complete {valid} check -> done"));
+        }
+    }
+
     /// How an operator names a message at the dependency.
     pub fn key(&self, sequence: u64) -> String {
         format!("{sequence}{}", if self.is_stage { "" } else { "/default" })
     }
+}
+
+const BATCH: u64 = 120;
+
+/// Every tenth message of a batch.
+pub fn spread_over_batch() -> Vec<u64> {
+    (1..=BATCH).step_by(10).collect()
 }
 
 #[test]
@@ -139,19 +155,26 @@ fn passes_clear_the_failures_of_a_batch_whenever_their_tries_began() {
 
 #[test]
 fn bad_messages_that_fail_last_are_cleared_if_those_behind_them_have_passed() {
-    let spread: Vec<u64> = (0..8).map(|bad| 1 + 10 * bad).collect();
-    for (bad, waiting) in [(spread, false), ((73..=80).collect(), true)] {
+    for (bad, is_outage) in [(spread_over_batch(), false), ((109..=120).collect(), true)] {
         let mut site = Site::new(true, "");
-        site.play("use a");
-        (1..=80).for_each(|sequence| site.play(&format!("ingest {sequence} -> {sequence}")));
-        for valid in (1..=80).filter(|sequence| !bad.contains(sequence)) {
-            site.play(&format!("complete {valid} check -> done"));
-        }
+        site.pass_batch_except(&bad);
         for sequence in bad.iter().chain(&bad[2..]) {
             site.play(&format!("reject {sequence} check -> done"));
         }
-        assert_eq!(site.scenario.interface().watermark.0 < 80, waiting);
+        assert_eq!(site.scenario.interface().watermark.0 < BATCH, is_outage);
+        site.play("failing -> no");
     }
+}
+
+#[test]
+fn failures_that_seemed_to_be_one_interfaces_are_casualties_once_a_waiter_passes() {
+    let mut site = Site::new(true, "");
+    site.send("a a a a a", "retry");
+    site.send("h", "complete");
+    site.send("a a a", "reject");
+    site.play("casualties ->");
+    site.try_last("a", "complete");
+    site.play("casualties -> a6 a7");
 }
 
 #[test]

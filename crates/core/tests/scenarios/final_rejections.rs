@@ -1,6 +1,6 @@
 //! Final rejections, with what the reference model lacks: the circuit breaker, and the rejections of an alarm.
 
-use super::breaker::Site;
+use super::breaker::{Site, spread_over_batch};
 use ordo_test_support::state_machine::scenario::run;
 
 const FINAL: &str = "final keep_payload=24 hold_key delivery_on_failure=hold:key";
@@ -189,4 +189,37 @@ fn a_sender_cannot_correct_a_message_that_was_reprocessed() {
         ingest 1 payload=mended -> refused: the message_id was already accepted as sequence 1 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
     ",
     );
+}
+
+#[test]
+fn invalid_messages_that_are_rejected_last_in_their_batch_raise_no_alarm() {
+    let mut site = Site::new(true, FINAL);
+    site.pass_batch_except(&spread_over_batch());
+    for sequence in spread_over_batch() {
+        site.play(&format!("reject {sequence} check -> done"));
+    }
+    site.play("failing -> no \n listed ->");
+}
+
+#[test]
+fn the_invalid_messages_of_an_outage_are_not_listed() {
+    let mut site = Site::new(true, FINAL);
+    for _ in 0..12 {
+        site.send("a b c d e f g h h", "retry");
+        site.send("h", "reject");
+    }
+    site.play("listed ->");
+}
+
+#[test]
+fn a_release_that_rejects_a_third_is_listed_however_many_messages_have_just_passed() {
+    let mut site = Site::new(true, FINAL);
+    site.send("h", "reject why=ordinary");
+    site.send(&["h"; 200].join(" "), "complete");
+    for _ in 0..40 {
+        site.play("listed ->");
+        site.send("a a", "complete");
+        site.send("a", "reject");
+    }
+    assert_eq!(site.scenario.listed().split(' ').count(), 40);
 }

@@ -2,7 +2,7 @@
 
 use super::{FailedTry, PassedTries, earlier_tries};
 use crate::apply::InterfaceContext;
-use crate::breaker::{Breaker, DependencyId};
+use crate::breaker::{Breaker, DependencyId, Overtaking};
 use crate::command::{AnswerKind, ReceiverReply};
 use crate::ids::{ClusterTime, ConsumerId, DeadLetterKey, DestinationNumber, Sequence};
 use crate::interface::{FailCause, RejectionAlarm, Standing, TryKind, Waiter};
@@ -85,7 +85,7 @@ impl InterfaceContext<'_> {
         if reply.is_some_and(|reply| reply.is_absent) {
             if attempts == 0 && self.clears_failures() {
                 let dependency = self.dependency_at(number);
-                self.count_first_failure(dependency, sequence);
+                self.count_first_failure(dependency, sequence, Overtaking::default());
             }
             return Ok(false);
         }
@@ -98,7 +98,7 @@ impl InterfaceContext<'_> {
                 destination: Some(number),
             },
             earlier: earlier_tries(attempts, self.head_excused_at(number)),
-            overtaking: Default::default(),
+            overtaking: Overtaking::default(),
             max_attempts: self.interface.config.destinations[usize::from(number.0)].max_attempts,
         };
         self.change_standing(number, |standing| standing.unavailable = None);
@@ -181,7 +181,7 @@ impl InterfaceContext<'_> {
         if self.is_watched_at(number, sequence) {
             let dependency = self.dependency_at(number);
             if cause == FailCause::DeliveryLosses {
-                self.count_first_failure(dependency, sequence);
+                self.count_first_failure(dependency, sequence, Overtaking::default());
             }
             self.count_failure(
                 dependency,
@@ -205,7 +205,7 @@ impl InterfaceContext<'_> {
             sequence,
             destination: Some(number),
         };
-        self.count_final_rejection(dependency, key, alarm);
+        self.count_final_rejection(dependency, key, Overtaking::default(), alarm);
     }
 
     /// Counts an acknowledgment, before the checkpoint moves. Skip markers and mere silence are no acceptances, but

@@ -139,7 +139,7 @@ impl InterfaceContext<'_> {
         if self.is_watched_in_stage(assigned) {
             let dependency = self.dependency_of(assigned);
             if cause == FailCause::Losses {
-                self.count_first_failure(dependency, assigned.sequence);
+                self.count_first_failure(dependency, assigned.sequence, Overtaking::default());
             }
             self.count_failure(dependency, DeadLetterKey::of(assigned.sequence), reason);
         }
@@ -151,7 +151,8 @@ impl InterfaceContext<'_> {
         alarm: RejectionAlarm,
     ) {
         let key = DeadLetterKey::of(assigned.sequence);
-        self.count_final_rejection(self.dependency_of(assigned), key, alarm);
+        let overtaking = self.overtaking(assigned.sequence);
+        self.count_final_rejection(self.dependency_of(assigned), key, overtaking, alarm);
     }
 
     /// The time at which a failure of the assigned message was last excused in its stage.
