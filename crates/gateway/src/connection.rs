@@ -48,7 +48,7 @@ pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
         .with_time(PROBED_AFTER)
         .with_interval(PROBED_EVERY)
         .with_retries(PROBES_MAX);
-    // No TCP_USER_TIMEOUT: it would also end connections to receivers that are only slow to read.
+    // TCP_USER_TIMEOUT would also end connections to receivers that are only slow to read. See `outbound::transit`.
     socket.set_tcp_keepalive(&probes)
 }
 
@@ -248,14 +248,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             }
         }
         sleep(grace).await;
-    }
-
-    /// After the peer's end: returns true if it has also reset the connection, because something arrived too late for it.
-    pub(crate) async fn is_reset(&mut self) -> bool {
-        matches!(
-            timeout(LINGER_SILENCE, self.stream.write(&[])).await,
-            Ok(Err(_))
-        )
     }
 
     /// After a read error: the beginning of the frame that broke.

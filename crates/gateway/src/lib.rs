@@ -27,6 +27,7 @@ pub mod refusals;
 mod refused_frames;
 pub mod seams;
 pub mod stage_check;
+mod tcp;
 mod template;
 mod tls;
 mod webhook;

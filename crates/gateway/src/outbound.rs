@@ -13,6 +13,7 @@ mod reply;
 pub(crate) mod resubscribe;
 mod sender;
 mod socket;
+mod transit;
 
 use std::time::Duration;
 

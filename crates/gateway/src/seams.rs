@@ -13,10 +13,39 @@ use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::time::{Instant, timeout_at};
 
-use crate::connection;
+use crate::{connection, tcp};
 
 /// Accepted connections, each with its peer's address.
 pub type Incoming = BoxStream<'static, io::Result<(Box<dyn Io>, SocketAddr)>>;
+
+/// An outbound connection.
+pub struct Dialed {
+    /// The bytes in both directions.
+    pub stream: Box<dyn Io>,
+    /// The TCP connection below the stream.
+    pub control: Box<dyn TcpControl>,
+}
+
+/// The TCP layer of an outbound connection.
+pub trait TcpControl: Send + Sync {
+    /// Sets whether closing the socket resets the connection and discards unsent bytes, also if the process is killed.
+    fn discard_on_close(&self, discards: bool);
+    /// The state of the bytes that were written.
+    fn transmission(&self) -> Transmission;
+    /// Returns true if the peer has reset the connection.
+    fn is_reset(&self) -> bool;
+}
+
+/// The state of the bytes that were written to a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transmission {
+    /// The peer's TCP has acknowledged all bytes.
+    Acknowledged,
+    /// Some bytes are unacknowledged, but the peer answers. For example, its window is full.
+    Pending,
+    /// The last segment has no answer yet, and the peer has acknowledged nothing for at most this long.
+    Unanswered(Duration),
+}
 
 /// The sockets for MLLP.
 pub trait Sockets: Send + Sync + 'static {
@@ -25,7 +54,7 @@ pub trait Sockets: Send + Sync + 'static {
         &'a self,
         address: &'a str,
         limit: Duration,
-    ) -> BoxFuture<'a, Result<Box<dyn Io>, String>>;
+    ) -> BoxFuture<'a, Result<Dialed, String>>;
     /// Listens, and returns the address that was bound.
     fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<(Incoming, SocketAddr)>>;
     /// The limit of file descriptors.
@@ -40,7 +69,7 @@ impl Sockets for SystemSockets {
         &'a self,
         address: &'a str,
         limit: Duration,
-    ) -> BoxFuture<'a, Result<Box<dyn Io>, String>> {
+    ) -> BoxFuture<'a, Result<Dialed, String>> {
         Box::pin(async move {
             let deadline = Instant::now() + limit;
             let resolved: Vec<SocketAddr> = match timeout_at(deadline, lookup_host(address)).await {
@@ -49,7 +78,7 @@ impl Sockets for SystemSockets {
                 Err(_) => return Err(format!("no connection to {address}: DNS does not answer")),
             };
             match timeout_at(deadline, TcpStream::connect(&resolved[..])).await {
-                Ok(Ok(stream)) => Ok(prepared(stream)),
+                Ok(Ok(stream)) => Ok(tcp::split(prepared(stream))),
                 Ok(Err(error)) => Err(format!("no connection to {address}: {error}")),
                 Err(_) => Err(format!("no connection to {address} within {limit:?}")),
             }
@@ -64,7 +93,7 @@ impl Sockets for SystemSockets {
                 let accepted = listener
                     .accept()
                     .await
-                    .map(|(stream, peer)| (prepared(stream), peer));
+                    .map(|(stream, peer)| (Box::new(prepared(stream)) as Box<dyn Io>, peer));
                 Some((accepted, listener))
             });
             Ok((incoming.boxed(), address))
@@ -79,9 +108,9 @@ impl Sockets for SystemSockets {
     }
 }
 
-fn prepared(stream: TcpStream) -> Box<dyn Io> {
+fn prepared(stream: TcpStream) -> TcpStream {
     if let Err(error) = connection::prepare(&stream) {
         tracing::debug!(%error, "the options of a connection could not be set");
     }
-    Box::new(stream)
+    stream
 }

@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use ordo_gateway::config::GatewayConfig;
 use ordo_gateway::gateway::Gateway;
-use ordo_gateway::seams::{Incoming, Io, Sockets};
+use ordo_gateway::seams::{Dialed, Incoming, Io, Sockets, TcpControl, Transmission};
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -33,6 +33,21 @@ pub(super) async fn run(hospital: Rc<Hospital>, at: usize) -> turmoil::Result {
     }
 }
 
+/// The simulated TCP neither acknowledges nor retransmits, so it is taken to deliver at once.
+struct SimTcp;
+
+impl TcpControl for SimTcp {
+    fn discard_on_close(&self, _: bool) {}
+
+    fn transmission(&self) -> Transmission {
+        Transmission::Acknowledged
+    }
+
+    fn is_reset(&self) -> bool {
+        false
+    }
+}
+
 struct SimSockets {
     descriptors: usize,
     is_slow: bool,
@@ -43,10 +58,13 @@ impl Sockets for SimSockets {
         &'a self,
         address: &'a str,
         limit: Duration,
-    ) -> BoxFuture<'a, Result<Box<dyn Io>, String>> {
+    ) -> BoxFuture<'a, Result<Dialed, String>> {
         Box::pin(async move {
             match tokio::time::timeout(limit, TcpStream::connect(address)).await {
-                Ok(Ok(stream)) => Ok(link::wrap(stream, self.is_slow)),
+                Ok(Ok(stream)) => Ok(Dialed {
+                    stream: link::wrap(stream, self.is_slow),
+                    control: Box::new(SimTcp),
+                }),
                 _ => Err(format!("no connection to {address}")),
             }
         })

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ordo_tls::{HandshakeError, Io};
+use ordo_tls::HandshakeError;
 
-use crate::seams::Sockets;
+use crate::seams::{Dialed, Sockets};
 use crate::tls::TlsClient;
 
 /// A receiver's address.
@@ -19,15 +19,13 @@ pub(crate) struct Tcp {
 
 impl Tcp {
     /// Connects; fails with a reason for people.
-    pub(crate) async fn dial(&self) -> Result<Box<dyn Io>, String> {
-        let stream = self.sockets.dial(&self.address, self.limit).await?;
-        match &self.tls {
-            None => Ok(stream),
-            Some(tls) => tls
-                .connect(stream)
-                .await
-                .map_err(|error| self.handshake_failed(&error)),
+    pub(crate) async fn dial(&self) -> Result<Dialed, String> {
+        let mut dialed = self.sockets.dial(&self.address, self.limit).await?;
+        if let Some(tls) = &self.tls {
+            let secured = tls.connect(dialed.stream).await;
+            dialed.stream = secured.map_err(|error| self.handshake_failed(&error))?;
         }
+        Ok(dialed)
     }
 
     /// Records a failed handshake, and returns the reason for people.

@@ -305,6 +305,7 @@ impl<'a> Driver<'a> {
         match event {
             Event::Connected => self.machine().connected(id),
             Event::Wrote(is_written) => self.machine().wrote(id, is_written),
+            Event::Transmitted => self.machine().transmitted(id),
             Event::Received(frame) => self.machine().received(id, &frame),
             Event::Unframed(why) => self.machine().ignore(id, why),
             Event::Ended(end, interrupted) => {

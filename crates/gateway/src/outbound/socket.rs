@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Sender;
 use super::machine::ConnectionId;
+use super::transit::{Transit, TransitState};
 use crate::config::OutboundConfig;
 use crate::connection::{Connection, ReadError, WriteError};
 use crate::metrics::Direction;
@@ -28,6 +29,7 @@ const AHEAD_MAX: usize = 100_000;
 const RESET_WITHIN: Duration = Duration::from_millis(200);
 const UNSOLICITED: &str = "the receiver keeps sending unsolicited data";
 const UNREAD: &str = "the receiver closed the connection without reading the message";
+const UNACKNOWLEDGED: &str = "TCP got no acknowledgement";
 
 type Writes = mpsc::UnboundedReceiver<Arc<Delivery>>;
 
@@ -35,6 +37,8 @@ pub(super) enum Event {
     Connected,
     /// False if the delivery may not be begun.
     Wrote(bool),
+    /// The receiver's TCP has acknowledged all messages that were written.
+    Transmitted,
     Received(Bytes),
     /// Why some bytes are no frame.
     Unframed(String),
@@ -47,6 +51,8 @@ pub(super) enum End {
     Closed,
     /// The receiver has refused the TLS handshake, and so has read nothing.
     Refused(String),
+    /// Retransmissions have gone unanswered, as after a firewall has forgotten the connection.
+    Dead(String),
     Failed(String),
 }
 
@@ -62,6 +68,7 @@ struct Session<'a> {
     socket: &'a Socket,
     limits: &'a OutboundConfig,
     connection: Connection<Box<dyn Io>>,
+    transit: Transit,
     has_received: bool,
     /// Nothing was received since the last write.
     is_unanswered: bool,
@@ -72,10 +79,10 @@ impl Socket {
     /// `label` names the connection in metrics. The driver drops its end of `writes` when it cancels `close`.
     pub(super) async fn run(self, label: Arc<str>, writes: Writes) {
         let Sender { tcp, shared, .. } = &*self.sender;
-        let stream = match self.close.run_until_cancelled(Box::pin(tcp.dial())).await {
+        let dialed = match self.close.run_until_cancelled(Box::pin(tcp.dial())).await {
             None => return self.tell(Event::Ended(End::Closed, None)).await,
             Some(Err(reason)) => return self.tell(Event::Ended(End::Failed(reason), None)).await,
-            Some(Ok(stream)) => stream,
+            Some(Ok(dialed)) => dialed,
         };
         let metrics = &shared.metrics;
         let limits = &shared.limits;
@@ -87,15 +94,18 @@ impl Socket {
         let mut session = Session {
             socket: &self,
             limits,
-            connection: Connection::new(stream, PAYLOAD_BYTES_MAX).with_frame_end(limits.frame_end),
+            connection: Connection::new(dialed.stream, PAYLOAD_BYTES_MAX)
+                .with_frame_end(limits.frame_end),
+            transit: Transit::new(dialed.control),
             has_received: false,
             is_unanswered: false,
             interrupted: None,
         };
         let Err(end) = session.serve(writes).await;
         drop(gauges);
-        session.connection.close().await;
-        self.tell(Event::Ended(end, session.interrupted)).await;
+        let interrupted = session.interrupted.take();
+        session.close(interrupted.is_none()).await;
+        self.tell(Event::Ended(end, interrupted)).await;
     }
 
     async fn tell(&self, event: Event) {
@@ -113,9 +123,34 @@ impl Session<'_> {
                     self.catch_up().await?;
                     self.write(&*write.ok_or(End::Closed)?).await?;
                 }
-                read = self.read() => self.take(read).await?,
+                () = self.transit.check_due() => self.check_transit().await?,
+                read = self.connection.read(pending(), UNBOUNDED) => self.take(read).await?,
             }
         }
+    }
+
+    /// Closes the socket. If a message is partly written or unacknowledged, that resets the connection.
+    async fn close(mut self, is_written: bool) {
+        if is_written && self.transit.check(self.limits.ack) == TransitState::Acknowledged {
+            self.connection.close().await;
+        }
+    }
+
+    async fn check_transit(&mut self) -> Result<(), End> {
+        if !self.transit.is_pending() || self.interrupted.is_some() {
+            return Ok(());
+        }
+        let limit = self.limits.ack;
+        match self.transit.check(limit) {
+            TransitState::Acknowledged => self.socket.tell(Event::Transmitted).await,
+            TransitState::Pending => {}
+            TransitState::Dead => {
+                return Err(End::Dead(format!(
+                    "the connection failed: {UNACKNOWLEDGED} within {limit:?}"
+                )));
+            }
+        }
+        Ok(())
     }
 
     async fn read(&mut self) -> Result<Option<Bytes>, ReadError> {
@@ -145,14 +180,19 @@ impl Session<'_> {
         let close = &self.socket.close;
         let may_begin = !close.is_cancelled() && delivery.try_begin();
         if may_begin {
+            self.transit.begin();
             let writing = self.connection.write(delivery.payload(), self.limits.ack);
-            if let Some(Err(error)) = close.run_until_cancelled(writing).await {
-                return Err(self.end_of_write(&error).await);
+            match close.run_until_cancelled(writing).await {
+                Some(Ok(())) => self.is_unanswered = true,
+                Some(Err(error)) => return Err(self.end_of_write(&error).await),
+                None => {
+                    self.interrupted = Some(Vec::new());
+                    return Err(End::Closed);
+                }
             }
-            self.is_unanswered = true;
         }
         self.socket.tell(Event::Wrote(may_begin)).await;
-        Ok(())
+        self.check_transit().await
     }
 
     /// The receiver may have rejected the message or refused the handshake before it stopped reading.
@@ -174,14 +214,7 @@ impl Session<'_> {
     async fn take(&mut self, read: Result<Option<Bytes>, ReadError>) -> Result<(), End> {
         let event = match read {
             Ok(Some(frame)) => Event::Received(frame),
-            Ok(None) if !self.is_unanswered => return Err(End::Closed),
-            Ok(None) => {
-                sleep(RESET_WITHIN.min(self.limits.silence / 2)).await;
-                if self.connection.is_reset().await {
-                    return Err(End::Failed(UNREAD.into()));
-                }
-                return Err(End::Closed);
-            }
+            Ok(None) => return Err(self.end_by_receiver().await),
             Err(error @ ReadError::Frame(_)) if self.connection.is_understood() => {
                 Event::Unframed(describe(&error))
             }
@@ -201,7 +234,22 @@ impl Session<'_> {
         self.has_received = true;
         self.is_unanswered = false;
         self.socket.tell(event).await;
-        Ok(())
+        self.check_transit().await
+    }
+
+    /// Finds out whether a receiver that has ended its side had read the last message.
+    async fn end_by_receiver(&mut self) -> End {
+        if self.is_unanswered {
+            sleep(RESET_WITHIN.min(self.limits.silence / 2)).await;
+        }
+        if let Err(end) = self.check_transit().await {
+            return end;
+        }
+        if self.transit.is_pending() || (self.is_unanswered && self.transit.is_reset()) {
+            End::Failed(UNREAD.into())
+        } else {
+            End::Closed
+        }
     }
 }
 

@@ -16,6 +16,8 @@ use hyper_util::rt::TokioIo;
 use ordo_tls::{Cause, HandshakeError, Io};
 use tokio::time::{Instant, timeout};
 
+use crate::seams::{Dialed, TcpControl};
+
 /// An older idle connection is not used: a firewall may have dropped it silently.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Limit for a response's status line and headers.
@@ -30,6 +32,7 @@ pub(super) struct Connection {
     sender: http1::SendRequest<Full<Bytes>>,
     /// Does the I/O while it is polled; `None` once the connection has ended.
     driver: Option<Box<Driver>>,
+    control: Box<dyn TcpControl>,
     used_at: Instant,
 }
 
@@ -41,13 +44,14 @@ pub(super) struct Head {
 }
 
 impl Connection {
-    pub(super) async fn new(stream: Box<dyn Io>) -> hyper::Result<Self> {
+    pub(super) async fn new(Dialed { stream, control }: Dialed) -> hyper::Result<Self> {
         let mut builder = http1::Builder::new();
         builder.max_buf_size(HEAD_BYTES_MAX);
         let (sender, driver) = builder.handshake(TokioIo::new(stream)).await?;
         Ok(Self {
             sender,
             driver: Some(Box::new(driver)),
+            control,
             used_at: Instant::now(),
         })
     }
@@ -61,8 +65,11 @@ impl Connection {
     }
 
     pub(super) async fn send(&mut self, request: Request<Full<Bytes>>) -> hyper::Result<Head> {
+        // The kernel would otherwise go on retransmitting an abandoned request, which could arrive after later ones.
+        self.control.discard_on_close(true);
         let response = self.sender.send_request(request);
         let (head, body) = self.drive(response).await?.into_parts();
+        self.control.discard_on_close(false);
         self.used_at = Instant::now();
         Ok(Head {
             status: head.status,

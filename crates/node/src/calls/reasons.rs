@@ -16,7 +16,7 @@ const HIDDEN: &str = "(text for readers only)";
 const INTRODUCTIONS: [&str; 2] = ["the receiver answered ", "the endpoint responded "];
 /// The phrases in which the gateway describes an outage. `*` stands for a time span, `@` for an address and `#` for an
 /// interface. Reasons are free text in the protocol, so only what is recognized word for word is shown.
-const OWN_PHRASES: [&str; 18] = [
+const OWN_PHRASES: [&str; 19] = [
     "no connection to @",
     " within *",
     "DNS does not answer",
@@ -24,6 +24,7 @@ const OWN_PHRASES: [&str; 18] = [
     "TLS handshake failed",
     "the connection failed",
     "no acknowledgement",
+    "TCP got no acknowledgement",
     "no complete response",
     "the peer did not read the message",
     "the receiver closed the connection",

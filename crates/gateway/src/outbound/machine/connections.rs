@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::answers::Failure;
 use super::flights::{CLOSED, PARTING_SILENCES};
-use super::tables::{Connection, Flight, Outcome, Phase, Progress, Rank, Sent};
+use super::tables::{Connection, Flight, Outcome, Phase, Progress, Rank, Sent, Tries};
 use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row};
 use crate::config::Replies;
 use crate::outbound::BEGIN_AGAIN;
@@ -106,6 +106,18 @@ impl Machine {
         connection.recent.push_back(sent);
     }
 
+    /// The receiver's TCP has acknowledged the messages that were written. Its silence counts from now on.
+    pub fn transmitted(&mut self, id: ConnectionId) {
+        for owner in self.connection(id).awaiting.clone() {
+            if let Some(flight) = &mut self.interfaces[owner].flight
+                && !std::mem::replace(&mut flight.is_transmitted, true)
+            {
+                flight.since = self.now;
+                self.mark(Row::Interface(owner));
+            }
+        }
+    }
+
     /// The socket has ended, or was never connected.
     pub fn ended(&mut self, id: ConnectionId, mut end: End, interrupted: Option<&[Bytes]>) {
         for frame in interrupted.unwrap_or_default() {
@@ -122,7 +134,7 @@ impl Machine {
         }
         let reason = match &end {
             End::Closed => CLOSED,
-            End::Refused(reason) | End::Failed(reason) => reason,
+            End::Refused(reason) | End::Dead(reason) | End::Failed(reason) => reason,
         };
         let writing = connection.writing.take();
         for interface in connection.awaiting.clone() {
@@ -381,7 +393,7 @@ impl Machine {
         let may_send =
             interface.wants_to_send() && (interface.home == Some(id) || !self.must_wait(next));
         if may_send && let Some(job) = interface.job.as_deref().cloned() {
-            match self.fit(&self.connections[&id], &job, rank) {
+            match self.fit(&self.connections[&id], &job, &interface.tries, rank) {
                 Fit::Never => return self.drain(id),
                 Fit::Busy => self.postpone(next, SHORTLY),
                 Fit::From(at) if self.reach_or_wake_at(at, Row::Connection(id)) => {
@@ -395,7 +407,7 @@ impl Machine {
         self.mark(Row::Connection(id));
     }
 
-    fn fit(&self, connection: &Connection, job: &Job, rank: Rank) -> Fit {
+    fn fit(&self, connection: &Connection, job: &Job, tries: &Tries, rank: Rank) -> Fit {
         let header = &job.header;
         let Some(last) = connection.recent.back() else {
             return Fit::From(self.now);
@@ -411,6 +423,7 @@ impl Machine {
         };
         if self.is_one_per_connection()
             || is_blank(&header.id)
+            || tries.timed_out_at > connection.replied_at
             || (rank == Rank::Stalled && self.is_silence_consent(header))
         {
             return other_connection;
@@ -470,6 +483,7 @@ impl Machine {
             job,
             begun_at,
             since: begun_at,
+            is_transmitted: false,
             commit: None,
             progress: Progress::Writing,
         }));

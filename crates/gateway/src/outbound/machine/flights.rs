@@ -35,10 +35,10 @@ impl Machine {
         };
         let header = &flight.job.header;
         let limits = &self.limits;
-        let is_consent = self.is_silence_consent(header);
+        let is_consent = flight.is_transmitted && self.is_silence_consent(header);
         let needs_application = header.commit == Commit::Waits;
         let is_proven = self.home(id).is_some_and(|(_, home)| self.is_proven(home));
-        let is_brief = header.forwarded.is_some() && is_proven;
+        let is_brief = is_consent && header.forwarded.is_some() && is_proven;
         let patience = match &flight.progress {
             Failed if flight.commit.is_some() => {
                 return self.hold_committed(id, "and has not answered since");
@@ -48,7 +48,9 @@ impl Machine {
             Committed if needs_application && !self.is_stopping => limits.ack,
             Doubted { .. } if !(header.asks_commit && self.commits()) => Duration::ZERO,
             Committed | Doubted { .. } => limits.silence,
-            Written { .. } if self.usually_answers(header) => limits.silence * PARTING_SILENCES,
+            Written { .. } if is_consent && self.usually_answers(header) => {
+                limits.silence * PARTING_SILENCES
+            }
             Written { .. } if is_brief => limits.silence.min(FINAL_SILENCE),
             Written { .. } if is_consent => limits.silence,
             Written { unrecognized } if unrecognized.is_some() => limits.ack,
@@ -74,9 +76,7 @@ impl Machine {
                     Some(why) => format!("{why}; nothing else arrived within {patience:?}"),
                     None => format!("no acknowledgement within {patience:?}"),
                 };
-                interface.tries.repeats_waited = flight.job.repeats + 1;
-                interface.tries.is_suspect = false;
-                self.receiver.silent_since = self.receiver.silent_since.max(Some(flight.since));
+                self.note_timeout(id);
                 self.fail(id, &reason, Failure::Sent);
             }
             _ => {
@@ -84,6 +84,18 @@ impl Machine {
                 self.settle(id, commit);
             }
         }
+    }
+
+    /// Notes that a message has timed out. Its repeat has waited long enough for the receiver to file the copy.
+    fn note_timeout(&mut self, id: InterfaceId) {
+        let interface = &mut *self.interfaces[id];
+        let Some(flight) = &interface.flight else {
+            return;
+        };
+        interface.tries.repeats_waited = flight.job.repeats + 1;
+        interface.tries.timed_out_at = Some(self.now);
+        interface.tries.is_suspect = false;
+        self.receiver.silent_since = self.receiver.silent_since.max(Some(flight.since));
     }
 
     /// Makes up for the time that forwarded replies were not given, once their connection has ended. The next messages
@@ -124,9 +136,15 @@ impl Machine {
                 return self.hold_committed(id, "and had not answered when the connection ended");
             }
             (Committed, _) => return self.settle(id, flight.commit.clone()),
-            _ if is_orderly && self.is_silence_consent(header) => return self.settle(id, None),
+            _ if is_orderly && flight.is_transmitted && self.is_silence_consent(header) => {
+                return self.settle(id, None);
+            }
             (Doubted { .. }, _) if is_orderly => return,
             (_, End::Refused(reason)) => return self.fail(id, reason, Failure::Unsent),
+            (_, End::Dead(reason)) => {
+                self.note_timeout(id);
+                reason.clone()
+            }
             (_, End::Failed(reason)) => reason.clone(),
             (
                 Written {

@@ -50,6 +50,8 @@ pub(super) struct Tries {
     pub(super) unanswered: Option<Header>,
     /// Since when the receiver may be filing a copy that came on a connection that is gone.
     pub(super) orphaned_at: Option<Instant>,
+    /// When its last copy timed out. Any connection that has not been answered since then may be dead.
+    pub(super) timed_out_at: Option<Instant>,
     /// The number of copies whose replies were already waited for.
     pub(super) repeats_waited: u32,
     /// It has broken a connection that worked.
@@ -120,6 +122,8 @@ pub(super) struct Flight {
     pub(super) begun_at: Instant,
     /// The time from which the receiver has had time for its next reply.
     pub(super) since: Instant,
+    /// The receiver's TCP has acknowledged all bytes of the message.
+    pub(super) is_transmitted: bool,
     /// The first CA, if that has not settled the message. It counts in all later phases.
     pub(super) commit: Option<Reply>,
     pub(super) progress: Progress,

@@ -26,6 +26,8 @@ struct Script {
     /// MSH-5 and MSH-6 of the replies.
     addressee: &'static str,
     has_breaker: bool,
+    /// TCP acknowledges each message at once.
+    is_network_up: bool,
     /// The seconds of each `unavailable`.
     pauses: Vec<u64>,
 }
@@ -56,6 +58,7 @@ impl Script {
             rivals: Vec::new(),
             addressee: "|",
             has_breaker: false,
+            is_network_up: true,
             pauses: Vec::new(),
         };
         for id in 0..3 {
@@ -85,6 +88,9 @@ impl Script {
                 Output::Write(connection, id) => {
                     self.connections[id] = connection;
                     self.machine.wrote(connection, true);
+                    if self.is_network_up {
+                        self.machine.transmitted(connection);
+                    }
                     "write"
                 }
                 Output::Close(connection) => {

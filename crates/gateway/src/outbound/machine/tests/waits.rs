@@ -164,5 +164,43 @@ fn after_a_timeout_no_connection_is_used_that_was_idle_then() {
     script.wait(600);
     script.deliver(0, 2, "");
     assert_eq!(script.wait(300), "repeat");
-    assert_eq!(script.deliver(0, 2, ""), "close close close dial write");
+    assert_eq!(script.deliver(0, 2, ""), "close dial write");
+    assert_eq!(script.deliver(1, 2, ""), "close close dial write");
+}
+
+#[test]
+fn silence_counts_only_once_tcp_has_acknowledged_the_message() {
+    for modes in ["NE|NE", FORWARDED] {
+        let mut script = Script::new("");
+        script.is_network_up = false;
+        script.deliver(0, 1, modes);
+        assert_eq!(script.wait(20), "");
+        script.machine.transmitted(script.connections[0]);
+        assert_eq!([script.outputs(), script.wait(1)], ["", "accept"]);
+        script.deliver(0, 2, modes);
+        assert_eq!(script.wait(300), "repeat");
+    }
+}
+
+#[test]
+fn a_repeat_takes_no_connection_that_has_not_been_answered_since_the_timeout() {
+    for is_answered_since in [false, true] {
+        let mut script = Script::new("connections = 2");
+        script.deliver(0, 1, "");
+        script.deliver(1, 11, "");
+        script.wait(20);
+        script.reply(1, "AA|11");
+        script.wait(10);
+        script
+            .machine
+            .ended(script.connections[0], End::Dead(String::new()), None);
+        assert_eq!([script.outputs(), script.wait(1)], ["repeat", ""]);
+        if is_answered_since {
+            script.deliver(1, 12, "");
+            script.reply(1, "AA|12");
+        }
+        assert!(script.deliver(0, 1, "").ends_with("write"));
+        let is_shared = script.connections[0] == script.connections[1];
+        assert_eq!(is_shared, is_answered_since);
+    }
 }

@@ -1,0 +1,102 @@
+//! Follows the bytes of a connection from their write until the receiver's TCP has acknowledged them.
+//!
+//! Meanwhile, closing the socket discards them. After an orderly close the kernel would keep retransmitting, and the
+//! message could arrive after its repeat and after later messages. Once all bytes are acknowledged the close is orderly
+//! again, because a reset can make the receiver's system drop messages that its application has yet to read.
+
+use std::future::pending;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+use crate::seams::{TcpControl, Transmission};
+
+/// The kernel sends no notice of an acknowledgment, so it is asked after a quarter of the time since the write, within
+/// these limits.
+const CHECK_AFTER_MIN: Duration = Duration::from_millis(5);
+const CHECK_AFTER_MAX: Duration = Duration::from_millis(250);
+
+pub(super) struct Transit {
+    control: Box<dyn TcpControl>,
+    unacknowledged: Option<Unacknowledged>,
+}
+
+struct Unacknowledged {
+    written_at: Instant,
+    check_at: Instant,
+    /// The first of the consecutive checks that found the last segment unanswered.
+    unanswered_since: Option<Instant>,
+}
+
+/// The result of a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TransitState {
+    Acknowledged,
+    Pending,
+    /// Retransmissions have gone unanswered for the time limit.
+    Dead,
+}
+
+impl Transit {
+    pub(super) fn new(control: Box<dyn TcpControl>) -> Self {
+        Self {
+            control,
+            unacknowledged: None,
+        }
+    }
+
+    /// Must be called before the first byte of a message is written.
+    pub(super) fn begin(&mut self) {
+        self.control.discard_on_close(true);
+        let now = Instant::now();
+        let earlier = self.unacknowledged.take();
+        self.unacknowledged = Some(Unacknowledged {
+            written_at: now,
+            check_at: now,
+            unanswered_since: earlier.and_then(|earlier| earlier.unanswered_since),
+        });
+    }
+
+    /// Returns true unless a check has found all bytes acknowledged.
+    pub(super) fn is_pending(&self) -> bool {
+        self.unacknowledged.is_some()
+    }
+
+    pub(super) fn is_reset(&self) -> bool {
+        self.control.is_reset()
+    }
+
+    /// Returns when the next check is due, which is never while all bytes are acknowledged.
+    pub(super) async fn check_due(&self) {
+        match &self.unacknowledged {
+            Some(unacknowledged) => sleep_until(unacknowledged.check_at).await,
+            None => pending().await,
+        }
+    }
+
+    /// Asks the kernel. It must not be called while a message is only partly written.
+    pub(super) fn check(&mut self, limit: Duration) -> TransitState {
+        let Some(unacknowledged) = &mut self.unacknowledged else {
+            return TransitState::Acknowledged;
+        };
+        let now = Instant::now();
+        let pause = (now - unacknowledged.written_at) / 4;
+        unacknowledged.check_at = now + pause.clamp(CHECK_AFTER_MIN, CHECK_AFTER_MAX);
+        match self.control.transmission() {
+            Transmission::Acknowledged => {
+                self.control.discard_on_close(false);
+                self.unacknowledged = None;
+                return TransitState::Acknowledged;
+            }
+            Transmission::Pending => unacknowledged.unanswered_since = None,
+            Transmission::Unanswered(silence) => {
+                // The silence alone would also count the time for which the connection was idle before the write.
+                let since = *unacknowledged.unanswered_since.get_or_insert(now);
+                if silence.min(now - since) >= limit {
+                    return TransitState::Dead;
+                }
+            }
+        }
+        TransitState::Pending
+    }
+}

@@ -1,0 +1,145 @@
+//! Asks the kernel what has become of the bytes that were written to an outbound TCP connection.
+//!
+//! TLS takes ownership of a stream, so the stream and its [`TcpControl`] share the socket. A duplicate of the socket
+//! would take a second file descriptor.
+
+use std::io;
+use std::net::Shutdown;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+use crate::seams::{Dialed, TcpControl, Transmission};
+
+struct SharedSocket(Arc<TcpStream>);
+
+/// Splits a socket into a stream and its control. The socket is closed when both are dropped.
+pub(crate) fn split(socket: TcpStream) -> Dialed {
+    let socket = Arc::new(socket);
+    Dialed {
+        stream: Box::new(SharedSocket(Arc::clone(&socket))),
+        control: Box::new(SharedSocket(socket)),
+    }
+}
+
+impl TcpControl for SharedSocket {
+    fn discard_on_close(&self, discards: bool) {
+        let linger = discards.then_some(Duration::ZERO);
+        if let Err(error) = SockRef::from(&*self.0).set_linger(linger) {
+            tracing::debug!(%error, "SO_LINGER could not be set");
+        }
+    }
+
+    fn transmission(&self) -> Transmission {
+        // Without an answer from the kernel, nothing may count as acknowledged.
+        transmission(&self.0).unwrap_or(Transmission::Pending)
+    }
+
+    fn is_reset(&self) -> bool {
+        self.0.peer_addr().is_err()
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code, reason = "no library in use offers SIOCOUTQ or TCP_INFO")]
+fn transmission(socket: &TcpStream) -> io::Result<Transmission> {
+    use std::os::fd::AsRawFd;
+
+    let mut unacknowledged_bytes: libc::c_int = 0;
+    // SAFETY: the descriptor is open, and this request writes one `int`.
+    if unsafe {
+        libc::ioctl(
+            socket.as_raw_fd(),
+            libc::TIOCOUTQ,
+            &raw mut unacknowledged_bytes,
+        )
+    } != 0
+    {
+        return Err(io::Error::last_os_error());
+    }
+    if unacknowledged_bytes == 0 {
+        return Ok(Transmission::Acknowledged);
+    }
+    // SAFETY: the structure consists of integers.
+    let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+    let mut length = size_of_val(&info) as libc::socklen_t;
+    // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes.
+    let result = unsafe {
+        let value = (&raw mut info).cast();
+        libc::getsockopt(
+            socket.as_raw_fd(),
+            libc::IPPROTO_TCP,
+            libc::TCP_INFO,
+            value,
+            &raw mut length,
+        )
+    };
+    if result != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // The kernel counts timeouts until data is acknowledged, except while the window is zero. The time of the last
+    // acknowledgment would hide a loss in one direction, since the receiver's own retransmissions renew it.
+    if info.tcpi_retransmits >= 2 {
+        return Ok(Transmission::Unanswered(Duration::MAX));
+    }
+    // A receiver with a zero window answers each probe, but the probes can be two minutes apart. So the time since its
+    // last acknowledgment counts only if the last segment, or two probes in a row, have had none.
+    let is_segment_unanswered =
+        info.tcpi_unacked > 0 && info.tcpi_last_data_sent < info.tcpi_last_ack_recv;
+    Ok(if is_segment_unanswered || info.tcpi_probes >= 2 {
+        Transmission::Unanswered(Duration::from_millis(info.tcpi_last_ack_recv.into()))
+    } else {
+        Transmission::Pending
+    })
+}
+
+/// Other systems are not asked, so their connections are always closed in the orderly way.
+#[cfg(not(target_os = "linux"))]
+fn transmission(_: &TcpStream) -> io::Result<Transmission> {
+    Ok(Transmission::Acknowledged)
+}
+
+impl AsyncRead for SharedSocket {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        loop {
+            ready!(self.0.poll_read_ready(context))?;
+            match self.0.try_read_buf(buffer) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                read => return Poll::Ready(read.map(drop)),
+            }
+        }
+    }
+}
+
+impl AsyncWrite for SharedSocket {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            ready!(self.0.poll_write_ready(context))?;
+            match self.0.try_write(bytes) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                written => return Poll::Ready(written),
+            }
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(SockRef::from(&*self.0).shutdown(Shutdown::Write))
+    }
+}
