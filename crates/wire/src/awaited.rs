@@ -6,6 +6,9 @@ use ordo_core::{
     ReplyKey, Sequence,
 };
 
+/// The gateway's setting that a relay's reason for a delay names if the receiver serves too few connections.
+pub const CONNECTIONS_SETTING: &str = "send.connections";
+
 /// Converts what a message awaits to its form in a command.
 #[must_use]
 pub fn awaited_from_proto(

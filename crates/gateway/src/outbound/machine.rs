@@ -22,6 +22,7 @@ mod connections;
 mod flights;
 mod interfaces;
 mod invariants;
+mod pool_limit;
 mod receiver;
 mod replies;
 mod rows;
@@ -37,6 +38,7 @@ use ordo_client::{Answer, Position, ReceiverReply};
 use slab::Slab;
 use tokio::time::Instant;
 
+use self::pool_limit::PoolLimit;
 use self::receiver::Receiver;
 use self::rows::Rows;
 use self::tables::{Connection, Interface, Rank};
@@ -122,9 +124,10 @@ pub(super) struct Machine {
     /// The connections that are open, and neither spent nor stalled.
     healthy: BTreeSet<ConnectionId>,
     dialing: BTreeSet<ConnectionId>,
-    /// No connection is opened before this time; nor, while one is healthy, before the second.
-    dial_at: Instant,
-    grow_at: Instant,
+    /// Set once a new connection has failed.
+    limit: Option<PoolLimit>,
+    /// The time since which `queue` has not been empty.
+    queued_since: Option<Instant>,
     /// The interfaces that are this gateway's to deliver, as far as is known.
     ours: BTreeSet<InterfaceId>,
     owns_prefix: bool,
@@ -163,8 +166,8 @@ impl Machine {
             free: BTreeSet::new(),
             healthy: BTreeSet::new(),
             dialing: BTreeSet::new(),
-            dial_at: now,
-            grow_at: now,
+            limit: None,
+            queued_since: None,
             ours: BTreeSet::new(),
             numbered: 0,
             is_stopping: false,
@@ -197,8 +200,9 @@ impl Machine {
         if cfg!(debug_assertions) {
             self.check_invariants();
         }
+        self.queued_since = (!self.queue.is_empty()).then(|| self.queued_since.unwrap_or(self.now));
         let is_awaited = |at: &Instant| *at > self.now && !self.queue.is_empty();
-        let dials = [self.dial_at, self.grow_at].into_iter().filter(is_awaited);
+        let dials = self.dial_times().filter(is_awaited);
         dials.chain(self.timers.first().map(|(at, _)| *at)).min()
     }
 

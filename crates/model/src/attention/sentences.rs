@@ -133,6 +133,13 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
             "{} is slow or catching up on {who}, where the oldest message has waited{lasting}",
             dependency(problem)
         ),
+        ProblemKind::DeliveryStuck
+            if problem
+                .reason
+                .contains(ordo_wire::awaited::CONNECTIONS_SETTING) =>
+        {
+            at_destination("short of connections to its receiver")
+        }
         ProblemKind::DeliveryStuck if is_reported_delay(problem) => {
             at_destination("whose receiver has not answered")
         }

@@ -35,14 +35,17 @@ impl Examination<'_> {
     }
 
     /// Why a relay's delivery takes long, if it says so. A message that only waits for its turn at a receiver which
-    /// answers others is not stuck, and becomes late by its age. Any other reason names the message.
+    /// answers others is not stuck, and becomes late by its age. Any other reason names the message, or the setting
+    /// for a receiver that serves too few connections.
     pub(super) fn reported_delay(&self, destination: DestinationNumber) -> Option<&str> {
         let delay = self.view.delay_of(DestinationKey {
             interface: self.interface.id,
             destination,
         })?;
         let dependency = dependency_at(self.interface, DeadLetterPlace::Destination(destination));
-        (delay.contains("message #") || !self.standstills.is_moving(dependency)).then_some(delay)
+        let names_cause =
+            delay.contains("message #") || delay.contains(ordo_wire::awaited::CONNECTIONS_SETTING);
+        (names_cause || !self.standstills.is_moving(dependency)).then_some(delay)
     }
 
     fn waiting_for(&self, head: Head, kind: ProblemKind, waited_ms: u64) -> Finding {

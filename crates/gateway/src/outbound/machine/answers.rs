@@ -61,6 +61,7 @@ impl Machine {
             None
         };
         self.record(id, &flight, reply.as_ref(), outcome, awaited);
+        self.connection_worked(flight.connection);
         if outcome == Outcome::Committed || (outcome == Outcome::Filed && job.header.asks_commit) {
             self.receiver.commits = Some(outcome == Outcome::Committed);
         }
@@ -275,12 +276,6 @@ impl Machine {
     /// Answers a try that got no reply.
     pub(super) fn fail(&mut self, id: InterfaceId, reason: &str, mut failure: Failure) {
         let sent = failure != Failure::Unsent;
-        let answered_through = self.home(id).map(|(_, home)| home.answered_through);
-        let is_unserved = answered_through == Some(0) && !self.interfaces[id].tries.is_suspect;
-        if self.is_pool() && is_unserved && !self.healthy.is_empty() {
-            // The receiver may serve fewer connections than it accepts.
-            self.grow_at = self.now + self.limits.pause_max + self.limits.ack_max;
-        }
         log!(warn, self, id, sent, reason, "the receiver is unavailable");
         let interface = &mut self.interfaces[id];
         let Some(job) = &interface.job else { return };

@@ -18,8 +18,6 @@ use crate::outbound::socket::End;
 
 /// Connections that are being opened at once.
 const DIALING_MAX: usize = 128;
-/// Longest pause between two attempts to connect while messages wait.
-const DIAL_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Messages without a reply on one connection.
 const AWAITING_MAX: usize = 4;
 /// Messages that a connection remembers; if their replies are pending; and if the cluster does not keep those.
@@ -42,10 +40,7 @@ enum Fit {
 
 impl Machine {
     pub fn connected(&mut self, id: ConnectionId) {
-        self.receiver.is_refusing = false;
-        if self.dialing.remove(&id) {
-            self.connection(id).phase = Phase::Open;
-        }
+        self.connection(id).connected_at = Some(self.now);
         self.mark(Row::Connection(id));
     }
 
@@ -162,15 +157,18 @@ impl Machine {
         if connection.recent.iter().any(Sent::is_pending) {
             self.tangle();
         }
-        let mut waiting = connection.queue;
+        self.dialing.remove(&id);
+        self.limit_after_end(&connection, &end);
         let is_unused = connection.count == 0 && !has_worked && !is_own_end;
-        if is_unused {
-            self.dialing.remove(&id);
-            self.receiver.is_refusing = true;
-            self.dial_at = now + self.limits.pause_min.min(DIAL_PAUSE_MAX);
-        }
-        let is_down = is_unused && self.healthy.is_empty();
-        if is_down {
+        self.requeue(connection, is_unused.then_some(reason));
+    }
+
+    /// Finds another place for the interfaces that waited for a connection which has ended. `refusal` is set if the
+    /// receiver has ended it before any message. Unless another connection is healthy, that is an outage.
+    fn requeue(&mut self, connection: Connection, refusal: Option<&str>) {
+        let outage = refusal.filter(|_| self.healthy.is_empty());
+        let mut waiting = connection.queue;
+        if let Some(reason) = outage {
             // One attempt speaks for all that wait, so that each shows the outage.
             waiting.append(&mut self.queue);
             let user = connection.user;
@@ -178,7 +176,10 @@ impl Machine {
         }
         for interface in waiting {
             self.dequeue(interface);
-            if is_down && self.interfaces[interface].wants_to_send() {
+            self.interfaces[interface].tries.is_suspect &= refusal.is_none();
+            if let Some(reason) = outage
+                && self.interfaces[interface].wants_to_send()
+            {
                 self.pause(interface, reason);
             }
         }
@@ -243,21 +244,6 @@ impl Machine {
         self.mark(Row::Connection(id));
     }
 
-    pub(super) fn may_dial(&self) -> bool {
-        self.connections.len() < self.capacity
-            && self.now >= self.dial_at
-            && (self.now >= self.grow_at || (self.healthy.is_empty() && self.dialing.is_empty()))
-            && (self.dialing.is_empty() || !self.receiver.is_refusing)
-    }
-
-    pub(super) fn dial(&mut self, interface: InterfaceId) -> ConnectionId {
-        self.numbered += 1;
-        self.dialing.insert(self.numbered);
-        self.connections.entry(self.numbered).or_default().user = interface;
-        self.emit(Output::Dial(self.numbered, interface));
-        self.numbered
-    }
-
     /// Finds a connection for the first interface in the queue. Returns false if that has to wait.
     pub(super) fn dispatch(&mut self) -> bool {
         let Some(&id) = self.queue.front() else {
@@ -272,15 +258,24 @@ impl Machine {
         let free = self.free.first().copied();
         let is_suspect =
             interface.tries.is_suspect && !interface.failures.is_multiple_of(SUSPECT_TRIES);
+        let needs_new = is_suspect || interface.tries.timed_out_at.is_some();
+        let is_repeat = interface.job.as_ref().is_some_and(|job| job.repeats > 0);
         let is_attractive = free.is_some_and(|(rank, _, free)| {
             let connection = &self.connections[&free];
             rank < Rank::Spent
                 && (connection.count == 0
-                    || (self.is_pool() && !is_suspect && connection.bound.is_empty()))
+                    || (self.is_pool() && !needs_new && connection.bound.is_empty()))
         });
-        let prefers_new = !is_attractive && self.may_dial();
+        let trial = self.unused_trial().filter(|_| !is_repeat || is_suspect);
+        let prefers_new =
+            !is_attractive && (self.may_dial() || (is_suspect && self.is_trial_due()));
+        if !is_attractive && !prefers_new && self.is_trial_due() {
+            // No message waits for a trial, so a failed trial delays none.
+            self.dial(id);
+        }
         let has_better = !self.healthy.is_empty() || !self.dialing.is_empty();
         let chosen = match free {
+            _ if let Some(trial) = trial => trial,
             _ if prefers_new && self.dialing.len() >= DIALING_MAX => return false,
             _ if prefers_new => self.dial(id),
             Some((Rank::Stalled, ..)) if has_better => return false,
@@ -297,6 +292,13 @@ impl Machine {
             return;
         };
         let last = connection.recent.back().map(|sent| sent.outcome);
+        if let Some(connected_at) = connection.connected_at
+            && connection.phase == Phase::Dialing
+            && self.reach_or_wake_at(connected_at + self.probation(id), Row::Connection(id))
+        {
+            self.dialing.remove(&id);
+            self.connection(id).phase = Phase::Open;
+        }
         let is_last_awaited = last == Some(Outcome::Unanswered);
         let is_used_up = self.is_one_per_connection() && last.is_some() && !is_last_awaited;
         if self.is_stopping || is_used_up {
@@ -327,10 +329,12 @@ impl Machine {
             self.healthy.insert(id);
         } else if rank == Rank::Stalled {
             self.receiver.silent_since = self.receiver.silent_since.max(connection.used_at);
+            self.limit_after_silence(id);
         }
         if is_busy {
             return;
         }
+        let connection = &self.connections[&id];
         let unread = connection.recent.iter().filter(|sent| {
             sent.flight > connection.answered_through && sent.outcome == Outcome::Unanswered
         });

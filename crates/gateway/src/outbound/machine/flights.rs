@@ -76,6 +76,8 @@ impl Machine {
                     Some(why) => format!("{why}; nothing else arrived within {patience:?}"),
                     None => format!("no acknowledgement within {patience:?}"),
                 };
+                let connection = flight.connection;
+                self.limit_after_silence(connection);
                 self.note_timeout(id);
                 self.fail(id, &reason, Failure::Sent);
             }

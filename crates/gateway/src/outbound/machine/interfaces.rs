@@ -7,6 +7,7 @@ use ordo_client::{GrantState, Standing};
 use ordo_wire::awaited::{learned_habits, receiver_hash};
 use tokio::time::Instant;
 
+use super::pool_limit::describe_limit;
 use super::tables::{Connection, Expects, Phase, Progress, Tries};
 use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row, SENDERS_MAX};
 use crate::outbound::{REVOKED, is_withdrawn, with_address};
@@ -125,6 +126,16 @@ impl Machine {
         if self.receiver.senders.len() < SENDERS_MAX {
             self.receiver.senders.insert(job.header.sender);
         }
+        // Each message may wait only briefly for a limited pool, while the interfaces' backlogs grow.
+        let is_pool_short = self.served_connections().is_some()
+            && self
+                .queued_since
+                .is_some_and(|since| self.now >= since + LATE_AFTER);
+        let patience = if is_pool_short {
+            Duration::ZERO
+        } else {
+            LATE_AFTER
+        };
         let interface = &mut self.interfaces[id];
         if interface.current != Some(job.position) {
             let expected = interface.current.map(|before| before.sequence + 1);
@@ -137,7 +148,7 @@ impl Machine {
             interface.job = None;
         }
         if interface.job.is_none() {
-            interface.late_at = Some(self.now + LATE_AFTER);
+            interface.late_at = Some(self.now + patience);
         }
         let flight = interface.flight.as_ref();
         let is_other = flight.is_some_and(|flight| !flight.job.is_same(&job));
@@ -172,16 +183,35 @@ impl Machine {
             return;
         }
         self.interfaces[id].late_at = Some(self.now + LATE_AFTER);
-        let cause = if is_out {
+        if is_out {
             log!(warn, self, id, "no acknowledgement yet; still waiting");
-            // The status offers to skip a message that the reason names.
-            &format!("message #{sequence} has no acknowledgement yet")
-        } else if self.interfaces[id].is_queued {
-            "the next message waits for a connection; all are busy"
-        } else {
-            "the next message waits for replies to earlier messages"
-        };
-        self.emit(Output::Delay(id, with_address(&self.to.address, cause)));
+        }
+        let cause = self.cause_of_delay(id, sequence);
+        self.emit(Output::Delay(id, with_address(&self.to.address, &cause)));
+    }
+
+    /// Says why an interface's message takes long. The status offers to skip a message that the reason names.
+    fn cause_of_delay(&self, id: InterfaceId, sequence: u64) -> String {
+        let interface = &self.interfaces[id];
+        if !interface.is_idle() {
+            return match interface.home.and_then(|home| self.served_besides(home)) {
+                Some(served) => format!(
+                    "a new connection has no acknowledgement yet: {}",
+                    describe_limit(served)
+                ),
+                None => format!("message #{sequence} has no acknowledgement yet"),
+            };
+        }
+        match self.served_connections() {
+            _ if !interface.is_queued => {
+                "the next message waits for replies to earlier messages".to_owned()
+            }
+            Some(served) => format!(
+                "the next message waits for a connection: {}",
+                describe_limit(served)
+            ),
+            None => "the next message waits for a connection; all are busy".to_owned(),
+        }
     }
 
     /// Puts an interface in line for a connection, unless its message could overtake an earlier one there.

@@ -6,7 +6,7 @@ use ordo_client::proto::{ReceiverHabits, ReplyChanges, TrackRepliesRequest};
 use ordo_wire::awaited::{are_untold, merged_habits, receiver_hash};
 use tokio::time::Instant;
 
-use super::{InterfaceId, Machine, Output};
+use super::{ConnectionId, InterfaceId, Machine, Output};
 use crate::config::Replies;
 use crate::outbound::header::{Forwarded, Header};
 
@@ -33,8 +33,8 @@ pub(super) struct Receiver {
     pub(super) addressed: BTreeSet<u32>,
     /// It has named a sender in a late reply.
     pub(super) addresses_late: bool,
-    /// The last attempt to connect has failed.
-    pub(super) is_refusing: bool,
+    /// The newest connection on which a message was settled.
+    pub(super) newest_working: ConnectionId,
     /// The end of the longest pause that an interface got because it could not be reached.
     pub(super) paused_until: Option<Instant>,
     /// The number of messages that it has accepted or refused.

@@ -158,6 +158,7 @@ impl Flight {
 #[derive(Default)]
 pub(super) struct Connection {
     pub(super) phase: Phase,
+    pub(super) connected_at: Option<Instant>,
     /// The interface that has used it last, or for which it was opened.
     pub(super) user: InterfaceId,
     /// The interfaces that wait for this very connection.
@@ -186,6 +187,7 @@ pub(super) struct Connection {
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Phase {
+    /// It is being opened, or is on probation.
     #[default]
     Dialing,
     Open,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use ordo_client::proto::{ReceiverHabits, RelayUpdate};
 use ordo_client::{GrantState, Uuid};
 
+mod pool_limit;
 mod waits;
 
 use super::*;
@@ -20,7 +21,7 @@ const INTERNAL_ERROR: &str = "\rERR|||207|E";
 struct Script {
     machine: Machine,
     /// The connection of each interface's last message.
-    connections: [ConnectionId; 3],
+    connections: [ConnectionId; 4],
     /// The senders of the messages that the cluster finds for a reply.
     rivals: Vec<u32>,
     /// MSH-5 and MSH-6 of the replies.
@@ -30,6 +31,9 @@ struct Script {
     is_network_up: bool,
     /// The seconds of each `unavailable`.
     pauses: Vec<u64>,
+    /// The last connection that was dialed, and the last reason for a delay.
+    dialed: ConnectionId,
+    delay: String,
 }
 
 fn config(settings: &str) -> GatewayConfig {
@@ -54,12 +58,14 @@ impl Script {
         );
         let mut script = Self {
             machine,
-            connections: [0; 3],
+            connections: [0; 4],
             rivals: Vec::new(),
             addressee: "|",
             has_breaker: false,
             is_network_up: true,
             pauses: Vec::new(),
+            dialed: 0,
+            delay: String::new(),
         };
         for id in 0..3 {
             script.machine.add(&format!("W{id}").into());
@@ -82,6 +88,7 @@ impl Script {
             words.push(match output {
                 Output::Forget(_) => "forget",
                 Output::Dial(connection, _) => {
+                    self.dialed = connection;
                     self.machine.connected(connection);
                     "dial"
                 }
@@ -105,7 +112,10 @@ impl Script {
                 Output::Answer(_, Answer::Unavailable { sent: true, .. }, _) => "repeat",
                 Output::Answer(..) => "unavailable",
                 Output::Drop(_) => "drop",
-                Output::Delay(..) => "delay",
+                Output::Delay(_, why) => {
+                    self.delay = why;
+                    "delay"
+                }
                 Output::EndHold(_) | Output::Resume => "resume",
                 Output::Track(request)
                     if request.changes.as_ref().unwrap().abandoned_through > 0 =>
@@ -610,6 +620,8 @@ fn with_the_breaker_a_pause_grows_only_while_the_receiver_answers_others() {
         script.has_breaker = has_breaker;
         for round in 1..=5 {
             script.deliver(0, 9, "");
+            // A new connection is on probation after the receiver has closed one.
+            script.wait(1);
             if is_unanswered {
                 script.hang_up(0);
             } else {
@@ -617,6 +629,8 @@ fn with_the_breaker_a_pause_grows_only_while_the_receiver_answers_others() {
             }
             if answers_others {
                 script.deliver(1, round, "");
+                script.wait(2);
+                script.wait(1);
                 script.reply(1, &format!("AA|{round}"));
             }
             script.wait(60);

@@ -1,0 +1,202 @@
+//! Finds out how many connections the receiver serves.
+//!
+//! When a new connection fails, the pool is limited to the connections that are open then, and the interfaces share
+//! those. Beyond the limit, one *trial* connection at a time is opened. The limit ends when a trial works while more
+//! connections are open than the limit allows. An outage is the same case with a limit of 0.
+//!
+//! For example, a receiver closes its eleventh connection. The limit is 10, and an eleventh is tried every few seconds.
+
+use std::time::Duration;
+
+use ordo_wire::awaited::CONNECTIONS_SETTING;
+use tokio::time::Instant;
+
+use super::tables::{Connection, Outcome, Phase};
+use super::{ConnectionId, InterfaceId, Machine, Output};
+use crate::backoff::Backoff;
+use crate::outbound::socket::End;
+
+/// Longest pause before the first attempt to connect after a failure, and before later trials beside working connections.
+const DIAL_PAUSE_MAX: Duration = Duration::from_secs(1);
+const TRIAL_PAUSE_MAX: Duration = Duration::from_secs(8);
+
+pub(super) struct PoolLimit {
+    connections: usize,
+    cause: LimitCause,
+    /// The last connection that was opened beyond the limit, until it has worked.
+    trial: Option<ConnectionId>,
+    /// The earliest times of the next trial: while no connection is healthy, and otherwise.
+    dial_at: Instant,
+    trial_at: Instant,
+    failures: u32,
+    /// When a failure last involved a message, or else when the limit began.
+    written_at: Instant,
+}
+
+/// How the last new connection has failed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LimitCause {
+    Refused,
+    /// The receiver accepted and closed it. A trial has to stay open for `silence_ms` before it gets a message.
+    Closed,
+    /// Its message has no reply. The receiver may read that message late, so the next trial waits long.
+    Silent,
+}
+
+impl Machine {
+    /// Returns true if an interface may have a new connection for its message.
+    pub(super) fn may_dial(&self) -> bool {
+        let is_allowed = |limit: &PoolLimit| {
+            self.connections.len() < limit.connections
+                || (self.healthy.is_empty() && self.dialing.is_empty() && self.now >= limit.dial_at)
+        };
+        self.connections.len() < self.capacity && self.limit.as_ref().is_none_or(is_allowed)
+    }
+
+    /// Returns true if a connection beyond the limit may be tried.
+    pub(super) fn is_trial_due(&self) -> bool {
+        let is_due = |limit: &PoolLimit| {
+            self.now >= limit.trial_at && !limit.trial.is_some_and(|id| self.healthy.contains(&id))
+        };
+        self.connections.len() < self.capacity
+            && self.dialing.is_empty()
+            && self.limit.as_ref().is_some_and(is_due)
+    }
+
+    /// The times at which the two answers above may change.
+    pub(super) fn dial_times(&self) -> impl Iterator<Item = Instant> {
+        self.limit
+            .iter()
+            .flat_map(|limit| [limit.dial_at, limit.trial_at])
+    }
+
+    pub(super) fn dial(&mut self, interface: InterfaceId) -> ConnectionId {
+        self.numbered += 1;
+        let id = self.numbered;
+        if let Some(limit) = &mut self.limit
+            && self.connections.len() >= limit.connections
+        {
+            limit.trial = Some(id);
+        }
+        self.dialing.insert(id);
+        self.connections.entry(id).or_default().user = interface;
+        self.emit(Output::Dial(id, interface));
+        id
+    }
+
+    /// The time for which a new connection has to stay open before a message is written to it.
+    pub(super) fn probation(&self, id: ConnectionId) -> Duration {
+        match &self.limit {
+            Some(limit) if limit.cause == LimitCause::Closed && limit.trial == Some(id) => {
+                self.limits.silence
+            }
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// The trial connection, if it is ready for its first message.
+    pub(super) fn unused_trial(&self) -> Option<ConnectionId> {
+        let id = self.limit.as_ref()?.trial?;
+        let trial = self.connections.get(&id)?;
+        (trial.free.is_some() && trial.count == 0).then_some(id)
+    }
+
+    /// Notes that a message on a connection is settled.
+    pub(super) fn connection_worked(&mut self, id: ConnectionId) {
+        self.receiver.newest_working = self.receiver.newest_working.max(id);
+        let open = self.open_connections();
+        if let Some(limit) = &mut self.limit
+            && limit.trial.take_if(|trial| *trial == id).is_some()
+            && open > limit.connections
+        {
+            self.limit = None;
+        }
+    }
+
+    /// Limits the pool if the receiver has ended a connection that never worked. The connection's row is already removed.
+    pub(super) fn limit_after_end(&mut self, connection: &Connection, end: &End) {
+        let has_worked = connection.answered_through > 0
+            || connection
+                .recent
+                .iter()
+                .any(|sent| sent.outcome == Outcome::Silent);
+        if has_worked || matches!(connection.phase, Phase::Closing(_)) {
+            return;
+        }
+        let earlier = self.limit.as_ref();
+        let written_at = earlier
+            .filter(|_| connection.count == 0)
+            .map_or(self.now, |limit| limit.written_at);
+        // A receiver that closes idle connections sooner than `silence_ms` would let no trial pass its probation.
+        let may_be_idle_timeout = |connected_at| {
+            self.now >= connected_at + self.limits.silence / 10
+                && self.now >= written_at + self.limits.ack
+        };
+        let cause = match (connection.connected_at, end) {
+            (Some(at), End::Closed | End::Failed(_)) if !may_be_idle_timeout(at) => {
+                LimitCause::Closed
+            }
+            _ => LimitCause::Refused,
+        };
+        let pause = self.limits.pause_min.min(DIAL_PAUSE_MAX);
+        let is_trial = |limit: &&PoolLimit| {
+            limit
+                .trial
+                .is_some_and(|id| !self.connections.contains_key(&id))
+        };
+        let failures = earlier
+            .filter(is_trial)
+            .map_or(0, |limit| limit.failures.saturating_add(1));
+        self.limit = Some(PoolLimit {
+            connections: self.open_connections(),
+            cause,
+            trial: earlier.and_then(|limit| limit.trial),
+            dial_at: self.now + pause,
+            trial_at: self.now + Backoff::new(pause, TRIAL_PAUSE_MAX).after(failures),
+            failures,
+            written_at,
+        });
+    }
+
+    /// Limits the pool if a connection on which a message has waited for `ack_ms` may not be served.
+    pub(super) fn limit_after_silence(&mut self, id: ConnectionId) {
+        if let Some(connections) = self.served_besides(id) {
+            self.limit = Some(PoolLimit {
+                connections,
+                cause: LimitCause::Silent,
+                trial: Some(id),
+                dial_at: self.now,
+                trial_at: self.now + self.limits.pause_max + self.limits.ack_max,
+                failures: 0,
+                written_at: self.now,
+            });
+        }
+    }
+
+    /// If older connections work, but neither this connection nor a newer one has, returns the number of the former.
+    pub(super) fn served_besides(&self, id: ConnectionId) -> Option<usize> {
+        if id <= self.receiver.newest_working || self.connections.get(&id)?.replied_at.is_some() {
+            return None;
+        }
+        let older = self.healthy.range(..id);
+        let working = older.filter(|older| self.connections[older].answered_through > 0);
+        Some(working.count()).filter(|count| *count > 0)
+    }
+
+    /// The limit, unless the receiver is down.
+    pub(super) fn served_connections(&self) -> Option<usize> {
+        let limit = self.limit.as_ref().filter(|_| !self.healthy.is_empty())?;
+        Some(limit.connections.max(1))
+    }
+
+    fn open_connections(&self) -> usize {
+        self.connections.len() - self.dialing.len()
+    }
+}
+
+/// The end of a reason for a delay that the limit causes.
+pub(super) fn describe_limit(connections: usize) -> String {
+    format!(
+        "the receiver seems to serve only {connections} at a time; raise its limit, or set {CONNECTIONS_SETTING} to {connections}"
+    )
+}
