@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::answers::Failure;
 use super::flights::{CLOSED, PARTING_SILENCES};
+use super::receiver::ClosesAfter;
 use super::tables::{Connection, Flight, Outcome, Phase, Progress, Rank, Sent, Tries};
 use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row};
 use crate::config::Replies;
@@ -146,12 +147,8 @@ impl Machine {
             self.mark(Row::Interface(sent.interface));
         }
         let connection = self.connections.remove(&id).expect("it was just read");
-        self.receiver.closes |= is_shortly;
-        if connection.count <= 2
-            && let Some(first) = connection.recent.front()
-        {
-            let is_only_answer = first.flight == connection.answered_through;
-            self.interfaces[first.interface].is_cut |= is_shortly && is_only_answer;
+        if is_shortly {
+            self.learn_from_close(&connection);
         }
         self.make_up_for_brief_waits(&connection, &end);
         if connection.recent.iter().any(Sent::is_pending) {
@@ -161,6 +158,20 @@ impl Machine {
         self.limit_after_end(&connection, &end);
         let is_unused = connection.count == 0 && !has_worked && !is_own_end;
         self.requeue(connection, is_unused.then_some(reason));
+    }
+
+    /// Learns from a connection that the receiver has closed shortly after a reply.
+    fn learn_from_close(&mut self, connection: &Connection) {
+        self.receiver.closes_after = Some(ClosesAfter::AnyReply);
+        if connection.count <= 2
+            && let Some(first) = connection.recent.front()
+            && first.flight == connection.answered_through
+        {
+            self.interfaces[first.interface].is_cut = true;
+            if first.outcome == Outcome::Filed && connection.replied_late_at.is_some() {
+                self.receiver.closes_after = Some(ClosesAfter::Filing);
+            }
+        }
     }
 
     /// Finds another place for the interfaces that waited for a connection which has ended. `refusal` is set if the
@@ -432,10 +443,16 @@ impl Machine {
         {
             return other_connection;
         }
-        let quiet_since = connection.replied_at.min(connection.used_at);
+        let quiet_since = match self.receiver.closes_after {
+            Some(ClosesAfter::Filing) if last.is_pending() => {
+                Some(last.begun_at + self.short_wait())
+            }
+            Some(ClosesAfter::Filing) => connection.replied_at,
+            _ => connection.replied_at.min(connection.used_at),
+        };
         let quiet_at = quiet_since.map_or(self.now, |since| since + self.limits.silence);
         // Such a receiver would never read what is written while it closes.
-        let mut needs_quiet = self.receiver.closes;
+        let mut needs_quiet = self.receiver.closes_after.is_some();
         let matching = self.to.matching;
         let id = significant(&header.id, matching);
         let is_twin = |sent: &&Sent| significant(&sent.job.header.id, matching) == id;
@@ -449,8 +466,7 @@ impl Machine {
                 && matches!(self.to.replies, None | Some(Replies::Always));
             let is_open = twin.outcome == Outcome::Unanswered
                 || (may_be_answered && !self.is_silence_consent(header))
-                || (twin.is_pending()
-                    && !(header.asks_commit && twin.outcome == Outcome::Committed));
+                || (twin.is_pending() && self.may_get_rival_reply(twin, job));
             // Only a repeated reply could be mistaken. A new connection rules that out, but would cost others their order.
             let is_needed = !connection.bound.is_empty() || !connection.awaiting.is_empty();
             if (is_open && !twin.job.is_same(job)) || !is_needed {
@@ -459,6 +475,16 @@ impl Machine {
             needs_quiet |= twin.flight == last.flight;
         }
         Fit::From(if needs_quiet { quiet_at } else { self.now })
+    }
+
+    /// Returns true if a late reply to a settled message could be taken for the first reply to `job`, which has its id.
+    fn may_get_rival_reply(&self, settled: &Sent, job: &Job) -> bool {
+        if settled.outcome != Outcome::Committed {
+            return self.to.replies != Some(Replies::Never);
+        }
+        // A commit comes first if the message asks for one, or if it is a resend of a message that has had one.
+        let is_resend = settled.job.position.interface_id == job.position.interface_id;
+        !job.header.asks_commit && !is_resend && self.to.application_replies != Some(false)
     }
 
     fn write(&mut self, id: ConnectionId, owner: InterfaceId, job: Job) {
@@ -478,7 +504,9 @@ impl Machine {
             digest: None,
             awaited: None,
         });
-        self.receiver.closes &= self.connections[&id].replied_at.is_none();
+        if self.connections[&id].replied_at.is_some() {
+            self.receiver.closes_after = None;
+        }
         let interface = &mut self.interfaces[owner];
         interface.home = Some(id);
         interface.flight = Some(Box::new(Flight {

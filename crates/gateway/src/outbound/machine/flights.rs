@@ -130,6 +130,7 @@ impl Machine {
             return;
         };
         let header = &flight.job.header;
+        let repeats = flight.job.repeats;
         // A receiver that has not read everything resets the connection. After earlier messages, an end is a failure.
         let is_first = self.home(id).is_some_and(|(_, home)| home.count == 1);
         let is_orderly = is_first && matches!(end, End::Closed);
@@ -156,7 +157,16 @@ impl Machine {
             ) => format!("{why}; then {CLOSED}"),
             _ => format!("{CLOSED} without an acknowledgement"),
         };
-        self.interfaces[id].tries.orphaned_at = Some(self.now);
+        // With no earlier message to file, a receiver that has the copy files it at once, as in original mode.
+        let was_idle = self.home(id).is_some_and(|(_, home)| {
+            let has_unfiled = !home.bound.is_empty() && home.recent.iter().any(Sent::is_pending);
+            !has_unfiled && home.awaiting.len() == 1
+        });
+        let tries = &mut self.interfaces[id].tries;
+        tries.orphaned_at = Some(self.now);
+        if was_idle {
+            tries.repeats_waited = tries.repeats_waited.max(repeats + 1);
+        }
         self.fail(id, &reason, Failure::Sent);
     }
 }

@@ -18,8 +18,8 @@ pub(super) struct Receiver {
     pub(super) commits: Option<bool>,
     /// It sends replies that name no message.
     pub(super) is_nameless: bool,
-    /// It has closed a connection shortly after a reply.
-    pub(super) closes: bool,
+    /// Set if it has closed a connection shortly after a reply.
+    pub(super) closes_after: Option<ClosesAfter>,
     /// The number of messages on the last connection that it ended while forwarded replies may have been unread.
     pub(super) dropped_after: u64,
     /// The last wait for an application reply has expired, and none has come in time since.
@@ -39,6 +39,14 @@ pub(super) struct Receiver {
     pub(super) paused_until: Option<Instant>,
     /// The number of messages that it has accepted or refused.
     pub(super) answers: u64,
+}
+
+/// The reply after which a receiver closes its connections.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ClosesAfter {
+    AnyReply,
+    /// The application's reply to the connection's first message, which may come long after the commit.
+    Filing,
 }
 
 impl Machine {

@@ -325,6 +325,7 @@ impl Machine {
     fn pass_on(&mut self, id: ConnectionId, reply: Reply, hint: Option<Hint>) {
         if reply.is_of_application() && hint.as_ref().is_none_or(|hint| hint.is_news) {
             self.connection(id).replied_late_at = Some(self.now);
+            self.mark(Row::Connection(id));
         }
         let mut late = LateReply::new(reply);
         late.hint = hint;

@@ -204,3 +204,67 @@ fn a_repeat_takes_no_connection_that_has_not_been_answered_since_the_timeout() {
         assert_eq!(is_shared, is_answered_since);
     }
 }
+
+#[test]
+fn a_repeat_waits_for_its_copy_only_if_the_receiver_had_earlier_messages_to_file() {
+    for (is_filed, expected) in [(true, 0), (false, 30)] {
+        let mut script = Script::new("application_replies = true");
+        script.deliver(0, 1, "AL|AL");
+        script.reply(0, "CA|1");
+        if is_filed {
+            script.reply(0, "AA|1");
+        } else {
+            script.update(0, owed(300));
+        }
+        script.wait(4);
+        script.deliver(0, 2, "AL|AL");
+        assert_eq!(script.hang_up(0), "repeat");
+        // Only the copy is left to wait for.
+        script.update(0, RelayUpdate::default());
+        let repeat = Job {
+            repeats: 1,
+            ..script.job(0, 2, "AL|AL")
+        };
+        script.machine.deliver(0, repeat);
+        let outputs = script.outputs();
+        assert_eq!(script.seconds_until("write", outputs), expected);
+    }
+}
+
+#[test]
+fn a_receiver_that_closes_after_its_application_reply_gets_one_message_on_each_connection() {
+    let mut script = Script::new("");
+    script.deliver(0, 1, "AL|AL");
+    script.reply(0, "CA|1");
+    script.wait(2);
+    script.reply(0, "AA|1");
+    script.hang_up(0);
+    assert_eq!(script.deliver(0, 2, "AL|AL"), "dial write");
+    script.reply(0, "CA|2");
+    assert_eq!([script.deliver(0, 3, "AL|AL"), script.wait(2)], ["", ""]);
+    assert_eq!(script.reply(0, "AA|2"), "late");
+    assert_eq!(script.hang_up(0), "dial write");
+}
+
+#[test]
+fn a_resend_does_not_stop_a_shared_connection() {
+    for settings in ["application_replies = false", "", "replies = 'never'"] {
+        let mut script = Script::new(&format!("connections = 'shared'\n{settings}"));
+        for (id, sequence) in [(0, 1), (1, 11)] {
+            script.deliver(id, sequence, "");
+            if !settings.contains("never") {
+                script.reply(id, &format!("CA|{sequence}"));
+            }
+            assert_eq!(script.wait(1), "accept");
+        }
+        let header = script.job(0, 1, "").header;
+        script.machine.deliver(
+            0,
+            Job {
+                header,
+                ..script.job(0, 2, "")
+            },
+        );
+        assert_eq!(script.outputs(), "write", "{settings}");
+    }
+}
