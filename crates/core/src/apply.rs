@@ -52,7 +52,7 @@ mod steps;
 mod terms;
 mod watch;
 
-pub use answer::GIVEN_UP;
+pub use answer::{GIVEN_UP, GIVEN_UP_AFTER_SENDING};
 pub use delivery::{note_text, split_note};
 
 use crate::command::Command;

@@ -43,6 +43,9 @@ impl FeatureLevel {
     /// Below this level, a watch reports a discard for all destinations without `may_come`, although one of them may
     /// still get another copy of the message.
     pub const COPIES_OUTLIVE_DISCARDS: Self = Self::V9;
+    /// Below this level, a message that an operator skips or cancels while a relay writes it does not count as sent, and
+    /// the reason of a skipped message does not say that the receiver may have it.
+    pub const WITHDRAWN_WRITES: Self = Self::V9;
 
     /// Selects from a table of levels, settings and whether they are in use.
     pub(crate) fn needed_by(

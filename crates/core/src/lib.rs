@@ -43,7 +43,7 @@ mod timings;
 mod variants;
 mod watch;
 
-pub use apply::{GIVEN_UP, note_text, split_note};
+pub use apply::{GIVEN_UP, GIVEN_UP_AFTER_SENDING, note_text, split_note};
 pub use audit::{AuditChain, AuditHash, AuditHead, AuditRow};
 pub use breaker::{Breaker, BreakerExtension, Breakers, DependencyId, TriedMessage};
 pub use command::{

@@ -77,6 +77,7 @@ fn a_message_is_edited_a_thousand_times_at_most() {
             headers: Vec::new(),
             is_original: false,
         }),
+        is_in_flight: false,
     });
     let mut commands = vec![create(InterfaceConfig::default()), ingest(1)];
     commands.resize(commands.len() + usize::from(limits::EDITS_MAX) + 1, edit);

@@ -267,6 +267,7 @@ fn after_a_discard_an_order_is_begun_again_to_correct_it() {
         destination,
         sequence,
         turn,
+        is_in_flight: false,
     }));
     let key = ordo_core::DeadLetterKey {
         sequence,

@@ -137,6 +137,9 @@ impl ReceiverAnswer {
         let is_delivered = result.state() == DeliveryState::Delivered;
         let is_waiting = result.state() == DeliveryState::Waiting;
         let (kind, mut text) = match reply(result) {
+            ReplyKind::Accepted if result.is_late && !is_delivered => {
+                ("noted", format!("{name} accepted it all the same"))
+            }
             ReplyKind::Accepted if result.is_committed && reason.is_empty() => {
                 ("accepted", "committed".to_owned())
             }

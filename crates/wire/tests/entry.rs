@@ -468,6 +468,7 @@ fn decisions() -> impl Strategy<Value = Command> {
                 destination,
                 turn,
                 decision,
+                is_in_flight: true,
             })
         },
     );
@@ -476,6 +477,7 @@ fn decisions() -> impl Strategy<Value = Command> {
             interface,
             sequence,
             destination,
+            is_in_flight: true,
         })
     });
     let resolve_key = (interface(), message_key(), any::<u64>(), decision()).prop_map(
@@ -833,6 +835,7 @@ fn delivery_command() -> impl Strategy<Value = Command> {
                     destination,
                     sequence,
                     turn: Turn(turn),
+                    is_in_flight: true,
                 })
             }
         ),

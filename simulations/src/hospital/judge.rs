@@ -1,7 +1,7 @@
 //! Compares what the cluster says of each order with what the wards sent and the laboratory filed.
 
 use super::clerk::COPY;
-use super::plan::{ACK_MS_MAX, Manner, Route, order_in};
+use super::plan::{ACK_MS_MAX, IGNORED, Manner, Route, order_in};
 use super::{Hospital, LATE_REJECTIONS, Order, REPEATS, WARDS, interface_of};
 use ordo_client::proto::{DeliveryResult, DeliveryState, DestinationState, ReplyKind};
 use ordo_client::{Cluster, MessageSelector, SubscribeTo};
@@ -48,6 +48,13 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
                 .results
                 .remove(0);
             if result.state() == DeliveryState::Cancelled {
+                // Any other order may have been begun while its cancellation was on its way into the log.
+                let has_arrived = arrived.contains(&order.1) && order.1 == IGNORED;
+                hospital.check(
+                    "every_copy_is_counted",
+                    !has_arrived || result.times_sent > 0,
+                    (order, &result),
+                );
                 // Nothing waits for a message that was canceled while it was under way.
                 has_cancels = true;
                 filed.retain(|number| *number != order.1);

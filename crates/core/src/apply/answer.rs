@@ -24,6 +24,9 @@ use crate::reply::{Refusal, Reply};
 const NO_REASON: &str = "no reason given";
 /// Reason in the dead letter of a message that an operator gave up.
 pub const GIVEN_UP: &str = "given up for this destination by a person";
+/// The same for a message whose last attempt may have reached the receiver.
+pub const GIVEN_UP_AFTER_SENDING: &str =
+    "given up for this destination by a person after it was sent, so the receiver may have it";
 
 /// Who has given up a destination's head.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -401,6 +404,38 @@ impl InterfaceContext<'_> {
         destination.change_details(|details| details.refused = Some(Refused { cause, at_ms }));
         self.tell_held(sequence, Some(number));
         Ok(())
+    }
+
+    /// Gives up the head as an operator has decided.
+    pub(super) fn skip_head(
+        &mut self,
+        number: DestinationNumber,
+        cause: FailCause,
+        is_in_flight: bool,
+    ) -> Result<(), Refusal> {
+        let level = self.level;
+        let destination = self.destination(number);
+        let head = destination.checkpoint.next();
+        let attempts = destination.attempts;
+        let last_try = destination.tries.last().map(|last| last.kind);
+        let may_have_arrived =
+            is_in_flight || matches!(last_try, Some(TryKind::Sent | TryKind::Lost));
+        let reason = if may_have_arrived && level >= FeatureLevel::WITHDRAWN_WRITES {
+            GIVEN_UP_AFTER_SENDING
+        } else {
+            GIVEN_UP
+        };
+        // With full dead letters the skip is refused, and the message stays in flight.
+        if is_in_flight && !self.interface.dead_letters_full() {
+            self.count_attempt(number, true, ReplyKind::None);
+        }
+        self.reject_delivery(
+            number,
+            head,
+            (cause, reason.to_owned()),
+            attempts,
+            RejectedBy::Operator,
+        )
     }
 
     /// Moves the checkpoint past the head, which becomes a dead letter for this destination unless the rejection is final.

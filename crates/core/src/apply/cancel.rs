@@ -8,7 +8,7 @@ use super::report::Assigned;
 use super::{CommandContext, InterfaceContext};
 use crate::command::Cancel;
 use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, Sequence};
-use crate::interface::{Decider, Details, GivenUp, Status};
+use crate::interface::{Decider, Details, GivenUp, ReplyKind, Status};
 use crate::invariants::{COUNTED, UNFINISHED};
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
@@ -24,7 +24,7 @@ impl CommandContext<'_> {
         };
         match command.destination {
             _ if context.waits_for_its_key(at) => context.cancel_kept(at),
-            Some(number) => context.cancel_delivery(number, sequence)?,
+            Some(number) => context.cancel_delivery(number, sequence, command.is_in_flight)?,
             None => context.cancel_unreleased(sequence)?,
         }
         Ok(Reply::Done)
@@ -116,6 +116,7 @@ impl InterfaceContext<'_> {
         &mut self,
         number: DestinationNumber,
         sequence: Sequence,
+        is_in_flight: bool,
     ) -> Result<(), Refusal> {
         let checkpoint = self.known_destination(number)?.checkpoint;
         let watermark = self.interface.watermark;
@@ -135,6 +136,9 @@ impl InterfaceContext<'_> {
         };
         if !slot.is_message_for(number) {
             return Err(Refusal::SkipMarker(sequence));
+        }
+        if is_in_flight && sequence == checkpoint.next() {
+            self.count_attempt(number, true, ReplyKind::None);
         }
         self.withdraw_delivery(number, sequence, |details| &mut details.cancelled_for);
         self.cancelled(DeadLetterKey {

@@ -3,7 +3,6 @@
 //!
 //! A decision names the turn that the operator saw, so it changes nothing if an answer or another decision came first.
 
-use super::answer::{GIVEN_UP, RejectedBy};
 use super::{CommandContext, InterfaceContext};
 use crate::command::{
     CountUnmatched, DismissUnmatched, NoteDelivery, ResumeDelivery, SkipDelivery,
@@ -23,9 +22,7 @@ impl CommandContext<'_> {
         context.check_turn(number, Some(command.turn))?;
         context.check_released(sequence)?;
         context.check_message_at_head(number, sequence)?;
-        let failure = (FailCause::DeliveryRejected, GIVEN_UP.to_owned());
-        let attempts = context.destination(number).attempts;
-        context.reject_delivery(number, sequence, failure, attempts, RejectedBy::Operator)?;
+        context.skip_head(number, FailCause::DeliveryRejected, command.is_in_flight)?;
         let turn = context.destination(number).turn;
         Ok(Reply::Decided { turn })
     }

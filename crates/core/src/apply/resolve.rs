@@ -6,7 +6,7 @@
 //! For example, the failed message 7 is held in turn 2. An operator retries it just as the leader proposes `TimeUp`,
 //! and both name turn 2. If the retry comes first in the log, it raises the turn, and `TimeUp` is refused as stale.
 
-use super::answer::{GIVEN_UP, RejectedBy};
+use super::answer::RejectedBy;
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Decision, Edit, Resolve};
 use crate::ids::{DeadLetterKey, DestinationNumber, MessageKey, Sequence, Turn};
@@ -265,8 +265,7 @@ impl InterfaceContext<'_> {
             }
             Decision::Skip => {
                 let cause = refused.map_or(FailCause::DeliveryRejected, |refused| refused.cause);
-                let failure = (cause, GIVEN_UP.to_owned());
-                self.reject_delivery(number, sequence, failure, attempts, RejectedBy::Operator)?;
+                self.skip_head(number, cause, command.is_in_flight)?;
             }
             Decision::TimeUp => {
                 let refused = refused.filter(|refused| self.is_over(number, *refused));

@@ -26,6 +26,8 @@ pub struct Resolve {
     pub turn: Option<Turn>,
     /// The decision.
     pub decision: Decision,
+    /// Set by the leader if a relay may be writing the message, which then counts as sent. Since feature level 9.
+    pub is_in_flight: bool,
 }
 
 /// What becomes of a failed message.
@@ -69,6 +71,8 @@ pub struct Cancel {
     pub sequence: Sequence,
     /// The only destination that is not to get it; `None` for all, before its release.
     pub destination: Option<DestinationNumber>,
+    /// Set by the leader if a relay may be writing the message, which then counts as sent. Since feature level 9.
+    pub is_in_flight: bool,
 }
 
 /// Ends the hold of a key: its messages come again, in order, as one block at the tail.

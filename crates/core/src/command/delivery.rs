@@ -156,6 +156,8 @@ pub struct SkipDelivery {
     pub sequence: Sequence,
     /// The destination's turn that the operator saw: if another answer or decision came first, nothing changes.
     pub turn: Turn,
+    /// Set by the leader if a relay may be writing the message, which then counts as sent. Since feature level 9.
+    pub is_in_flight: bool,
 }
 
 /// Ends a destination's pause, as an operator decided.

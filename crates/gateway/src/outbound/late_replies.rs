@@ -76,6 +76,8 @@ pub(super) struct Hint {
     /// False if the reply would add nothing to its history.
     pub(super) is_news: bool,
     pub(super) was_committed: bool,
+    /// An operator has skipped or canceled it before its reply.
+    pub(super) is_withdrawn: bool,
 }
 
 /// How strongly a connection ties a reply to one of its messages.

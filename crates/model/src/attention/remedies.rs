@@ -119,6 +119,11 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
         }
         ProblemKind::NoWorkers => "Start a worker for this stage.",
         ProblemKind::HeadHeld => "Later messages wait until it is retried or skipped.",
+        ProblemKind::KeysHeld | ProblemKind::DeadLetters
+            if problem.reason == ordo_core::GIVEN_UP_AFTER_SENDING =>
+        {
+            "Sending these again may double them. Check at the receiver first; `ordo message show` has its reply if one has come."
+        }
         ProblemKind::KeysHeld => "Only later messages with the same key wait.",
         ProblemKind::DeadLetters if problem.in_outage.is_some() => {
             "Others with the same reason failed in an outage, and a command for these would take them along. Send those first."

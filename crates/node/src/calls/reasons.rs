@@ -5,7 +5,7 @@
 
 use super::scope::Scope;
 use crate::access::Caller;
-use ordo_core::{GIVEN_UP, split_note};
+use ordo_core::{GIVEN_UP, GIVEN_UP_AFTER_SENDING, split_note};
 use ordo_wire::v1::{self, DeadLetterCause, MessageEventKind, ProblemKind};
 use std::any::Any;
 use std::net::SocketAddr;
@@ -239,7 +239,7 @@ fn hide_note(code: &str, note: &mut String) {
 
 /// What is left of a reason: the gateway's own words at its beginning, with the address and the code.
 pub(crate) fn hidden(reason: &str) -> String {
-    if reason.is_empty() || reason == GIVEN_UP {
+    if ["", GIVEN_UP, GIVEN_UP_AFTER_SENDING].contains(&reason) {
         return reason.to_owned();
     }
     let mut rest = reason;

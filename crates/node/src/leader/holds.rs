@@ -152,6 +152,7 @@ fn time_up(state: &State, (id, period): Place, now: ClusterTime) -> Vec<Command>
             destination,
             turn: Some(turn),
             decision: Decision::TimeUp,
+            is_in_flight: false,
         })
     };
     over.into_iter().map(resolve).collect()

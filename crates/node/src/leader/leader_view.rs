@@ -173,6 +173,20 @@ impl LeaderView<'_> {
             .is_none_or(|(_, releaser)| releaser.may_have_been_sent(key, sequence))
     }
 
+    /// Returns true if a sequence is a destination's head, and a relay has it and has not answered.
+    pub(crate) fn is_with_relay(&self, key: DestinationKey, sequence: Sequence) -> bool {
+        let unanswered = self
+            .loops
+            .and_then(|(_, releaser)| releaser.queue_of(key)?.unanswered);
+        let destinations = self
+            .state
+            .interface(key.interface)
+            .map(|interface| &interface.destinations);
+        let destination = destinations.and_then(|all| all.get(usize::from(key.destination.0)));
+        let head = destination.map(super::delivery_queue::head_of);
+        head.is_some_and(|head| head.0 == sequence && unanswered == Some(head))
+    }
+
     /// The last sequence that may have been sent to a destination, also by an earlier leader.
     pub(crate) fn sent_through(&self, key: DestinationKey) -> Sequence {
         self.loops.map_or(Sequence(u64::MAX), |(_, releaser)| {

@@ -298,6 +298,7 @@ fn decide(random: &mut Random, interface: &Interface) -> Option<Command> {
             destination,
             turn: None,
             decision,
+            is_in_flight: false,
         })
     };
     Some(match random.below(8) {
@@ -307,6 +308,7 @@ fn decide(random: &mut Random, interface: &Interface) -> Option<Command> {
             interface: id,
             sequence: Sequence(interface.watermark.0 + random.below(3)),
             destination: (random.below(2) == 0).then_some(number),
+            is_in_flight: false,
         }),
         5 | 6 => {
             let (key, held) = interface.held_keys.first_key_value()?;

@@ -161,6 +161,7 @@ impl Driver {
                         destination,
                         sequence: Sequence(shifted(head, *off)),
                         turn,
+                        is_in_flight: false,
                     })
                 } else {
                     Command::ResumeDelivery(ResumeDelivery {
@@ -311,6 +312,7 @@ impl Driver {
                     destination: None,
                     turn: named_turn(turn_there, *turn),
                     decision: decision(*choice),
+                    is_in_flight: false,
                 })
             }
             Op::ResolveDelivery {
@@ -337,6 +339,7 @@ impl Driver {
                     destination: Some(destination),
                     turn: named_turn(Turn(turn_there), *turn),
                     decision: decision(*choice),
+                    is_in_flight: false,
                 })
             }
             Op::ResolveKey { which, old, choice } => {
@@ -365,6 +368,7 @@ impl Driver {
                 interface,
                 sequence: Sequence(shifted(there?.finished_through().0 + 1, *at)),
                 destination: destination.map(|number| destination_of(there, number)),
+                is_in_flight: false,
             }),
             Op::RedriveMany { which, off } => {
                 let keys = there?.dead_letters.iter().enumerate();

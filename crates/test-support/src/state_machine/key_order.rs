@@ -417,6 +417,7 @@ fn next_to_do(there: &Interface) -> Option<Command> {
             interface,
             sequence,
             destination,
+            is_in_flight: false,
         }));
     }
     let mut destinations = (0..).map(DestinationNumber).zip(&there.destinations);

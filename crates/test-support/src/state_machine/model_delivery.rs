@@ -473,8 +473,16 @@ impl InterfaceModel {
                 bytes: self.dead_letter_bytes(),
             });
         }
+        let by_operator = match self.destinations[number].tries.last() {
+            Some((TryKind::Sent | TryKind::Lost, ..))
+                if self.level >= FeatureLevel::WITHDRAWN_WRITES =>
+            {
+                ordo_core::GIVEN_UP_AFTER_SENDING
+            }
+            _ => GIVEN_UP,
+        };
         let mut dead_letter =
-            self.dead_letter_for((number, sequence), cause, reason.unwrap_or(GIVEN_UP));
+            self.dead_letter_for((number, sequence), cause, reason.unwrap_or(by_operator));
         dead_letter.attempts = attempts;
         dead_letter.losses = self.destinations[number].losses;
         self.add_dead_letter(dead_letter);

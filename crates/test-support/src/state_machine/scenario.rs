@@ -496,6 +496,7 @@ impl Scenario {
                 destination: self.destination(words.at(1)),
                 sequence: Sequence(words.number(2)),
                 turn: self.turn(words),
+                is_in_flight: false,
             }),
             "resume" => Command::ResumeDelivery(ResumeDelivery {
                 interface: self.id(words),
@@ -569,6 +570,7 @@ impl Scenario {
                     interface: self.id(words),
                     sequence: key.sequence,
                     destination: key.destination,
+                    is_in_flight: false,
                 })
             }
             "repair" => self.repair(words),
@@ -718,6 +720,7 @@ impl Scenario {
                 _ => words.value_number("turn").map(Turn).or(current),
             },
             decision: words.decision(),
+            is_in_flight: false,
         })
     }
 

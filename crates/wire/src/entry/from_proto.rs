@@ -142,6 +142,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 destination: destination(c.destination)?,
                 sequence: Sequence(c.sequence),
                 turn: Turn(c.turn),
+                is_in_flight: c.is_in_flight,
             }),
             From::ResumeDelivery(c) => Command::ResumeDelivery(ResumeDelivery {
                 interface: interface(&c.interface_id)?,
@@ -250,11 +251,13 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 destination: c.destination.checked_sub(1).map(destination).transpose()?,
                 turn: (c.turn != 0).then_some(Turn(c.turn)),
                 decision: decision_from_proto(c.decision)?,
+                is_in_flight: c.is_in_flight,
             }),
             From::Cancel(c) => Command::Cancel(Cancel {
                 interface: interface(&c.interface_id)?,
                 sequence: Sequence(c.sequence),
                 destination: c.destination.checked_sub(1).map(destination).transpose()?,
+                is_in_flight: c.is_in_flight,
             }),
             From::DeleteInterface(c) => Command::DeleteInterface(DeleteInterface {
                 interface: interface(&c.interface_id)?,

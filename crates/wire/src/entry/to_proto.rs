@@ -142,6 +142,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             destination: c.destination.0.into(),
             sequence: c.sequence.0,
             turn: c.turn.0,
+            is_in_flight: c.is_in_flight,
         }),
         Command::ResumeDelivery(c) => To::ResumeDelivery(proto::ResumeDelivery {
             interface_id: id(c.interface.0),
@@ -251,11 +252,13 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             destination: destination_number(c.destination),
             turn: c.turn.map_or(0, |turn| turn.0),
             decision: Some(decision_to_proto(&c.decision)),
+            is_in_flight: c.is_in_flight,
         }),
         Command::Cancel(c) => To::Cancel(proto::Cancel {
             interface_id: id(c.interface.0),
             sequence: c.sequence.0,
             destination: destination_number(c.destination),
+            is_in_flight: c.is_in_flight,
         }),
         Command::DeleteInterface(c) => To::DeleteInterface(proto::DeleteInterface {
             interface_id: id(c.interface.0),

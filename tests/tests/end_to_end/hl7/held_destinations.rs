@@ -1,12 +1,15 @@
 //! Destinations that wait for an operator: what a gateway holds is held by the cluster, whichever gateway comes next.
 
-use ordo_client::{Admin, Cluster, Message, proto};
+use crate::support::shell::Shell;
+use ordo_client::{Admin, Cluster, Message, MessageSelector, proto};
 use ordo_gateway::gateway::Gateway;
 use ordo_tests::clients::create;
-use ordo_tests::mllp::framed;
+use ordo_tests::mllp::{framed, next_frame};
 use ordo_tests::scripted_lab::{ReceivedOrder, ScriptedLab, Step};
 use ordo_tests::{Nodes, eventually};
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpListener;
 
 const INTERFACE: &str = "LAB";
 
@@ -150,5 +153,66 @@ async fn an_application_that_answers_late_settles_an_order_that_is_held() {
     assert_eq!(ids(&lab), ["1", "2", "3"]);
     let interface = admin.get_interface(INTERFACE).await.unwrap();
     assert_eq!(interface.dead_letters, 1);
+    gateway.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_order_that_is_skipped_or_canceled_while_the_receiver_works_on_it_counts_as_sent() {
+    use proto::ReplyKind::{Accepted, Rejected};
+    let shell = Shell::new().await;
+    let cluster = shell.nodes.cluster().unwrap();
+    let admin = cluster.admin();
+    shell.ok("ordo interface create LAB --safe").await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let settings = format!(
+        "[[send]]\ninterface = 'LAB'\naddress = '{}'",
+        listener.local_addr().unwrap()
+    );
+    let gateway = ordo_tests::mllp::gateway(&shell.nodes, &settings)
+        .await
+        .unwrap();
+    let producer = cluster.producer().start().unwrap();
+    for (n, command, code, expected) in [
+        (1, "resolve LAB 1 skip", "AA", Accepted),
+        (3, "cancel LAB 3", "AR", Rejected),
+    ] {
+        let order = format!("MSH|^~\\&|HIS|WARD|LIS|LAB|20240101||ORM^O01|{n}|P|2.5\r");
+        producer
+            .send(INTERFACE, Message::new(order).with_key(n.to_string()))
+            .await
+            .unwrap();
+        let (mut stream, _) = listener.accept().await.unwrap();
+        next_frame(&mut stream, &mut Default::default())
+            .await
+            .unwrap();
+        shell
+            .ok(&format!("ordo {command} --destination default"))
+            .await;
+        let result = async || {
+            let message = admin
+                .get_message(INTERFACE, MessageSelector::Sequence(n))
+                .await;
+            message.unwrap().results.remove(0)
+        };
+        assert_eq!(result().await.times_sent, 1);
+        // The gateway knows of the decision once it has passed a skip marker: that of a parked or the canceled order.
+        if n == 1 {
+            producer
+                .send(INTERFACE, Message::new("parked").with_key("1"))
+                .await
+                .unwrap();
+        }
+        delivered(&admin, n.max(2)).await;
+        let reply = format!("MSH|^~\\&|LIS|LAB|HIS|WARD|20240101||ACK|1|P|2.5\rMSA|{code}|{n}\r");
+        stream.write_all(&framed(reply.as_bytes())).await.unwrap();
+        eventually("the reply", async || {
+            (result().await.reply() == expected).then_some(())
+        })
+        .await;
+    }
+    assert_eq!(destination(&admin).await.late_rejections, 0);
+    shell
+        .until("ordo status | grep 'Sending these again may double them'")
+        .await;
     gateway.shutdown().await;
 }

@@ -53,7 +53,7 @@ pub(super) fn covers(table: &SendConfig, message: &AwaitingMessage) -> bool {
     has_interface && table.destination == message.destination
 }
 
-pub(super) fn is_withdrawn(message: &AwaitingMessage) -> bool {
+fn is_withdrawn(message: &AwaitingMessage) -> bool {
     key(message).replier_hash == WITHDRAWN
 }
 
@@ -68,6 +68,12 @@ impl LateReply {
             },
             None => self.reply.query(),
         }
+    }
+
+    /// Returns true if the cluster or the connection knows that an operator has withdrawn a message.
+    pub(super) fn is_for_withdrawn(&self, message: &AwaitingMessage) -> bool {
+        let is_hinted = |hint: &Hint| hint.is_withdrawn && is_same(&hint.message, message);
+        is_withdrawn(message) || self.hint.as_ref().is_some_and(is_hinted)
     }
 
     fn names(&self, message: &AwaitingMessage) -> bool {

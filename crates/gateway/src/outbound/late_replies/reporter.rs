@@ -14,9 +14,7 @@ use tokio::sync::{Semaphore, broadcast, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::matching::{
-    Counted, LOOKUPS_MAX, LOOKUPS_SETTLED, Meaning, count, covers, is_withdrawn,
-};
+use super::matching::{Counted, LOOKUPS_MAX, LOOKUPS_SETTLED, Meaning, count, covers};
 use super::{
     BROADCAST_MAX, LateReplies, LateReply, Origin, PAUSE_MAX, PAUSE_MIN, QUEUED_BYTES_MAX, Queued,
     persistently,
@@ -215,10 +213,11 @@ impl Reporter {
         let Some(to) = table_of(first) else {
             return true;
         };
-        let mut is_stored = is_matched && is_withdrawn(first);
-        if is_matched && !is_stored {
+        let is_withdrawn = late.is_for_withdrawn(first);
+        let mut is_stored = is_matched && is_withdrawn;
+        if is_matched {
             let is_early = |error: &CallError| error.refusal().reason == Reason::NotAcknowledged;
-            match self.note(reply, to, first).await {
+            match self.note(reply, to, first, is_withdrawn).await {
                 Ok(()) => is_stored = true,
                 Err(error) if is_early(&error) && lookups < LOOKUPS_MAX => return false,
                 Err(error) => {
@@ -235,7 +234,7 @@ impl Reporter {
                 table_of(message).is_some_and(|table| table.address == to.address)
                     && (messages.len() == 1 || message.is_owed)
             })
-            && !is_withdrawn(first)
+            && !is_withdrawn
             && late.hint.as_ref().is_none_or(|hint| hint.was_committed);
         let is_untied = late.origin.is_none() && to.files_in_commit_order != Some(false);
         let habits = ReceiverHabits {
@@ -264,19 +263,21 @@ impl Reporter {
         reply: &Reply,
         to: &SendConfig,
         message: &AwaitingMessage,
+        is_withdrawn: bool,
     ) -> Result<(), CallError> {
         let request = NoteDeliveryRequest {
             sequence: message.sequence,
             epoch: message.epoch,
             interface_id: message.interface_id.clone(),
             reply: Some(reply.to_proto(to)),
+            is_withdrawn,
             ..note_of(reply, to, &message.interface)
         };
         let admin = self.cluster.admin();
         persistently(|| admin.note_delivery(request.clone())).await?;
         self.metrics
             .late_reply(&message.interface, reply.ack.code.as_str());
-        if request.is_rejection {
+        if request.is_rejection && !is_withdrawn {
             tracing::error!(
                 interface = message.interface,
                 destination = to.destination,

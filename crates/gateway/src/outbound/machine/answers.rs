@@ -93,6 +93,7 @@ impl Machine {
 
     /// Takes a skip marker. If its message was written, returns what keeps a reply to that from being taken for another's.
     pub fn skip(&mut self, id: InterfaceId, position: Position) -> Option<ReceiverReply> {
+        self.keep_listening(id);
         self.withdraw(id);
         let header = self.interfaces[id].tries.unanswered.take()?;
         let awaited = AwaitedReply {

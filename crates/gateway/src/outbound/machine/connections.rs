@@ -500,6 +500,7 @@ impl Machine {
             job: job.clone(),
             begun_at,
             outcome: Outcome::Unanswered,
+            is_withdrawn: false,
             is_addressed: false,
             digest: None,
             awaited: None,

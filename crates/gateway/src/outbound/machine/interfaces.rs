@@ -102,6 +102,7 @@ impl Machine {
     pub fn review(&mut self, id: InterfaceId, standing: &Standing) {
         let current = self.interfaces[id].current;
         if current.is_some_and(|position| is_withdrawn(standing, position)) {
+            self.keep_listening(id);
             self.withdraw(id);
         }
         self.follow(id, &standing.grant, standing.update);
@@ -152,8 +153,12 @@ impl Machine {
         }
         let flight = interface.flight.as_ref();
         let is_other = flight.is_some_and(|flight| !flight.job.is_same(&job));
+        let is_edited = flight.is_some_and(|flight| flight.job.position == job.position);
         interface.job = Some(Box::new(job));
         if is_other {
+            if !is_edited {
+                self.keep_listening(id);
+            }
             self.abandon_flight(id);
         }
         self.mark(Row::Interface(id));

@@ -258,6 +258,28 @@ impl Machine {
         }
     }
 
+    /// Has the reply to an interface's last try recorded, although the cluster no longer wants the message delivered.
+    pub(super) fn keep_listening(&mut self, id: InterfaceId) {
+        let Some(flight) = &self.interfaces[id].flight else {
+            return;
+        };
+        let Some(connection) = self.connections.get_mut(&flight.connection) else {
+            return;
+        };
+        let mut written = connection
+            .recent
+            .iter_mut()
+            .chain(&mut connection.writing)
+            .enumerate();
+        let Some((place, sent)) = written.find(|(_, sent)| sent.flight == flight.number) else {
+            return;
+        };
+        sent.is_withdrawn = true;
+        if let Progress::Answered(reply) = &flight.progress {
+            self.follow_up(flight.connection, place, Evidence::Unbroken, reply.clone());
+        }
+    }
+
     /// Takes a reply to a recent message that no longer waits for one.
     fn follow_up(&mut self, id: ConnectionId, place: usize, evidence: Evidence, reply: Reply) {
         let is_rejection = reply.is_rejection(&self.to);
@@ -266,7 +288,8 @@ impl Machine {
         let before = sent.outcome;
         let is_news = sent.digest != Some(reply.ack.digest)
             && match before {
-                Outcome::Unanswered | Outcome::Refused => false,
+                Outcome::Unanswered => sent.is_withdrawn,
+                Outcome::Refused => false,
                 Outcome::Silent => true,
                 Outcome::Committed => !reply.only_commits(),
                 Outcome::Filed => is_rejection,
@@ -288,6 +311,7 @@ impl Machine {
             evidence,
             is_news,
             was_committed: before == Outcome::Committed,
+            is_withdrawn: sent.is_withdrawn,
         };
         if !is_news {
             self.metrics.surplus_replies(&hint.message.interface, 1);

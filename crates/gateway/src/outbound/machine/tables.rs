@@ -237,6 +237,8 @@ pub(super) struct Sent {
     pub(super) job: Job,
     pub(super) begun_at: Instant,
     pub(super) outcome: Outcome,
+    /// An operator has skipped or canceled it before its reply.
+    pub(super) is_withdrawn: bool,
     /// Its first reply named its sender.
     pub(super) is_addressed: bool,
     /// Tells a repetition of its last reply from another one.

@@ -239,8 +239,14 @@ impl<'a> Note<'a> {
     fn describe(&self, result: &mut v1::DeliveryResult) {
         use v1::ReplyKind::{Accepted, None, Rejected, Unknown};
         let before = result.reply();
-        if self.is_rejection || before == Unknown && is_rejection_code(self.code) {
+        let is_withdrawn = result.decided_by() == v1::Decider::Operator
+            && result.state() != DeliveryState::Delivered;
+        if self.is_rejection || (before == Unknown || is_withdrawn) && is_rejection_code(self.code)
+        {
             result.set_reply(Rejected);
+            result.is_late = true;
+        } else if is_withdrawn {
+            result.set_reply(Accepted);
             result.is_late = true;
         } else if result.state() == DeliveryState::Delivered
             && matches!(before, None | Accepted | Unknown)

@@ -86,6 +86,7 @@ fn a_bypass_or_turning_the_breaker_off_ends_every_wait() {
                 destination: None,
                 turn: None,
                 decision: Decision::BypassBreaker,
+                is_in_flight: false,
             })]);
         } else {
             world.update(1, 2, &stages(&["parse"]));

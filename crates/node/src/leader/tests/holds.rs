@@ -39,6 +39,7 @@ fn resolve(sequence: u64, turn: Option<Turn>, decision: Decision) -> Command {
         destination: None,
         turn,
         decision,
+        is_in_flight: false,
     })
 }
 

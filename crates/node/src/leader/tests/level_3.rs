@@ -139,6 +139,7 @@ fn a_retry_has_a_deferred_message_assigned_now() {
         destination: None,
         turn: None,
         decision: Decision::Retry,
+        is_in_flight: false,
     })]);
     assert_eq!(worker.sequences(), [1]);
 }

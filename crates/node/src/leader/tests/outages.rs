@@ -43,6 +43,7 @@ fn cancel(sequence: u64) -> Command {
         interface: interface_id(1),
         sequence: Sequence(sequence),
         destination: None,
+        is_in_flight: false,
     })
 }
 

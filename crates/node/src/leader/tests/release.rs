@@ -504,6 +504,7 @@ fn cancel(world: &mut World, sequence: u64) -> bool {
         interface: interface_id(1),
         sequence: Sequence(sequence),
         destination: Some(destination),
+        is_in_flight: false,
     };
     assert_eq!(world.apply(vec![Command::Cancel(cancel)]), [Reply::Done]);
     let key = DestinationKey {
@@ -601,6 +602,7 @@ fn an_edited_head_goes_to_its_destination_alone() {
         destination: Some(DestinationNumber(0)),
         turn: None,
         decision: Decision::Edit(edit),
+        is_in_flight: false,
     };
     world.apply(vec![Command::Resolve(resolve)]);
     let late = world.answer(Epoch(2), 1, AnswerKind::Ack);

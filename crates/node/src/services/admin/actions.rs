@@ -25,8 +25,10 @@ use crate::access::Caller;
 use crate::calls::arguments::check_level;
 use crate::calls::audit::Actor;
 use crate::calls::change::propose;
+use crate::ids::DestinationKey;
+use crate::leader::LeaderView;
 use crate::queries::Reader;
-use ordo_core::{Command, FeatureLevel, Reply};
+use ordo_core::{Command, DestinationNumber, FeatureLevel, InterfaceId, Reply, Sequence};
 use ordo_wire::instance::{self, Instance};
 use ordo_wire::status::Failure;
 use tonic::Request;
@@ -59,6 +61,27 @@ impl Operator {
     pub(crate) async fn change(&self, command: Command) -> Result<Reply, Failure> {
         self.check_instance(&command).await?;
         propose(&self.reader.context, Some(&self.actor), command, Vec::new()).await
+    }
+
+    /// Returns true if a message that is about to be skipped or canceled has to count as sent.
+    async fn is_in_flight(
+        &self,
+        interface: InterfaceId,
+        destination: Option<DestinationNumber>,
+        sequence: Sequence,
+    ) -> Result<bool, Failure> {
+        let Some(destination) = destination else {
+            return Ok(false);
+        };
+        let key = DestinationKey {
+            interface,
+            destination,
+        };
+        let is_in_flight = move |view: LeaderView<'_>| {
+            view.state.level() >= FeatureLevel::WITHDRAWN_WRITES
+                && view.is_with_relay(key, sequence)
+        };
+        self.reader.read(true, is_in_flight).await
     }
 
     /// Refuses a command about another instance than the call names. Nothing can come between this check and apply: the

@@ -47,6 +47,7 @@ fn rejection(ward: &str, evidence: Option<Evidence>) -> LateReply {
         evidence,
         is_news: true,
         was_committed: true,
+        is_withdrawn: false,
     });
     late.origin = evidence.map(|_| Origin {
         to: Default::default(),

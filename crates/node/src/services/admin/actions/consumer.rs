@@ -82,7 +82,9 @@ impl Consumer {
             );
             return Err(Failure::new(Reason::CapReached, text));
         }
-        let is_rejection = is_level_5 && (request.is_rejection || is_rejection_code(&request.code));
+        let is_rejection = is_level_5
+            && !request.is_withdrawn
+            && (request.is_rejection || is_rejection_code(&request.code));
         let origin = if is_rejection && level >= FeatureLevel::V7 {
             let read = move |store: &StateStore| store.record(interface, sequence);
             let record = self.reader.read_store(read).await?;

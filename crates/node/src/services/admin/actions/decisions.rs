@@ -36,6 +36,7 @@ impl Operator {
             destination,
             turn: turn_of(request.turn),
             decision: decision.await?,
+            is_in_flight: self.is_in_flight(interface, destination, sequence).await?,
         };
         if destination.is_none() && matches!(resolve.decision, Decision::Retry) {
             let is_delayed = move |interface: &Interface, view: &LeaderView<'_>| {
@@ -244,6 +245,7 @@ impl Operator {
             interface,
             sequence,
             destination,
+            is_in_flight: self.is_in_flight(interface, destination, sequence).await?,
         };
         let is_parked = move |interface: &Interface, _: &LeaderView<'_>| {
             let dead_letter = interface.dead_letters.get(DeadLetterKey {

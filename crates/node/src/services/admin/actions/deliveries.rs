@@ -30,6 +30,9 @@ impl Operator {
                 destination,
                 sequence,
                 turn: Turn(request.turn),
+                is_in_flight: self
+                    .is_in_flight(interface, Some(destination), sequence)
+                    .await?,
             }))
             .await?;
         Ok(v1::SkipDeliveryResponse { turn: turn.0 })
