@@ -136,6 +136,8 @@ section_sweep() {
     "$target/debug/simulations" --scenario gateway --replay 2 --seeds 100 --jobs "$(nproc)"
     "$target/debug/simulations" --scenario repairs --replay 2 --seeds 100 --jobs "$(nproc)"
     "$target/debug/simulations" --scenario outages --replay 2 --seeds 300 --jobs "$(nproc)"
+    # A reply that comes on another message's connection crosses the close of that connection.
+    "$target/debug/simulations" --scenario gateway --seed 9904018
     # A watch is on a node that is removed, which leaves a single member.
     "$target/debug/simulations" --scenario progress --seed 1406
     # Large reports wait for a narrow link for longer than a lease lasts.

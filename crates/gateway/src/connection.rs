@@ -284,7 +284,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// Ends our side; returns false if that failed. TLS writes to do so, and the peer may not be reading.
-    async fn end_writing(&mut self) -> bool {
+    pub(crate) async fn end_writing(&mut self) -> bool {
         matches!(
             timeout(LINGER_SILENCE, self.stream.shutdown()).await,
             Ok(Ok(()))

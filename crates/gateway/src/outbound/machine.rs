@@ -80,6 +80,8 @@ pub(super) enum Output {
     /// Write the interface's delivery, if it may still be begun.
     Write(ConnectionId, InterfaceId),
     Close(ConnectionId),
+    /// Close it too, but still take the replies that cross the close.
+    HalfClose(ConnectionId),
     /// Acknowledge the delivery, with the code and text for its history.
     Accept(InterfaceId, (String, String), ReceiverReply),
     Answer(InterfaceId, Answer, Option<ReceiverReply>),

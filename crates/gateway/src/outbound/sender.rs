@@ -59,11 +59,17 @@ struct Driver<'a> {
     sender: &'a Arc<Sender>,
     machine: Machine,
     sources: BTreeMap<InterfaceId, Source>,
-    /// Dropping these handles closes the socket.
-    links: BTreeMap<ConnectionId, (mpsc::UnboundedSender<Arc<Delivery>>, DropGuard)>,
+    links: BTreeMap<ConnectionId, Link>,
     events: mpsc::Sender<(ConnectionId, Event)>,
     calls: FuturesUnordered<BoxFuture<'a, Option<Rivals>>>,
     call_permits: &'a Semaphore,
+}
+
+/// The handles of a socket, which is closed when they are dropped.
+struct Link {
+    /// `None` once the socket is to be half-closed.
+    writes: Option<mpsc::UnboundedSender<Arc<Delivery>>>,
+    _close: DropGuard,
 }
 
 /// The handles that belong to a row of the machine's interfaces.
@@ -321,7 +327,10 @@ impl<'a> Driver<'a> {
             match output {
                 Output::Dial(id, interface) => self.dial(id, interface),
                 Output::Write(id, interface) => {
-                    if let Some((writes, _)) = self.links.get(&id)
+                    if let Some(Link {
+                        writes: Some(writes),
+                        ..
+                    }) = self.links.get(&id)
                         && let Some(delivery) = self.sources[&interface].delivery.clone()
                     {
                         // A socket that has ended reports that itself.
@@ -330,6 +339,11 @@ impl<'a> Driver<'a> {
                 }
                 Output::Forget(id) => drop(self.sources.remove(&id)),
                 Output::Close(id) => drop(self.links.remove(&id)),
+                Output::HalfClose(id) => {
+                    if let Some(link) = self.links.get_mut(&id) {
+                        link.writes = None;
+                    }
+                }
                 Output::Drop(id) => drop(self.source(id).finish()),
                 Output::Accept(id, (code, text), reply) => match self.source(id).finish() {
                     Some(done) if !reply.code.is_empty() => done.ack_with_reply(text, reply),
@@ -395,7 +409,11 @@ impl<'a> Driver<'a> {
             Some(_) => to.interface.as_str().into(),
             None => Arc::clone(&self.sources[&interface].name),
         };
-        self.links.insert(id, (writes, close.clone().drop_guard()));
+        let link = Link {
+            writes: Some(writes),
+            _close: close.clone().drop_guard(),
+        };
+        self.links.insert(id, link);
         let socket = Socket {
             id,
             sender: Arc::clone(self.sender),

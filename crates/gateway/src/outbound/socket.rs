@@ -25,8 +25,8 @@ use crate::mllp::{FrameError, PAYLOAD_BYTES_MAX};
 const UNBOUNDED: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Frames that are read before a write. A receiver that has sent more is talking to itself.
 const AHEAD_MAX: usize = 100_000;
-/// Time in which the reset comes if a message has crossed the end of the connection.
-const RESET_WITHIN: Duration = Duration::from_millis(200);
+/// Time in which a reset comes if a message has crossed the end of the connection, or a reply that has crossed it.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
 const UNSOLICITED: &str = "the receiver keeps sending unsolicited data";
 const UNREAD: &str = "the receiver closed the connection without reading the message";
 const UNACKNOWLEDGED: &str = "TCP got no acknowledgement";
@@ -76,8 +76,9 @@ struct Session<'a> {
 }
 
 impl Socket {
-    /// `label` names the connection in metrics. The driver drops its end of `writes` when it cancels `close`.
-    pub(super) async fn run(self, label: Arc<str>, writes: Writes) {
+    /// `label` names the connection in metrics. The driver drops its end of `writes` to close the connection, and also
+    /// cancels `close` unless late replies may be on their way.
+    pub(super) async fn run(self, label: Arc<str>, mut writes: Writes) {
         let Sender { tcp, shared, .. } = &*self.sender;
         let dialed = match self.close.run_until_cancelled(Box::pin(tcp.dial())).await {
             None => return self.tell(Event::Ended(End::Closed, None)).await,
@@ -101,10 +102,12 @@ impl Socket {
             is_unanswered: false,
             interrupted: None,
         };
-        let Err(end) = session.serve(writes).await;
+        let Err(end) = session.serve(&mut writes).await;
         drop(gauges);
         let interrupted = session.interrupted.take();
-        session.close(interrupted.is_none()).await;
+        session
+            .close(interrupted.is_none(), writes.is_closed())
+            .await;
         self.tell(Event::Ended(end, interrupted)).await;
     }
 
@@ -115,7 +118,7 @@ impl Socket {
 }
 
 impl Session<'_> {
-    async fn serve(&mut self, mut writes: Writes) -> Result<Infallible, End> {
+    async fn serve(&mut self, writes: &mut Writes) -> Result<Infallible, End> {
         loop {
             tokio::select! {
                 biased;
@@ -130,9 +133,24 @@ impl Session<'_> {
     }
 
     /// Closes the socket. If a message is partly written or unacknowledged, that resets the connection.
-    async fn close(mut self, is_written: bool) {
-        if is_written && self.transit.check(self.limits.ack) == TransitState::Acknowledged {
-            self.connection.close().await;
+    async fn close(mut self, is_written: bool, is_half_closed: bool) {
+        if !is_written || self.transit.check(self.limits.ack) != TransitState::Acknowledged {
+            return;
+        }
+        self.connection.end_writing().await;
+        if is_half_closed {
+            let socket = self.socket;
+            let take_replies = async {
+                while let Ok(Some(frame)) = self.read().await {
+                    socket.tell(Event::Received(frame)).await;
+                }
+            };
+            // A receiver need not close its side.
+            let _ = timeout(
+                ROUND_TRIP_MAX,
+                socket.close.run_until_cancelled(take_replies),
+            )
+            .await;
         }
     }
 
@@ -240,7 +258,7 @@ impl Session<'_> {
     /// Finds out whether a receiver that has ended its side had read the last message.
     async fn end_by_receiver(&mut self) -> End {
         if self.is_unanswered {
-            sleep(RESET_WITHIN.min(self.limits.silence / 2)).await;
+            sleep(ROUND_TRIP_MAX.min(self.limits.silence / 2)).await;
         }
         if let Err(end) = self.check_transit().await {
             return end;

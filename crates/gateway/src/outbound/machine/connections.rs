@@ -209,6 +209,22 @@ impl Machine {
         self.emit(Output::Close(id));
     }
 
+    /// Closes a drained connection. Some receivers reply on their newest connection, whichever brought the message, so a
+    /// reply that another connection awaits may be on its way here.
+    fn retire(&mut self, id: ConnectionId) {
+        let awaits_reply =
+            |(other, row): (&ConnectionId, &Connection)| *other != id && !row.bound.is_empty();
+        let may_get_stray = self.commits()
+            && !self.habits().replies_at_listener()
+            && self.to.application_replies != Some(false);
+        if may_get_stray && self.connections.iter().any(awaits_reply) {
+            self.connection(id).phase = Phase::Closing(REPLACED);
+            self.emit(Output::HalfClose(id));
+        } else {
+            self.close(id, REPLACED);
+        }
+    }
+
     pub(super) fn drain(&mut self, id: ConnectionId) {
         match self.connection(id).phase {
             Phase::Dialing => self.close(id, REPLACED),
@@ -355,7 +371,7 @@ impl Machine {
                 && self.reach_or_wake_at(self.drained_at(connection), Row::Connection(id))
             {
                 self.receiver.was_awaited_in_vain |= is_pending;
-                self.close(id, REPLACED);
+                self.retire(id);
             }
         } else if rank == Rank::Stalled && unread.count() >= AWAITING_MAX {
             // The receiver is not reading it.

@@ -100,7 +100,7 @@ impl Script {
                     }
                     "write"
                 }
-                Output::Close(connection) => {
+                Output::Close(connection) | Output::HalfClose(connection) => {
                     self.machine.ended(connection, End::Closed, None);
                     "close"
                 }
