@@ -405,8 +405,8 @@ pub enum Match {
     /// MSA-2 is MSH-10, byte for byte.
     #[default]
     Strict,
-    /// MSA-2 is MSH-10, or MSH-10 cut to 20 characters or with other blanks around it, or empty if only one message can
-    /// be meant. MSA-1 may be in lower case.
+    /// MSA-2 is MSH-10, or MSH-10 cut to 20 characters or to its first component, or with other blanks around it, or
+    /// empty if only one message can be meant. MSA-1 may be in lower case.
     Lenient,
     /// Only MSA-1 counts, and only if one message alone can be meant.
     Any,

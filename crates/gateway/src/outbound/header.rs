@@ -13,6 +13,8 @@ use crate::mllp::{END_OF_FRAME, START_OF_FRAME};
 pub(super) struct Header {
     /// MSH-10.
     pub(super) id: Box<[u8]>,
+    /// The length of the first component of MSH-10.
+    first_component_bytes: usize,
     /// The hash of MSH-3 and MSH-4.
     pub(super) sender: u32,
     /// Set if it is itself a reply, and needs no answer.
@@ -55,6 +57,11 @@ pub(super) enum Follows {
 }
 
 impl Header {
+    /// MSH-10 as a receiver names it that cuts it at the first component separator.
+    pub(super) fn first_component(&self) -> &[u8] {
+        self.id[..self.first_component_bytes.min(self.id.len())].trim_ascii()
+    }
+
     /// Fails with the reason why the message cannot be sent.
     pub(super) fn read(payload: &[u8], to: &SendConfig) -> Result<Self, String> {
         let unsendable = |error| format!("the message can't be sent over MLLP: {error}");
@@ -110,6 +117,9 @@ impl Header {
         };
         Ok(Self {
             id: msh.field(10).into(),
+            first_component_bytes: message
+                .field("MSH", 10)
+                .map_or(0, |id| id.component(1).len()),
             sender: party_hash(msh.sending_application(), msh.sending_facility()),
             forwarded: is_final.then_some(kind),
             is_unasked,

@@ -7,6 +7,7 @@ use ordo_hl7::ack::{AckCode, AckError, ReceivedAck, Verdict};
 use ordo_hl7::msh::{Msh, is_blank};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::header::Header;
 use crate::config::{Match, OnReply, SendConfig};
 
 /// Characters of MSH-10 kept by receivers whose field has the length of versions before 2.7.
@@ -156,8 +157,9 @@ pub(super) fn is_alike(msa_2: &[u8], id: &[u8]) -> bool {
         || characters.is_some_and(|(bytes, _)| is_cut_at(bytes))
 }
 
-/// Explains why a reply with this MSA-2 was not taken for the message with this MSH-10, and which setting would take it.
-pub(super) fn mismatch(reply: &Reply, id: &[u8], matching: Match) -> String {
+/// Explains why a reply with this MSA-2 was not taken for the message with this header, and which setting would take it.
+pub(super) fn mismatch(reply: &Reply, header: &Header, matching: Match) -> String {
+    let id = &header.id[..];
     let msa_2 = &reply.ack.control_id[..];
     let several = "it may refer to another message sent on this connection";
     match matching {
@@ -166,6 +168,8 @@ pub(super) fn mismatch(reply: &Reply, id: &[u8], matching: Match) -> String {
         Match::Lenient if is_blank(msa_2) => format!("MSA-2 of the reply is empty, and {several}"),
         Match::Strict if msa_2.trim_ascii() == id.trim_ascii() => format!("MSA-2 of the reply is MSH-10 with different surrounding spaces; {LENIENT}"),
         Match::Strict if is_alike(msa_2, id) => format!("MSA-2 of the reply is MSH-10 cut to {CUT_CHARACTERS} characters; {LENIENT}"),
+        Match::Strict if msa_2.trim_ascii() == header.first_component() => format!("MSA-2 of the reply is only the first component of MSH-10; {LENIENT}"),
+        Match::Lenient if msa_2.trim_ascii() == header.first_component() => format!("MSA-2 of the reply is only the first component of MSH-10, and {several}"),
         Match::Strict | Match::Lenient => "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would accept it".to_owned(),
         Match::Any => format!("MSA-2 of the reply is not MSH-10, and {several}"),
     }

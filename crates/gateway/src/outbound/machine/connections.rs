@@ -14,7 +14,6 @@ use super::tables::{Connection, Flight, Outcome, Phase, Progress, Rank, Sent, Tr
 use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row};
 use crate::config::Replies;
 use crate::outbound::BEGIN_AGAIN;
-use crate::outbound::reply::significant;
 use crate::outbound::socket::End;
 
 /// Connections that are being opened at once.
@@ -469,9 +468,7 @@ impl Machine {
         let quiet_at = quiet_since.map_or(self.now, |since| since + self.limits.silence);
         // Such a receiver would never read what is written while it closes.
         let mut needs_quiet = self.receiver.closes_after.is_some();
-        let matching = self.to.matching;
-        let id = significant(&header.id, matching);
-        let is_twin = |sent: &&Sent| significant(&sent.job.header.id, matching) == id;
+        let is_twin = |sent: &&Sent| self.are_twins(&sent.job.header, header);
         for twin in connection.recent.iter().filter(is_twin) {
             if self.tells_apart(twin.job.header.sender, header.sender) {
                 continue;

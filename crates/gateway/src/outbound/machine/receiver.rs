@@ -18,6 +18,8 @@ pub(super) struct Receiver {
     pub(super) commits: Option<bool>,
     /// It sends replies that name no message.
     pub(super) is_nameless: bool,
+    /// It has named a message by the first component of its control id.
+    pub(super) cuts_components: bool,
     /// Set if it has closed a connection shortly after a reply.
     pub(super) closes_after: Option<ClosesAfter>,
     /// The number of messages on the last connection that it ended while forwarded replies may have been unread.

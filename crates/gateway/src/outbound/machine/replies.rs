@@ -10,9 +10,9 @@ use ordo_hl7::msh::is_blank;
 use super::tables::{Outcome, Progress, Sent};
 use super::{ConnectionId, InterfaceId, Machine, Output, Row, SENDERS_MAX};
 use crate::config::Match;
-use crate::outbound::header::Commit;
+use crate::outbound::header::{Commit, Header};
 use crate::outbound::late_replies::{Evidence, Hint, LateReply, Origin};
-use crate::outbound::reply::{LENIENT, Reply, is_alike, mismatch};
+use crate::outbound::reply::{LENIENT, Reply, is_alike, mismatch, significant};
 use crate::outbound::socket::End;
 
 impl Machine {
@@ -57,7 +57,7 @@ impl Machine {
             let is_expected = !places.is_empty() || (self.commits() && reply.is_of_application());
             if !is_expected {
                 let why = match recent.back() {
-                    Some(last) => mismatch(&reply, &last.job.header.id, self.to.matching),
+                    Some(last) => mismatch(&reply, &last.job.header, self.to.matching),
                     None => "the receiver sent a reply before any message".to_owned(),
                 };
                 self.ignore(id, why);
@@ -76,7 +76,9 @@ impl Machine {
         {
             let is_named = |sent: &Sent| is_alike(&reply.ack.control_id, &sent.job.header.id);
             let is_rival = |earlier: &Sent| earlier.is_pending() && is_named(earlier);
-            let is_meant = is_named(sent) || self.to.matching == Match::Any;
+            let is_cut = self.to.matching != Match::Strict
+                && sent.job.header.first_component() == reply.ack.control_id.trim_ascii();
+            let is_meant = is_named(sent) || is_cut || self.to.matching == Match::Any;
             if is_meant && !connection.recent.iter().any(is_rival) {
                 let owner = sent.interface;
                 self.connection(id).answered_through = sent.flight;
@@ -95,6 +97,17 @@ impl Machine {
         if let [id] = meant.take(2).collect::<Vec<_>>()[..] {
             self.conclude(id, reply);
         }
+    }
+
+    /// Returns true if the receiver may name two messages alike.
+    pub(super) fn are_twins(&self, one: &Header, other: &Header) -> bool {
+        let matching = self.to.matching;
+        let is_whole = |header: &Header| header.first_component() == header.id.trim_ascii();
+        // Until the receiver is seen to cut ids, `A^1` and `A^2` differ, but `A` could already be the reply to `A^1`.
+        let may_be_cut = matching != Match::Strict
+            && (self.receiver.cuts_components || is_whole(one) || is_whole(other));
+        significant(&one.id, matching) == significant(&other.id, matching)
+            || (may_be_cut && one.first_component() == other.first_component())
     }
 
     /// Returns true if the receiver's replies show which of two senders they are for.
@@ -117,6 +130,19 @@ impl Machine {
         let mut places = named(|msa_2, id| msa_2 == id);
         if places.is_empty() && matching != Match::Strict {
             places = named(is_alike);
+        }
+        if places.is_empty() && matching != Match::Strict && !is_blank(msa_2) {
+            let is_cut =
+                |place: &usize| recent[*place].job.header.first_component() == msa_2.trim_ascii();
+            places = (0..recent.len()).filter(is_cut).collect();
+            let is_unanswered = |place: &&usize| recent[**place].outcome == Outcome::Unanswered;
+            let is_ambiguous =
+                !self.receiver.cuts_components && places.iter().filter(is_unanswered).count() > 1;
+            // From now on, `fit` keeps such messages apart.
+            self.receiver.cuts_components |= !places.is_empty();
+            if is_ambiguous {
+                return (Vec::new(), false);
+            }
         }
         let may_be_stray = self.commits() && reply.is_of_application();
         let needs_no_id = matching == Match::Any || (matching == Match::Lenient && is_blank(msa_2));

@@ -711,3 +711,37 @@ fn idle_rows_are_reused_unless_a_late_reply_may_need_them() {
     assert_eq!(script.machine.add(&"W0".into()), Some(0));
     assert_eq!(script.machine.add(&"W0".into()), None);
 }
+
+#[test]
+fn a_control_id_that_is_cut_at_its_first_component_counts_if_it_can_mean_only_one_message() {
+    let deliver = |script: &mut Script, id: InterfaceId, sequence: u64, control_id: &str| {
+        let payload = format!("MSH|^~\\&|HIS|W|LIS|LAB|1||ORM^O01|{control_id}|P|2.5\r");
+        let header = Header::read(payload.as_bytes(), &script.machine.to).unwrap();
+        script.machine.deliver(
+            id,
+            Job {
+                header,
+                ..script.job(id, sequence, "")
+            },
+        );
+        script.outputs()
+    };
+    let mut strict = Script::new("");
+    deliver(&mut strict, 0, 1, "7^1");
+    assert_eq!(strict.reply(0, "AA|7"), "late");
+    for first in ["7", "7^1"] {
+        let mut script = Script::new("match = 'lenient'");
+        deliver(&mut script, 0, 1, first);
+        assert_eq!(script.reply(0, "AA|7"), "accept");
+        assert_eq!(deliver(&mut script, 0, 2, "7^2"), "close dial write");
+        assert_eq!(script.reply(0, "AA|7"), "accept");
+    }
+    // A receiver that names whole ids keeps its connection.
+    let mut script = Script::new("match = 'lenient'\nconnections = 1");
+    deliver(&mut script, 0, 1, "7^1");
+    script.reply(0, "AA|7^1");
+    assert_eq!(deliver(&mut script, 0, 2, "7^2"), "write");
+    script.wait(30);
+    assert_eq!(deliver(&mut script, 1, 1, "7^3"), "write");
+    assert_eq!(script.reply(0, "AA|7"), "late");
+}
