@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::codec::{Decoder, Encoder};
 
 use crate::mllp::{FrameError, MllpCodec, MllpError};
@@ -229,25 +229,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             .map_err(WriteError::Io)
     }
 
-    /// Returns once the peer is gone: when the connection has failed, or `grace` after the peer ended its side. It does
-    /// not return at that end itself, because a peer may end its side and still wait for its reply.
+    /// Returns once the peer has ended its side, after which it may still wait for its reply.
     ///
     /// It has to read for this, so what it reads of the next frames is bounded; past the bound it notices nothing.
-    pub(crate) async fn gone(&mut self, grace: Duration) {
+    pub(crate) async fn ended(&mut self) -> io::Result<()> {
         while !self.ended {
             if self.buffer.len() >= AHEAD_BYTES_MAX {
                 return std::future::pending().await;
             }
             self.buffer.reserve(READ_BYTES);
-            match read_some(&mut self.stream, &mut self.buffer).await {
-                Ok(read) => {
-                    self.received_at = Instant::now();
-                    self.ended = read == 0;
-                }
-                Err(_) => return,
-            }
+            self.ended = read_some(&mut self.stream, &mut self.buffer).await? == 0;
+            self.received_at = Instant::now();
         }
-        sleep(grace).await;
+        Ok(())
     }
 
     /// After a read error: the beginning of the frame that broke.

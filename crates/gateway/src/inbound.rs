@@ -17,7 +17,7 @@
 //! minute. Either way the sender has had no accept and sends it again; it then joins the first try if that is still
 //! under way (see [`intake`]), and is a duplicate otherwise. What asks for no accept is not sent again, and so is handed
 //! over until it is taken. A sender that only ended its side of the connection gets its reply if that comes within the
-//! time limit of a frame.
+//! time limit of a frame. Its message is dropped if it has had to wait, and a later one has overtaken it.
 //!
 //! With `reply_after`, the replies to a frame also wait for a stage (see [`stage_wait`]). On every listener, a duplicate
 //! is refused while its original stands finally rejected (see [`verdicts`]).
@@ -35,6 +35,7 @@
 //! where none of the others is idle.
 
 mod answer;
+mod arrival;
 mod connection_limiter;
 mod identity;
 mod intake;
@@ -53,7 +54,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use ordo_hl7::ack::Outcome;
 use ordo_server::tls::TlsPort;
 use ordo_tls::{Io, Session};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -70,7 +70,7 @@ pub(crate) use self::stage_wait::{StageWait, WAITING_CALLS_MAX};
 
 use self::connection_limiter::ConnectionSlot;
 
-use self::answer::Peer;
+use self::arrival::Arrival;
 use crate::config::{InboundConfig, MessageConfig};
 use crate::connection::{Connection, ReadError, WriteError};
 use crate::denials::Denials;
@@ -221,14 +221,14 @@ impl<K: Sink> Inbound<K> {
             .transport(Direction::In, &self.interface, session.is_tls);
         let connection = Connection::new(slot.watch(stream), self.limits.payload_bytes)
             .with_frame_end(self.limits.frame_end);
-        self.serve(connection, &peer, slot).await;
+        self.serve(connection, peer, slot).await;
     }
 
     /// Serves one connection until it ends.
     pub(crate) async fn serve<S>(
         &self,
         mut connection: Connection<S>,
-        peer: Peer<'_>,
+        peer: SocketAddr,
         slot: &ConnectionSlot,
     ) where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -244,6 +244,7 @@ impl<K: Sink> Inbound<K> {
                 () = self.stop.cancelled(), if !(is_unanswered && connection.has_begun()) => break,
                 read = connection.read(slot.idle(self.limits.idle), self.limits.frame) => read,
             };
+            let arrival = Arrival::now(peer);
             let replies = match read {
                 Ok(Some(payload)) => {
                     let unanswered = self.unanswered_interface(&payload);
@@ -254,14 +255,22 @@ impl<K: Sink> Inbound<K> {
                     {
                         slot.follow_earlier(interface).await;
                     }
-                    let mut answer = pin!(self.answer(&payload, peer));
+                    let mut answer = pin!(self.answer(&payload, &arrival));
+                    let gone = async {
+                        if connection.ended().await.is_ok() {
+                            if !is_unanswered {
+                                arrival.leave();
+                            }
+                            sleep(self.limits.frame).await;
+                        }
+                    };
                     tokio::select! {
                         biased;
                         replies = &mut answer => replies,
-                        () = connection.gone(self.limits.frame) => {
+                        () = gone => {
                             tracing::debug!(interface, %peer, "the sender left before its reply");
                             // One that would not have received an accept does not send the message again.
-                            if self.reply(&payload, &Outcome::Accepted, None).is_some() {
+                            if !is_unanswered {
                                 return;
                             }
                             answer.await
@@ -290,8 +299,12 @@ impl<K: Sink> Inbound<K> {
     }
 
     /// Replies to a broken frame, if it says whom to reply to, and closes the connection.
-    async fn end_broken<S>(&self, mut connection: Connection<S>, peer: Peer<'_>, error: &ReadError)
-    where
+    async fn end_broken<S>(
+        &self,
+        mut connection: Connection<S>,
+        peer: SocketAddr,
+        error: &ReadError,
+    ) where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let interface = self.interface.as_str();
@@ -320,7 +333,7 @@ impl<K: Sink> Inbound<K> {
         }
     }
 
-    fn log_unwritten(&self, peer: Peer<'_>, error: &WriteError) {
+    fn log_unwritten(&self, peer: SocketAddr, error: &WriteError) {
         // The sender got no reply and sends the message again.
         tracing::debug!(interface = self.interface, %peer, %error, "a reply could not be written");
     }

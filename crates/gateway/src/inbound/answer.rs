@@ -1,6 +1,6 @@
 //! From a frame to its replies.
 
-use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use ordo_hl7::time::Hl7Time;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
+use super::arrival::Arrival;
 use super::identity::{canonical, message_id};
 use super::intake::Answer;
 use super::key::{headers_of, key_of};
@@ -32,20 +33,18 @@ use crate::refusals::Refused;
 /// Time for which a reply waits while the cluster is told that its message is too large.
 const NOTED_WITHIN: Duration = Duration::from_secs(5);
 
-/// A sender's address, as shown in logs.
-pub(super) type Peer<'a> = &'a (dyn fmt::Display + Sync);
-
 impl<K: Sink> Inbound<K> {
     /// Hands over the messages of a frame and returns the replies, in order. If the future is dropped, no further
     /// message is handed over.
-    pub(super) async fn answer(&self, payload: &Bytes, peer: Peer<'_>) -> Vec<Bytes> {
+    pub(super) async fn answer(&self, payload: &Bytes, arrival: &Arrival) -> Vec<Bytes> {
+        let peer = arrival.peer;
         let Some(frame) = Frame::open(payload) else {
             return self
-                .answer_messages(std::slice::from_ref(payload), peer)
+                .answer_messages(std::slice::from_ref(payload), arrival)
                 .await;
         };
         let Some(text) = frame.refusal(self.messages.batch) else {
-            let replies = self.answer_messages(&frame.messages, peer).await;
+            let replies = self.answer_messages(&frame.messages, arrival).await;
             return self.enveloped(&frame, replies);
         };
         self.metrics.frame(&self.interface);
@@ -101,11 +100,12 @@ impl<K: Sink> Inbound<K> {
     }
 
     /// Hands over all messages before it waits for a stage, so that the stage can work on them in parallel.
-    async fn answer_messages(&self, payloads: &[Bytes], peer: Peer<'_>) -> Vec<Bytes> {
+    async fn answer_messages(&self, payloads: &[Bytes], arrival: &Arrival) -> Vec<Bytes> {
+        let peer = arrival.peer;
         let mut messages = Vec::with_capacity(payloads.len());
         let mut replies = Vec::with_capacity(payloads.len());
         for payload in payloads {
-            let mut message = self.hand_over(payload, peer).await;
+            let mut message = self.hand_over(payload, arrival).await;
             let outcome = &message.outcome;
             let interface = message.interface.as_deref().unwrap_or(&self.interface);
             let refused = self.note(interface, payload, outcome, peer);
@@ -125,7 +125,8 @@ impl<K: Sink> Inbound<K> {
         replies.into_iter().flatten().collect()
     }
 
-    pub(super) async fn hand_over(&self, payload: &Bytes, peer: Peer<'_>) -> HandedOver {
+    pub(super) async fn hand_over(&self, payload: &Bytes, arrival: &Arrival) -> HandedOver {
+        let peer = arrival.peer;
         let begin = Instant::now();
         let read = match self.read(payload) {
             Ok(read) => read,
@@ -150,7 +151,7 @@ impl<K: Sink> Inbound<K> {
                 self.metrics.frame(interface);
             }
             let _waiting = self.metrics.waiting(Direction::In, interface);
-            let Some(answer) = self.submit(&read, &target).await else {
+            let Some(answer) = self.submit(&read, &target, arrival).await else {
                 return HandedOver::new(Outcome::Accepted, Some(interface));
             };
             if is_gone(&answer) && std::mem::take(&mut again) && self.router.forget(interface) {
@@ -189,11 +190,21 @@ impl<K: Sink> Inbound<K> {
 
     /// Submits a message, again and again while the cluster refuses the gateway's credentials. `None` if there is
     /// nothing to store.
-    async fn submit(&self, read: &Read<'_>, target: &Arc<Target<K>>) -> Option<Answer> {
+    async fn submit(
+        &self,
+        read: &Read<'_>,
+        target: &Arc<Target<K>>,
+        arrival: &Arrival,
+    ) -> Option<Answer> {
         loop {
             let answer = match self.link(&read.msh, target) {
-                None => target.intake.take(read.id, read.message.clone()).await,
-                Some(link) => link.take(read.id, &read.message).await?,
+                None => {
+                    target
+                        .intake
+                        .take(read.id, read.message.clone(), arrival)
+                        .await
+                }
+                Some(link) => link.take(read.id, &read.message, arrival).await?,
             };
             if let Err(
                 SendError::Refused(refusal)
@@ -273,7 +284,7 @@ impl<K: Sink> Inbound<K> {
     pub(super) async fn answer_broken(
         &self,
         broken: Option<Bytes>,
-        peer: Peer<'_>,
+        peer: SocketAddr,
         error: &ReadError,
     ) -> Vec<Bytes> {
         self.metrics.refused(&self.interface, "FRAMING");
@@ -301,7 +312,7 @@ impl<K: Sink> Inbound<K> {
     pub(super) async fn answer_lost(
         &self,
         broken: &[u8],
-        peer: Peer<'_>,
+        peer: SocketAddr,
         error: &ReadError,
     ) -> Option<Bytes> {
         let outcome = replies::of_broken_frame(error);
@@ -358,7 +369,7 @@ impl<K: Sink> Inbound<K> {
         interface: &str,
         payload: &[u8],
         outcome: &Outcome,
-        peer: Peer<'_>,
+        peer: SocketAddr,
     ) -> Option<Refused> {
         let refusal = outcome.refusal()?;
         let reason = refusal.text.as_str();

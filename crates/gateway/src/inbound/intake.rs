@@ -3,6 +3,9 @@
 //! A sender whose reply is delayed gives up after a while, reconnects and sends the same message again. If each such
 //! try were a message of its own in the producer's queue, a pause of some hours would fill it with copies. So a message
 //! that is already under way is not handed over again: its sender waits for the answer to the first try.
+//!
+//! Messages that have waited for a leader or for credentials are handed over by their connections' tasks, in any order.
+//! A sender that has given up on a message may have sent later ones, so such a message never follows a later arrival.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -14,10 +17,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use ordo_client::{Cluster, Message, Producer, ProducerBuilder, Receipt, SendError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
+use super::arrival::Arrival;
 use super::verdicts::StageVerdict;
 
 pub(super) type Answer = Result<Stored, SendError>;
@@ -49,6 +54,10 @@ pub(crate) const SHARE_BYTES: usize = 1 << 20;
 
 /// Time without a leader after which a producer gives up what it has.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
+
+/// Time after its arrival from which a message counts as having waited. Before that, the end of its sender's side only
+/// says that the sender has nothing more to write.
+const WAITED_FROM: Duration = Duration::from_secs(1);
 
 /// One interface's access to a producer.
 pub(crate) struct InterfaceProducer {
@@ -117,11 +126,18 @@ impl Future for InterfaceReceipt {
 pub(crate) struct Intake<K> {
     sink: K,
     in_flight: Arc<Mutex<InFlightMessages>>,
+    /// Held while a message that has waited is compared with the newest arrival and queued.
+    late_turn: tokio::sync::Mutex<()>,
     tasks: TaskTracker,
     abort: CancellationToken,
 }
 
-type InFlightMessages = HashMap<Uuid, InFlightMessage>;
+#[derive(Default)]
+struct InFlightMessages {
+    by_id: HashMap<Uuid, InFlightMessage>,
+    /// The latest arrival among all messages that were handed over.
+    newest_arrival: Option<Instant>,
+}
 
 struct InFlightMessage {
     payload: Bytes,
@@ -134,6 +150,7 @@ impl<K: Sink> Intake<K> {
         Self {
             sink,
             in_flight: Arc::default(),
+            late_turn: Default::default(),
             tasks,
             abort,
         }
@@ -141,12 +158,13 @@ impl<K: Sink> Intake<K> {
 
     /// Returns true if no message is under way.
     pub(super) fn is_idle(&self) -> bool {
-        lock(&self.in_flight).is_empty()
+        lock(&self.in_flight).by_id.is_empty()
     }
 
     /// Waits until everything that is on its way now has its answer.
     pub(super) async fn settled(&self) {
         let answers: Vec<_> = lock(&self.in_flight)
+            .by_id
             .values()
             .map(|underway| underway.answer.clone())
             .collect();
@@ -157,10 +175,11 @@ impl<K: Sink> Intake<K> {
     }
 
     /// Hands a message over and waits for its answer, however long that takes: again, where the sink has found no
-    /// leader for it. Dropping the future does not take back a queued message.
-    pub(super) async fn take(&self, id: Uuid, message: Message) -> Answer {
+    /// leader for it. Dropping the future does not take back a queued message. If the message is overtaken after its
+    /// sender has left, the future never ends, and the connection is closed without a reply.
+    pub(super) async fn take(&self, id: Uuid, message: Message, arrival: &Arrival) -> Answer {
         loop {
-            match self.take_once(id, message.clone()).await {
+            match self.take_once(id, message.clone(), arrival).await {
                 Err(SendError::Unsent(last) | SendError::OutcomeUnknown(last))
                     if last.is_transient() => {}
                 answer => return answer,
@@ -168,29 +187,43 @@ impl<K: Sink> Intake<K> {
         }
     }
 
-    async fn take_once(&self, id: Uuid, message: Message) -> Answer {
+    async fn take_once(&self, id: Uuid, message: Message, arrival: &Arrival) -> Answer {
         let payload = &message.payload.clone();
-        let underway = self.find(id, payload);
+        let turn = if arrival.at.elapsed() >= WAITED_FROM {
+            Some(self.late_turn.lock().await)
+        } else {
+            None
+        };
+        let (underway, is_overtaken) = {
+            let mut all = lock(&self.in_flight);
+            all.newest_arrival = all.newest_arrival.max(Some(arrival.at));
+            let underway = all
+                .by_id
+                .get(&id)
+                .filter(|underway| underway.payload == payload);
+            (
+                underway.map(|underway| underway.answer.clone()),
+                all.newest_arrival > Some(arrival.at),
+            )
+        };
         let mut answer = match underway {
             Some(answer) => answer,
+            None if turn.is_some() && is_overtaken && arrival.has_left() => {
+                drop(turn);
+                tracing::warn!(peer = %arrival.peer, "a message is dropped without a reply: it has waited for the cluster, its sender has left, and a later message is ahead of it");
+                return std::future::pending().await;
+            }
             None => {
                 let receipt = self.sink.enqueue(message.with_id(id)).await?;
                 self.follow(id, payload, receipt)
             }
         };
+        drop(turn);
         match answer.wait_for(Option::is_some).await {
             Ok(answer) => answer.clone().expect("it was waited for"),
             // The task that follows the message was aborted.
             Err(_) => Err(SendError::Closed),
         }
-    }
-
-    fn find(&self, id: Uuid, payload: &Bytes) -> Option<watch::Receiver<Option<Answer>>> {
-        let all = lock(&self.in_flight);
-        let underway = all
-            .get(&id)
-            .filter(|underway| underway.payload == payload)?;
-        Some(underway.answer.clone())
     }
 
     /// Follows a queued message to its answer, whether or not its sender still waits.
@@ -205,13 +238,13 @@ impl<K: Sink> Intake<K> {
             let mut all = lock(&self.in_flight);
             // Another message with the same id is under way: either its bytes differ, or both came at once. The cluster
             // tells the two apart.
-            let vacant = !all.contains_key(&id);
+            let vacant = !all.by_id.contains_key(&id);
             if vacant {
                 let underway = InFlightMessage {
                     payload: payload.clone(),
                     answer: answer.clone(),
                 };
-                all.insert(id, underway);
+                all.by_id.insert(id, underway);
             }
             vacant
         };
@@ -224,7 +257,7 @@ impl<K: Sink> Intake<K> {
                 () = abort.cancelled() => None,
             };
             if registered {
-                lock(&all).remove(&id);
+                lock(&all).by_id.remove(&id);
             }
             sender.send_replace(answered);
         });

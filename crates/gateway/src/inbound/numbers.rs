@@ -22,6 +22,7 @@ use ordo_hl7::msh::{Msh, is_blank, printable};
 use tokio::time::sleep;
 use uuid::Uuid;
 
+use super::arrival::Arrival;
 use super::intake::Answer;
 use super::route::{ASKED_EVERY, Target};
 use super::{Inbound, Sink};
@@ -149,7 +150,12 @@ impl<K: Sink> Inbound<K> {
 
 impl<K: Sink> Link<'_, K> {
     /// Hands the message over. `None` where there is nothing to hand over: it only says how the link goes on.
-    pub(super) async fn take(&self, id: Uuid, message: &Message) -> Option<Answer> {
+    pub(super) async fn take(
+        &self,
+        id: Uuid,
+        message: &Message,
+        arrival: &Arrival,
+    ) -> Option<Answer> {
         let intake = &self.target.intake;
         let Number::Of(number) = self.number else {
             // What was sent before counts.
@@ -161,13 +167,13 @@ impl<K: Sink> Link<'_, K> {
             return forgotten.err().map(Err);
         };
         let message = message.clone().numbered_by(self.sender.as_str(), number);
-        let answer = intake.take(id, message.clone()).await;
+        let answer = intake.take(id, message.clone(), arrival).await;
         if !is_first(&answer) {
             return Some(answer);
         }
         // Where another message was the first meanwhile, the reply to this one names the expected number.
         Some(match self.change(0, number - 1).await {
-            Ok(()) => intake.take(id, message).await,
+            Ok(()) => intake.take(id, message, arrival).await,
             Err(error) => Err(error),
         })
     }

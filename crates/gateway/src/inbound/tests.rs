@@ -35,6 +35,7 @@ use crate::mllp::MllpCodec;
 use crate::seams::{Sockets, SystemSockets};
 
 const LIMIT: Duration = Duration::from_secs(10);
+const PEER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 1);
 /// Time without any bytes that counts as silence.
 const SILENCE: Duration = Duration::from_millis(100);
 
@@ -175,7 +176,7 @@ impl Bench {
         self.inbound.tasks.spawn(async move {
             let connection = Connection::new(slot.watch(theirs), inbound.limits.payload_bytes)
                 .with_frame_end(inbound.limits.frame_end);
-            inbound.serve(connection, &"a test", &slot).await;
+            inbound.serve(connection, PEER, &slot).await;
         });
         ours
     }

@@ -232,7 +232,8 @@ async fn a_message_that_its_sender_has_left_does_not_wait_for_a_leader_for_ever(
     };
     let intake = Intake::new(sink, TaskTracker::new(), CancellationToken::new());
     let order = ordo_client::Message::new(message("RAD-1"));
-    let taken = timeout(SILENCE, intake.take(Uuid::nil(), order)).await;
+    let arrival = Arrival::now(PEER);
+    let taken = timeout(SILENCE, intake.take(Uuid::nil(), order, &arrival)).await;
     assert!(taken.is_err() && !intake.is_idle());
     timeout(Duration::from_secs(90), intake.settled())
         .await
@@ -272,4 +273,35 @@ async fn a_sender_that_ended_its_side_gets_its_reply_in_time_or_not_at_all() {
         }
         assert!(reply(&mut sender).await.is_none());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_whose_senders_have_given_up_do_not_follow_later_ones_after_an_outage() {
+    let mut bench = Bench::new(InboundConfig::default());
+    let mut senders = Vec::new();
+    let mut tries = Vec::new();
+    for (control_id, mode) in [("1", ""), ("2", "NE|NE"), ("3", ""), ("4", "")] {
+        let mut sender = bench.connect();
+        sender
+            .write_all(&framed(&message_in_mode(control_id, mode)))
+            .await
+            .unwrap();
+        tries.push(bench.request().await);
+        sleep(Duration::from_secs(5)).await;
+        if control_id != "3" {
+            sender.shutdown().await.unwrap();
+        }
+        senders.push(sender);
+    }
+    let no_leader = ordo_client::Refusal::from(tonic::Status::unavailable("no leader"));
+    for request in tries {
+        request.answer(Err(SendError::Unsent(Box::new(no_leader.clone()))));
+    }
+    // The second is never sent again, the sender of the third still waits, and the fourth is the newest.
+    let mut again = Vec::new();
+    while let Ok(Some(request)) = timeout(SILENCE, bench.requests.recv()).await {
+        again.push(Msh::scan(&request.payload).unwrap().field(10).to_vec());
+    }
+    again.sort();
+    assert_eq!(again, [b"2", b"3", b"4"]);
 }

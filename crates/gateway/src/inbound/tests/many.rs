@@ -129,7 +129,11 @@ impl<K: Sink> Many<K> {
     /// The code of the reply, and its text.
     async fn send(&self, site: &str, lab: &str) -> (AckCode, String) {
         let message = message_of(site, lab);
-        let outcome = self.inbound.hand_over(&message, &"a test").await.outcome;
+        let outcome = self
+            .inbound
+            .hand_over(&message, &Arrival::now(PEER))
+            .await
+            .outcome;
         let reply = self.inbound.reply(&message, &outcome, None).unwrap();
         let ack = ReceivedAck::read(&reply).unwrap();
         (ack.code, ack.text)
@@ -235,7 +239,11 @@ async fn twenty_five_thousand_interfaces_leave_no_task_behind() {
     let many = many(&[], |_| Found::There);
     for n in 0..25_000 {
         let message = message_of(&format!("SITE-{n}"), "LAB");
-        let outcome = many.inbound.hand_over(&message, &"a test").await.outcome;
+        let outcome = many
+            .inbound
+            .hand_over(&message, &Arrival::now(PEER))
+            .await
+            .outcome;
         assert_eq!(outcome, Outcome::Accepted);
     }
     assert_eq!(many.opened.lock().unwrap().len(), 25_000);

@@ -96,7 +96,7 @@ impl Listener {
 
     /// MSA-1 and MSA-4 of the reply.
     async fn send(&self, message: &Bytes) -> (String, String) {
-        let replies = self.inbound.answer(message, &"a test").await;
+        let replies = self.inbound.answer(message, &Arrival::now(PEER)).await;
         let reply = String::from_utf8(replies[0].to_vec()).unwrap();
         let msa = reply.split('\r').nth(1).unwrap();
         let field = |number| msa.split('|').nth(number).unwrap_or_default().to_owned();

@@ -98,7 +98,7 @@ impl Inbound<ScriptedCluster> {
     /// Sends a frame. Returns MSA-1 of each reply, and the time that the replies took.
     async fn codes(&self, frame: Bytes) -> (String, Duration) {
         let begin = Instant::now();
-        let replies = self.answer(&frame, &"a test").await;
+        let replies = self.answer(&frame, &Arrival::now(PEER)).await;
         let code = |reply: &Bytes| ReceivedAck::read(reply).unwrap().code.as_str();
         let codes: Vec<_> = replies.iter().map(code).collect();
         (codes.join(" "), begin.elapsed())
@@ -115,7 +115,9 @@ impl Inbound<ScriptedCluster> {
 async fn a_final_rejection_is_answered_with_its_escaped_reason_and_counted_apart() {
     for (reply_after, control_id) in [(Some("validate"), "invalid"), (None, "repeat")] {
         let inbound = listener(reply_after);
-        let replies = inbound.answer(&message(control_id), &"a test").await;
+        let replies = inbound
+            .answer(&message(control_id), &Arrival::now(PEER))
+            .await;
         let text = r"rejected: no\F\test\S\in  OBR\R\4\E\\T\ ?";
         let expected = format!(
             "\rMSA|AR|{control_id}|{text}\rERR|||199^Other HL7 Error^HL70357|E||||{text}\r"

@@ -1,0 +1,32 @@
+//! The origin of one frame.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::time::Instant;
+
+pub(crate) struct Arrival {
+    /// The sender's address.
+    pub(super) peer: SocketAddr,
+    pub(super) at: Instant,
+    /// The sender has ended its side of the connection, so it may have given up on the reply that it asked for.
+    has_left: AtomicBool,
+}
+
+impl Arrival {
+    pub(super) fn now(peer: SocketAddr) -> Self {
+        Self {
+            peer,
+            at: Instant::now(),
+            has_left: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn leave(&self) {
+        self.has_left.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_left(&self) -> bool {
+        self.has_left.load(Ordering::Relaxed)
+    }
+}
