@@ -237,12 +237,13 @@ impl<K: Sink> Inbound<K> {
         tracing::debug!(interface, %peer, "MLLP connection begins");
         let mut is_first = true;
         let mut is_unanswered = false;
+        let mut idle_max = self.limits.idle;
         loop {
             let read = tokio::select! {
                 biased;
                 // Such a sender would not send again what is left unread.
                 () = self.stop.cancelled(), if !(is_unanswered && connection.has_begun()) => break,
-                read = connection.read(slot.idle(self.limits.idle), self.limits.frame) => read,
+                read = connection.read(slot.idle(idle_max), self.limits.frame) => read,
             };
             let arrival = Arrival::now(peer);
             let replies = match read {
@@ -278,6 +279,18 @@ impl<K: Sink> Inbound<K> {
                     }
                 }
                 Ok(None) => break,
+                Err(ReadError::Idle) if is_unanswered => {
+                    self.metrics.unread_close();
+                    if self.warnings.may_warn(interface) {
+                        tracing::warn!(interface, %peer, "closing an idle connection whose sender asks for no replies; unless it notices that, its next message can be lost: raise inbound.idle_ms and inbound.connections");
+                    }
+                    // What the sender writes without noticing the close is still read, until the slot is needed.
+                    if slot.is_given_away() || !connection.end_writing().await {
+                        break;
+                    }
+                    idle_max = Duration::MAX;
+                    continue;
+                }
                 Err(error @ ReadError::Frame(_)) if connection.is_understood() => {
                     let broken = connection.broken_frame();
                     self.answer_broken(broken, peer, &error).await

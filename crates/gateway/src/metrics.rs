@@ -84,6 +84,9 @@ ordo_server::metrics! {
         #[metric("stage_waits",
             "Number of inbound messages on listeners with reply_after, by the result of the wait for the stage")]
         stage_waits: Family<[(&'static str, &'static str); 1], Counter>,
+        #[metric("unread_closes",
+            "Number of idle connections that were closed although their senders ask for no replies, and so may not notice")]
+        unread_closes: Counter,
         #[metric("duplicates", "Number of inbound messages that the cluster recognized as duplicates")]
         duplicates: Family<OfInterface, Counter>,
         #[metric("accept",
@@ -256,6 +259,10 @@ impl Metrics {
     pub(crate) fn stage_rejection(&self, interface: &str) {
         let labels = [self.interface(interface)];
         self.0.stage_rejections.get_or_create(&labels).inc();
+    }
+
+    pub(crate) fn unread_close(&self) {
+        self.0.unread_closes.inc();
     }
 
     /// Counts messages whose replies were to wait for a stage.

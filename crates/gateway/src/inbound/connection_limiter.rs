@@ -3,7 +3,7 @@
 //! A site has more senders than a gateway takes connections, and many of them are silent for hours. So if all slots
 //! are taken and one more sender connects, the connection that has been idle longest is closed in its favour: one on
 //! which no frame has begun and no reply is pending, so that nothing is cut off. Its sender connects again when it has
-//! something to send.
+//! something to send. A sender that asks for no replies may not notice the close, so its connection is closed last.
 
 mod succession;
 
@@ -85,12 +85,16 @@ impl ConnectionLimiter {
 }
 
 impl LimiterState {
-    /// Finds the connection that has been idle longest, and for long enough. There are at most a few thousand to look
-    /// at.
+    /// Finds the connection that has been idle longest, and for long enough. Senders that ask for replies come first,
+    /// since they notice the close. There are at most a few thousand connections to look at.
     fn idlest(&self) -> Option<u64> {
-        let idle = |(number, member): (&u64, &Member)| Some((member.idle_since?, *number));
-        let (since, number) = self.members.iter().filter_map(idle).min()?;
-        (since.elapsed() >= IDLE_MIN).then_some(number)
+        let idle = |(number, member): (&u64, &Member)| {
+            let since = member
+                .idle_since
+                .filter(|since| since.elapsed() >= IDLE_MIN)?;
+            Some((member.sender.is_unanswered(), since, *number))
+        };
+        Some(self.members.iter().filter_map(idle).min()?.2)
     }
 }
 
@@ -124,6 +128,11 @@ impl ConnectionSlot {
             over.as_mut().poll(context)
         })
         .await;
+    }
+
+    /// Returns true if another connection has taken the slot.
+    pub(super) fn is_given_away(&self) -> bool {
+        self.0.leave.is_cancelled()
     }
 
     /// Marks the connection as busy: a frame has begun.

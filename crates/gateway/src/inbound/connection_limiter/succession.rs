@@ -47,6 +47,10 @@ impl ConnectionLimiter {
 }
 
 impl Sender {
+    pub(super) fn is_unanswered(&self) -> bool {
+        self.unanswered.is_some()
+    }
+
     fn is_unread(&self) -> bool {
         self.bytes == 0 && self.accepted_at.is_some_and(|at| at.elapsed() < UNREAD_FOR)
     }

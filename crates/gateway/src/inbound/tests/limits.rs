@@ -194,3 +194,35 @@ async fn an_abort_waits_for_nothing() {
     bench.inbound.tasks.close();
     timeout(LIMIT, bench.inbound.tasks.wait()).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_sender_that_never_reads_loses_no_message_to_an_idle_close_while_there_is_a_choice() {
+    let limits = InboundConfig {
+        connections: 2,
+        ..InboundConfig::default()
+    };
+    let idle = limits.idle;
+    let mut bench = Bench::new(limits);
+    let mut deaf = bench.connect();
+    let mut send_unread = async |bench: &mut Bench, control_id| {
+        deaf.write_all(&framed(&message_in_mode(control_id, "NE|NE")))
+            .await
+            .unwrap();
+        bench.request().await.accept(1);
+    };
+    send_unread(&mut bench, "1").await;
+    sleep(Duration::from_secs(5)).await;
+    let mut reading = Framed::new(bench.connect(), MllpCodec::default());
+    sleep(Duration::from_secs(5)).await;
+    let _third = bench.connect();
+    assert!(reply(&mut reading).await.is_none());
+    sleep(3 * idle).await;
+    send_unread(&mut bench, "2").await;
+    assert!(
+        bench
+            .inbound
+            .metrics
+            .text()
+            .contains("ordo_gateway_unread_closes_total 1\n")
+    );
+}
