@@ -236,6 +236,19 @@ pub struct MessageConfig {
     pub headers: Vec<KeyField>,
     /// Codes in which refusals are written.
     pub reply_codes: ReplyCodes,
+    /// The messages that get a reply.
+    pub replies: ListenerReplies,
+}
+
+/// The messages that a listener answers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ListenerReplies {
+    /// Those whose MSH-15, MSH-16 and message type ask for it.
+    #[default]
+    AsRequested,
+    /// All. A message that asks for no reply gets AA, AE or AR.
+    Always,
 }
 
 /// Parts of a message that identify it when it is sent again.

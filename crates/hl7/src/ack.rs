@@ -364,6 +364,26 @@ pub fn acknowledge_with(
     Some(build(msh, code, refusal, expected, time, control_id))
 }
 
+/// As [`acknowledge_with`], but in original mode whatever the message asks for.
+pub fn acknowledge_unasked(
+    codes: ReplyCodes,
+    msh: &Msh<'_>,
+    outcome: &Outcome,
+    expected: Option<i64>,
+    time: Hl7Time,
+    control_id: &str,
+) -> Option<Bytes> {
+    let code = AckMode::Original.code(outcome.verdict())?.written_in(codes);
+    Some(build(
+        msh,
+        code,
+        outcome.refusal(),
+        expected,
+        time,
+        control_id,
+    ))
+}
+
 /// Builds the reply to bytes without a readable header: an AR with an empty MSA-2, since whoever sent them is waiting
 /// for something. It uses the usual separators and is addressed to nobody.
 pub fn reject_unreadable(refusal: &Refusal, time: Hl7Time, control_id: &str) -> Bytes {

@@ -236,6 +236,11 @@ fn read_messages(table: &mut Table<'_>) -> MessageConfig {
     table.set("identity", &mut messages.identity, IDENTITY_ALLOWED);
     let reply_codes = &mut messages.reply_codes;
     table.set("reply_codes", reply_codes, "\"common\" or \"standard\"");
+    table.set(
+        "replies",
+        &mut messages.replies,
+        "\"as_requested\" or \"always\"",
+    );
     let sequence_numbers = &mut messages.sequence_numbers;
     table.set("sequence_numbers", sequence_numbers, "true or false");
     let key: Option<String> = table.get("key", KEY_ALLOWED);

@@ -18,6 +18,7 @@ identity = "control_id_and_time"
 ignored = ["MSH-7", "NTE-3"]
 sequence_numbers = true
 reply_codes = "standard"
+replies = "always"
 headers = ["MSH-10"]
 key = "PID-3.1"
 reply_after = "validate"
@@ -94,6 +95,7 @@ fn every_key_is_read() {
     let names = ["MSH-7", "NTE-3"].map(|name| FieldName::parse(name).unwrap());
     let messages = MessageConfig {
         reply_codes: ReplyCodes::Standard,
+        replies: ListenerReplies::Always,
         charset: Charset::named(b"ISO IR87"),
         batch: Batch::Split,
         identity: Identity::ControlIdAndTime,

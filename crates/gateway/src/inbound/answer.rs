@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use ordo_client::{Reason, SendError};
 use ordo_hl7::ack::{
-    ErrorCondition, Outcome, Refusal, Verdict, acknowledge_with, asks_commit, is_final,
-    reject_unreadable_with, reply_code,
+    ErrorCondition, Outcome, Refusal, Verdict, acknowledge_unasked, acknowledge_with, asks_commit,
+    is_final, reject_unreadable_with, reply_code,
 };
 use ordo_hl7::batch::{Frame, MESSAGES_MAX};
 use ordo_hl7::charset::Reading;
@@ -24,7 +24,7 @@ use super::intake::Answer;
 use super::key::{headers_of, key_of};
 use super::verdicts::HandedOver;
 use super::{Inbound, Sink, Target, replies};
-use crate::config::Batch;
+use crate::config::{Batch, ListenerReplies};
 use crate::connection::ReadError;
 use crate::metrics::{Direction, reason};
 use crate::mllp::FrameError;
@@ -269,8 +269,13 @@ impl<K: Sink> Inbound<K> {
         let id = self.reply_ids.next();
         let codes = self.messages.reply_codes;
         match self.addressed(payload) {
-            Ok(message) if is_final(&message) && !asks_commit(&message, outcome.verdict()) => None,
-            Ok(message) => acknowledge_with(codes, &message.msh(), outcome, expected, time, &id),
+            Ok(message) if asks_reply(&message, outcome.verdict()) => {
+                acknowledge_with(codes, &message.msh(), outcome, expected, time, &id)
+            }
+            Ok(message) if self.messages.replies == ListenerReplies::Always => {
+                acknowledge_unasked(codes, &message.msh(), outcome, expected, time, &id)
+            }
+            Ok(_) => None,
             Err(error) => {
                 let refusal = outcome.refusal().cloned();
                 let refusal = refusal.unwrap_or_else(|| Refusal::from(error));

@@ -10,6 +10,7 @@ use uuid::Uuid;
 use super::answer::asks_reply;
 use super::stage_wait::Awaited;
 use super::{Inbound, Sink};
+use crate::config::ListenerReplies;
 
 /// What the stages have made of a stored message, as far as the gateway knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,7 +60,9 @@ impl<K: Sink> Inbound<K> {
                 && let Some(interface) = &message.interface
                 && message.verdict == StageVerdict::NotRejected
                 && let Ok(read) = self.addressed(&payloads[at])
-                && (asks_reply(&read, Verdict::Reject) || asks_reply(&read, Verdict::Accept))
+                && (self.messages.replies == ListenerReplies::Always
+                    || asks_reply(&read, Verdict::Reject)
+                    || asks_reply(&read, Verdict::Accept))
             {
                 awaited.push(Awaited {
                     at,
