@@ -8,6 +8,7 @@ mod body;
 mod connection;
 mod endpoint;
 mod headers;
+mod hl7;
 mod receiver;
 mod secrets;
 mod stage;

@@ -10,6 +10,7 @@
 //!
 //! `tests/data/hl7-charsets.tsv` has the test vectors, which the Java and Python clients share.
 
+pub mod media;
 mod names;
 #[cfg(test)]
 mod vectors;

@@ -127,7 +127,10 @@ impl GatewayConfig {
         let tls = Tls::load(self, &Metrics::new());
         let of_files = tls.map(|tls| tls.files.warnings()).unwrap_or_default();
         let of_tls = exposed.map(warning).chain(of_files);
-        of_tls.chain(self.outcome_warnings()).collect()
+        of_tls
+            .chain(self.outcome_warnings())
+            .chain(self.content_type_warnings())
+            .collect()
     }
 
     /// The TLS files of the connections to the cluster, if those use TLS.

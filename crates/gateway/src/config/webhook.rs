@@ -56,7 +56,7 @@ pub struct WebhookConfig {
     pub secret_file: PathBuf,
     /// File with the value of the `Authorization` header.
     pub authorization_file: Option<PathBuf>,
-    /// Content type of messages that have no `content-type` header.
+    /// Content type of messages that have no `content-type` header; `"hl7"` for text in the character set of MSH-18.
     pub content_type: String,
     /// Time limit for writing a request and reading its response.
     pub timeout: Duration,
@@ -136,6 +136,10 @@ impl WebhookConfig {
             require_outcome: false,
             orders_as_json: false,
         }
+    }
+
+    pub(crate) fn posts_hl7(&self) -> bool {
+        self.content_type == "hl7"
     }
 }
 
@@ -276,7 +280,11 @@ fn read(table: &mut Table<'_>) -> WebhookConfig {
     let mut webhook = WebhookConfig::new(url, secret_file.unwrap_or_default());
     let allowed = "a file with the value of the Authorization header";
     webhook.authorization_file = secret_path(table, "authorization_file", allowed);
-    table.set("content_type", &mut webhook.content_type, "a media type");
+    table.set(
+        "content_type",
+        &mut webhook.content_type,
+        "a media type, or \"hl7\"",
+    );
     set_time(table, "timeout_ms", &mut webhook.timeout);
     let allowed = "a number from 1 to 1000";
     table.set("concurrency", &mut webhook.concurrency, allowed);
@@ -341,6 +349,28 @@ impl GatewayConfig {
             })
     }
 
+    /// A warning for each stage that gets the messages of an MLLP listener as JSON.
+    pub(super) fn content_type_warnings(&self) -> impl Iterator<Item = String> {
+        let gets_hl7 = |stage: &StageConfig| {
+            let prefix = stage.interface_prefix.as_str();
+            self.listen.iter().any(|listen| {
+                let mut named = listen.names.values().chain([&listen.interface]);
+                let fixed_part = listen.interface.split_once('{').map(|(fixed, _)| fixed);
+                named.any(|name| name.starts_with(prefix))
+                    || fixed_part.is_some_and(|fixed| prefix.starts_with(fixed))
+            })
+        };
+        let stages = self.stage.iter().enumerate();
+        stages
+            .filter(move |(_, stage)| stage.webhook.content_type.to_ascii_lowercase().contains("json") && gets_hl7(stage))
+            .map(|(i, _)| {
+                format!(
+                    "stage[{i}]: HL7 messages are posted as JSON, so the endpoint may decode them as UTF-8 and garble names \
+                     in other character sets; set content_type = \"hl7\""
+                )
+            })
+    }
+
     pub(super) fn check_stages(&self, problems: &mut Vec<Problem>) {
         for (i, stage) in self.stage.iter().enumerate() {
             let key = |name: &str| format!("stage[{i}].{name}");
@@ -383,9 +413,11 @@ impl GatewayConfig {
             ));
         }
         let content_type = &webhook.content_type;
-        if !content_type.contains('/') || HeaderValue::from_str(content_type).is_err() {
+        if !(content_type.contains('/') || webhook.posts_hl7())
+            || HeaderValue::from_str(content_type).is_err()
+        {
             let found = format!("{content_type:?}");
-            let allowed = "a media type, such as \"application/json\"";
+            let allowed = "a media type, such as \"application/json\", or \"hl7\"";
             problems.push(Problem::new(key("content_type"), found, allowed));
         }
         const MS: &str = "a number of milliseconds";

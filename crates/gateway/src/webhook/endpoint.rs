@@ -12,10 +12,10 @@ use ordo_client::Uuid;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
-use super::body;
 use super::connection::{Connection, describe, refusal_in};
 use super::headers::{retry_after, set};
 use super::secrets::Secrets;
+use super::{body, hl7};
 use crate::config::{OnStatus, OutboundConfig, WebhookConfig};
 use crate::metrics::Metrics;
 use crate::outbound::dial::Tcp;
@@ -220,7 +220,11 @@ impl Endpoint {
         );
         set(&mut map, "accept-encoding", "identity");
         if !map.contains_key(CONTENT_TYPE) {
-            set(&mut map, "content-type", &self.config.content_type);
+            if self.config.posts_hl7() {
+                set(&mut map, "content-type", hl7::content_type(&post.payload));
+            } else {
+                set(&mut map, "content-type", &self.config.content_type);
+            }
         }
         let body = body::of_payload(post.payload, &mut map, self.config.orders_as_json);
         set(&mut map, "content-length", body.len());

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::body::{has_no_length, is_cut_json, is_default};
 use super::endpoint::{BODY_BYTES_MAX, Endpoint, Post, Response};
 use super::headers::{self, HEADERS, KEY, STATE, get_bytes, retry_after, set, set_bytes};
+use super::hl7;
 use crate::config::{OnStatus, StageConfig};
 use crate::denials::Denials;
 use crate::gateway::NAME;
@@ -176,6 +177,7 @@ impl Stage {
         match meaning {
             OnStatus::Ack => check_whole(&response, endpoint.config.require_outcome)
                 .map(|()| self.without_placeholder(assignment, response))
+                .and_then(|response| self.recoded(assignment, response))
                 .and_then(|response| outcome_of(response, reason, self.pause_min))
                 .unwrap_or_else(|error| {
                     tracing::warn!(
@@ -218,6 +220,14 @@ impl Stage {
             }
         }
         response
+    }
+
+    fn recoded(&self, assignment: &Assignment, mut response: Response) -> Result<Response, String> {
+        if self.endpoint.config.posts_hl7() && completes(&response) {
+            let recode = |body| hl7::recode(assignment.payload(), &response.headers, body);
+            response.body = response.body.take().map(recode).transpose()?;
+        }
+        Ok(response)
     }
 
     fn may_warn(&self) -> bool {
