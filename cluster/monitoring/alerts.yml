@@ -147,6 +147,14 @@ groups:
           summary: "Some clients reach a follower, but not the leader."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#clients-cannot-reach-the-leader
 
+      - alert: OrdoGatewayWarns
+        expr: max by (job) (ordo_gateway_warnings) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A gateway refuses a sender, or a certificate of a gateway or its partner expires."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-gateway-refuses-a-sender
+
       - alert: OrdoSettingsDiffer
         expr: max by (job) (ordo_settings_differing) > 0
         for: 15m

@@ -38,6 +38,7 @@ const CASES = {
   OrdoNodeFull: [counter('ordo_refusals_total{reason="NODE_FULL"}')],
   OrdoReplicasDiffer: [flag("ordo_state_differences")],
   OrdoClientsCutOff: [flag("ordo_clients_cut_off")],
+  OrdoGatewayWarns: [flag("ordo_gateway_warnings")],
   OrdoSettingsDiffer: [flag("ordo_settings_differing")],
   OrdoNodeWouldNotRestart: [flag("ordo_configuration_unusable")],
   OrdoClocksDiffer: [["ordo_clock_difference_seconds", "0.5x30", "60x30"]],

@@ -24,6 +24,7 @@ use crate::outbound::dial::Tcp;
 use crate::outbound::{Address, LateReplies, Reporter, Sender, Shared, budget};
 use crate::refusals::Refusals;
 use crate::refused_frames::RefusedFrames;
+use crate::report::Report;
 use crate::seams::{Sockets, SystemSockets};
 use crate::template::Template;
 use crate::tls::Tls;
@@ -90,6 +91,7 @@ pub struct Gateway {
     listening: Vec<SocketAddr>,
     http: Option<SocketAddr>,
     health: Arc<ClusterHealth>,
+    report: Report,
     metrics: Metrics,
     producers: Vec<Producer>,
     consumer: Option<Arc<Consumer>>,
@@ -171,6 +173,12 @@ impl Gateway {
             listening: listeners.iter().map(|(_, address)| *address).collect(),
             http: pages.as_ref().map(|(_, address)| *address),
             health: Arc::new(ClusterHealth::new()),
+            report: Report {
+                admin: cluster.admin(),
+                senders: Arc::default(),
+                partners: Arc::clone(&tls.partners),
+                files: Arc::clone(&tls.files),
+            },
             metrics,
             producers: Vec::new(),
             consumer: None,
@@ -256,6 +264,8 @@ impl Gateway {
                 stage_wait,
                 refusals: refusals.clone(),
                 refused_frames: refused_frames.clone(),
+                troubles: Arc::clone(&gateway.report.senders),
+                partners: Arc::clone(&tls.partners),
                 late: has_receivers.then(|| late.clone()),
                 admin: Some(cluster.admin()),
                 router: gateway.router(listen, cluster)?,
@@ -324,6 +334,7 @@ impl Gateway {
                 self.ended.clone(),
             ));
         }
+        tokio::spawn(self.report.clone().repeat(self.ended.clone()));
         let health = Arc::clone(&self.health);
         let cluster = cluster.clone();
         let metrics = self.metrics.clone();
@@ -465,6 +476,7 @@ impl Gateway {
                 tracing::debug!("a producer was left with messages unanswered");
             }
         }
+        self.report.finish().await;
         self.metrics.dropped_rejections() - dropped_before
     }
 }

@@ -26,7 +26,8 @@
 //! A well-framed payload that is no HL7 message, or contains several where that is not configured, is rejected and the
 //! connection goes on. So is a broken frame, as long as it is clear where the next one begins: every frame gets one
 //! reply, so that a sender who counts them is not led astray. Every refusal leaves a row in the list of
-//! [`crate::refusals`], whether its sender asks for a reply or not.
+//! [`crate::refusals`], whether its sender asks for a reply or not, and may become a warning in the cluster's status
+//! (see [`troubles`]).
 //!
 //! # End of a connection
 //! Framing errors after which nothing can be understood (after one error reply, where the broken frame's header is
@@ -46,6 +47,7 @@ mod replies;
 mod route;
 mod stage_wait;
 mod stall;
+mod troubles;
 mod verdicts;
 
 use std::net::SocketAddr;
@@ -78,6 +80,7 @@ use crate::metrics::{Direction, Metrics};
 use crate::outbound::LateReplies;
 use crate::refusals::Refusals;
 use crate::refused_frames::RefusedFrames;
+use crate::report::{PartnerCertificates, SenderTroubles};
 use crate::seams::Incoming;
 
 /// The pause after `accept` failed. Descriptors come back as connections end, not by asking at once.
@@ -105,6 +108,8 @@ pub(crate) struct Inbound<K> {
     pub(crate) stage_wait: Option<Arc<StageWait>>,
     pub(crate) refusals: Refusals,
     pub(crate) refused_frames: Option<RefusedFrames>,
+    pub(crate) troubles: Arc<SenderTroubles>,
+    pub(crate) partners: Arc<PartnerCertificates>,
     /// Takes application replies, if the gateway has receivers.
     pub(crate) late: Option<LateReplies>,
     /// Tells the cluster of messages that are too large; `None` in tests without a cluster.
@@ -181,8 +186,11 @@ impl<K: Sink> Inbound<K> {
             }
             let Some(slot) = self.limiter.acquire() else {
                 self.metrics.refused(&self.interface, "CONNECTIONS");
+                let limit = self.limits.connections;
+                let reason =
+                    format!("the listener has {limit} busy connections (inbound.connections)");
+                self.report_refused_connection(peer, None, &reason);
                 if self.warnings.may_warn(&self.interface) {
-                    let limit = self.limits.connections;
                     tracing::warn!(interface = self.interface, %peer, limit, "MLLP connections are at their limit (inbound.connections): closed a new connection");
                 }
                 continue;
@@ -207,13 +215,14 @@ impl<K: Sink> Inbound<K> {
             Some(port) => tokio::select! {
                 biased;
                 () = self.stop.cancelled() => None,
-                accepted = port.accept(stream, Some(peer)) => accepted,
+                accepted = self.handshake(port, stream, peer) => accepted,
                 () = slot.idle(self.limits.idle) => None,
             },
         };
         let Some((stream, session)) = accepted else {
             return;
         };
+        self.report_connection(peer, &session);
         // The idle time begins again.
         slot.busy();
         let _transport = self

@@ -25,6 +25,7 @@ mod outbound;
 mod public_data;
 pub mod refusals;
 mod refused_frames;
+mod report;
 pub mod seams;
 pub mod stage_check;
 mod tcp;

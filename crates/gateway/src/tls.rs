@@ -5,12 +5,13 @@ use std::sync::Arc;
 use ordo_server::config::file_problem;
 use ordo_server::tls::TlsPort;
 use ordo_tls::{
-    Acceptor, Connector, FileStatus, HandshakeError, Io, LoadError, Mode, Protocol, Reload,
-    Settings,
+    Acceptor, Certificate, Connector, FileStatus, HandshakeError, Io, LoadError, Mode, Protocol,
+    Reload, Settings,
 };
 
 use crate::config::{ConfigErrors, GatewayConfig, Problem, SendTls, WebhookConfig};
 use crate::metrics::Metrics;
+use crate::report::PartnerCertificates;
 use crate::webhook::{EndpointFiles, Secrets};
 
 /// TLS for every address of a configuration. `None` stands for plaintext.
@@ -25,6 +26,7 @@ pub(crate) struct Tls {
     pub(crate) stage_webhooks: Vec<EndpointFiles>,
     pub(crate) http: Option<Arc<TlsPort>>,
     pub(crate) files: Arc<TlsFiles>,
+    pub(crate) partners: Arc<PartnerCertificates>,
 }
 
 /// All files in use, by the table that names them.
@@ -37,6 +39,7 @@ pub(crate) struct TlsClient {
     connector: Arc<Connector>,
     server_name: String,
     metrics: Metrics,
+    partners: Arc<PartnerCertificates>,
 }
 
 impl Tls {
@@ -63,6 +66,7 @@ impl Tls {
                 connector: loader.connector(&table, settings, Protocol::Mllp)?,
                 table,
                 server_name: send.server_name().to_owned(),
+                partners: Arc::clone(&loader.partners),
                 metrics: metrics.clone(),
             }))
         });
@@ -105,6 +109,7 @@ impl Tls {
             stage_webhooks,
             http,
             files: Arc::new(loader.files),
+            partners: loader.partners,
         })
     }
 }
@@ -128,6 +133,12 @@ impl TlsFiles {
         self.0.iter().flat_map(of_table).collect()
     }
 
+    /// The gateway's own certificates, by table.
+    pub(crate) fn certificates(&self) -> impl Iterator<Item = (&str, Certificate)> {
+        (self.0.iter())
+            .filter_map(|(table, files)| Some((table.as_str(), files.status().certificate?)))
+    }
+
     /// Updates the metrics about the files.
     pub(crate) fn report(&self, metrics: &Metrics) {
         for (table, files) in &self.0 {
@@ -139,7 +150,10 @@ impl TlsFiles {
 impl TlsClient {
     /// Performs the handshake. The caller reports a failure to [`TlsClient::count_failure`].
     pub(crate) async fn connect(&self, stream: Box<dyn Io>) -> Result<Box<dyn Io>, HandshakeError> {
-        Ok(self.connector.connect(stream, &self.server_name).await?.0)
+        let (stream, certificate) = self.connector.connect(stream, &self.server_name).await?;
+        self.partners
+            .receiver(&self.table, &self.server_name, certificate);
+        Ok(stream)
     }
 
     pub(crate) fn count_failure(&self, error: &HandshakeError) {
@@ -150,6 +164,7 @@ impl TlsClient {
 #[derive(Default)]
 struct Loader {
     files: TlsFiles,
+    partners: Arc<PartnerCertificates>,
     connectors: Vec<(Settings, Protocol, Arc<Connector>)>,
     problems: Vec<Problem>,
 }
@@ -216,6 +231,7 @@ impl Loader {
                     connector: self.connector(&table, &tls.settings, Protocol::Http)?,
                     table,
                     server_name: tls.server_name.clone().unwrap_or_else(host),
+                    partners: Arc::clone(&self.partners),
                     metrics: metrics.clone(),
                 }))
             }

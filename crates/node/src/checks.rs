@@ -1,17 +1,19 @@
 //! Faults that a running node does not notice until it restarts or another node leads: settings and clocks that differ
 //! between the nodes, a configuration with which it would not start, and an erasure that is overdue. It also keeps the
-//! reports of clients that cannot reach the leader, and of an identity provider that is unavailable.
+//! reports of gateways, of clients that cannot reach the leader, and of an identity provider that is unavailable.
 //!
 //! `serve/checks.rs` reads the files, and `serve/resource_exchange.rs` brings the other nodes' answers.
 
 mod clocks;
 pub(crate) mod cut_off_clients;
+mod gateways;
 pub(crate) mod settings;
 pub(crate) mod startup;
 
 use crate::limits::RESOURCES_OLD;
 use clocks::Offset;
 use cut_off_clients::CutOffClients;
+use gateways::GatewayWarnings;
 use ordo_wire::internal::v1::{GetRoomResponse, SharedSetting};
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind as Kind};
 use std::collections::BTreeMap;
@@ -23,6 +25,7 @@ pub(crate) struct Checks {
     node_id: u64,
     state: Mutex<State>,
     pub(crate) cut_off_clients: CutOffClients,
+    pub(crate) gateways: GatewayWarnings,
 }
 
 #[derive(Default)]
@@ -51,6 +54,7 @@ impl Checks {
             node_id,
             state: Mutex::default(),
             cut_off_clients: CutOffClients::default(),
+            gateways: GatewayWarnings::default(),
         }
     }
 

@@ -40,16 +40,17 @@ impl TlsPort {
         })
     }
 
-    /// Performs one handshake, as [`Acceptor::accept`] does. `None` if it failed.
+    /// Performs one handshake, as [`Acceptor::accept`] does.
+    ///
+    /// # Errors
+    /// The handshake failed, which is already counted and logged.
     pub async fn accept(
         &self,
         io: impl Io,
         address: Option<SocketAddr>,
-    ) -> Option<(Box<dyn Io>, Session)> {
+    ) -> Result<(Box<dyn Io>, Session), HandshakeError> {
         let accepted = self.acceptor.accept(io).await;
-        accepted
-            .inspect_err(|error| self.failed(error, address))
-            .ok()
+        accepted.inspect_err(|error| self.failed(error, address))
     }
 
     /// Performs the handshakes of all connections concurrently, and yields each as it completes. Connections that fail
@@ -64,7 +65,7 @@ impl TlsPort {
             let port = Arc::clone(&self);
             async move {
                 let accepted = timeout(SECURED_WITHIN, port.accept(io, address)).await;
-                let (io, session) = accepted.ok()??;
+                let (io, session) = accepted.ok()?.ok()?;
                 Some((io, session, address, permit))
             }
         };

@@ -468,6 +468,7 @@ unused! {
     find_awaited_replies FindAwaitedRepliesRequest => FindAwaitedRepliesResponse;
     track_replies TrackRepliesRequest => TrackRepliesResponse;
     note_oversized NoteOversizedRequest => NoteOversizedResponse;
+    report_gateway ReportGatewayRequest => ReportGatewayResponse;
     get_producer_sequence GetProducerSequenceRequest => GetProducerSequenceResponse;
     set_producer_sequence SetProducerSequenceRequest => SetProducerSequenceResponse;
     delete_interface DeleteInterfaceRequest => DeleteInterfaceResponse;

@@ -24,6 +24,7 @@ pub use connector::{Connector, FilesOnDisk};
 pub use error::{Cause, HandshakeError, LoadError};
 pub use reload::{FileStatus, RELOAD_EVERY, Reload, watch};
 pub use settings::{Mode, NODE_NAME_DEFAULT, Protocol, Settings, is_host, node_name};
+pub use verifier::with_presented_certificate;
 
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -19,12 +19,26 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved,
     ProtocolVersion, RootCertStore, SignatureScheme,
 };
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 
 /// Intermediate CAs of the other end that are searched for the cause of a refusal.
 const EXPLAINED_MAX: usize = 16;
+
+tokio::task_local! {
+    static PRESENTED: Cell<Option<Certificate>>;
+}
+
+/// Runs a server's handshake, and also returns the certificate that the client has presented, whether or not it is valid.
+/// rustls keeps a certificate only after its verification.
+pub async fn with_presented_certificate<T>(
+    handshake: impl Future<Output = T>,
+) -> (T, Option<Certificate>) {
+    let run = async { (handshake.await, PRESENTED.with(Cell::take)) };
+    PRESENTED.scope(Cell::new(None), run).await
+}
 
 /// Verifies servers and clients.
 #[derive(Debug)]
@@ -295,6 +309,8 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        // The scope is missing where nobody asks for the certificate.
+        let _ = PRESENTED.try_with(|presented| presented.set(Certificate::parse(end_entity)));
         match self.check_client(end_entity, intermediates, now) {
             Ok(()) => Ok(ClientCertVerified::assertion()),
             Err(error) => Err(self.explain(error, end_entity, intermediates, Purpose::Client, now)),

@@ -9,6 +9,7 @@ pub mod convert;
 pub mod encoded;
 pub mod entry;
 mod fields;
+pub mod gateway_report;
 mod health;
 pub mod incarnation;
 pub mod instance;

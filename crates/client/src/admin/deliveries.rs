@@ -8,7 +8,8 @@ use crate::error::CallError;
 use ordo_wire::v1::{
     AwaitingMessages, DestinationState, DismissRejectionsRequest, DismissRejectionsResponse,
     FindAwaitedRepliesRequest, MarkReceivedRequest, NoteDeliveryRequest, NoteOversizedRequest,
-    ReplyQuery, ResumeDeliveryRequest, SkipDeliveryRequest, TrackRepliesRequest,
+    ReplyQuery, ReportGatewayRequest, ReportGatewayResponse, ResumeDeliveryRequest,
+    SkipDeliveryRequest, TrackRepliesRequest,
 };
 
 impl Admin {
@@ -160,6 +161,17 @@ impl Admin {
             limit_bytes,
         };
         self.call(Kind::Repeatable, request).await.map(drop)
+    }
+
+    /// Has the status show a gateway's warnings.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Nodes before version 0.8 refuse it.
+    pub async fn report_gateway(
+        &self,
+        report: ReportGatewayRequest,
+    ) -> Result<ReportGatewayResponse, CallError> {
+        self.call(Kind::Repeatable, report).await
     }
 
     /// Stores a receiver's remark about a message, made after its delivery was settled, with the message's history: at

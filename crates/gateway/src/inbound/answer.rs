@@ -112,6 +112,9 @@ impl<K: Sink> Inbound<K> {
             // A stored message has used its number, whatever a stage makes of it.
             message.expected = self.expected(payload, outcome.verdict()).await;
             let reply = self.reply(payload, outcome, message.expected);
+            if refused.is_none() {
+                self.report_stored(payload, peer, &message, reply.is_some());
+            }
             self.keep(payload, refused, reply.as_ref());
             messages.push(message);
             replies.push(reply);
@@ -171,6 +174,7 @@ impl<K: Sink> Inbound<K> {
                     }
                     HandedOver {
                         stored_as: Some((read.id, sequence)),
+                        is_duplicate: accepted.duplicate,
                         verdict: accepted.verdict,
                         ..HandedOver::new(Outcome::Accepted, Some(interface))
                     }
@@ -368,7 +372,7 @@ impl<K: Sink> Inbound<K> {
         (is_whole && msh.control_id().is_ok()).then_some(msh)
     }
 
-    /// Logs a refusal and adds it to the list of refusals. Only the list gets the control id, which is content.
+    /// Logs and reports a refusal, and adds it to the list of refusals. Only the list gets the control id, which is content.
     fn note(
         &self,
         interface: &str,
@@ -387,6 +391,7 @@ impl<K: Sink> Inbound<K> {
         } else {
             tracing::debug!(interface, %peer, reason, "a message was refused");
         }
+        self.report_refusal(payload, peer, outcome.verdict(), reason);
         let refused = Refused::now(interface, &peer.to_string(), &control_id, reason);
         self.refusals.add(refused.clone());
         Some(refused)

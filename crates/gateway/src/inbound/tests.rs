@@ -137,6 +137,8 @@ impl Bench {
             abort,
             tasks,
             refused_frames: Default::default(),
+            troubles: Arc::default(),
+            partners: Arc::default(),
             late: None,
             admin: None,
         };

@@ -31,6 +31,7 @@ pub(super) struct HandedOver {
     pub(super) interface: Option<String>,
     /// The id and the sequence of a stored message.
     pub(super) stored_as: Option<(Uuid, u64)>,
+    pub(super) is_duplicate: bool,
     pub(super) verdict: StageVerdict,
     /// MSA-4 of the reply.
     pub(super) expected: Option<i64>,
@@ -42,6 +43,7 @@ impl HandedOver {
             outcome,
             interface: interface.map(str::to_owned),
             stored_as: None,
+            is_duplicate: false,
             verdict: StageVerdict::NotRejected,
             expected: None,
         }

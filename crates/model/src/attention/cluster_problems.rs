@@ -1,9 +1,10 @@
-//! The problems of the cluster itself: its quorum, nodes, backups and certificates.
+//! The problems of the cluster itself: its quorum, nodes, backups, certificates and gateways.
 
 use super::{Problem, Remedy, Severity};
 use crate::cluster::{Member, Status, Tolerance};
 use crate::{span, word};
 use ordo_client::proto::ClusterProblemKind as Kind;
+use ordo_wire::gateway_report;
 use ordo_wire::tolerance::Cause;
 use ordo_wire::units::counted;
 
@@ -122,6 +123,26 @@ const fn describe(kind: Kind) -> (Severity, &'static str, &'static str) {
             "tokens that are in use expire soon",
             "a-token-expires",
         ),
+        Kind::GatewayUnnoticedRefusal => (
+            Warning,
+            "a gateway has refused messages whose senders requested no reply, and so cannot know",
+            "a-gateway-refuses-a-sender",
+        ),
+        Kind::GatewayRepeatedRefusals => (
+            Warning,
+            "a gateway refuses a sender again and again",
+            "a-gateway-refuses-a-sender",
+        ),
+        Kind::GatewayUnansweredRepeats => (
+            Warning,
+            "a sender keeps repeating a message to which it gets no reply",
+            "a-gateway-refuses-a-sender",
+        ),
+        Kind::GatewayCertificate => (
+            Warning,
+            "certificates of a gateway or its partners need to be replaced",
+            "a-certificate-expires",
+        ),
         Kind::Unspecified => (Warning, "the nodes report a problem", "troubleshooting"),
     }
 }
@@ -193,6 +214,15 @@ const fn advice(kind: Kind) -> &'static str {
         }
         Kind::TokenExpires => {
             "Give each client a new token with the same roles, then revoke the old one."
+        }
+        Kind::GatewayUnnoticedRefusal => {
+            "Remove the cause, then have the messages sent again. On a gateway with a state directory, `ordo gateway refusals` lists them. The warning ends an hour after the last refusal."
+        }
+        Kind::GatewayRepeatedRefusals => {
+            "Remove the cause. The warning ends when the sender gets through, or an hour after the last refusal."
+        }
+        Kind::GatewayUnansweredRepeats => {
+            "The message is stored. If the sender waits for a reply to every message, set replies = \"always\" in its [[listen]] table."
         }
         Kind::StorageStalled => "Repair the node's storage, or replace the node.",
         Kind::ElectionsAtRisk => "Repair the disk or the link before you restart a node.",
@@ -350,6 +380,9 @@ fn problem(
 fn commands(kind: Kind, status: &Status) -> Vec<Remedy> {
     if kind == Kind::TokenExpires {
         return vec![Remedy::new("See all tokens", "ordo token list")];
+    }
+    if gateway_report::KINDS.contains(&kind) {
+        return Vec::new();
     }
     let mut commands = vec![Remedy::new("See all nodes", "ordo cluster status")];
     if kind == Kind::ClientsCutOff || (kind == Kind::PeerConnection && is_split(status)) {

@@ -108,6 +108,7 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/FindAwaitedReplies", Permission::Interfaces(&[Consumer])),
     ("/ordo.v1.AdminService/TrackReplies", Permission::Interfaces(&[Consumer])),
     ("/ordo.v1.AdminService/NoteOversized", Permission::Interfaces(&[Producer])),
+    ("/ordo.v1.AdminService/ReportGateway", Permission::Interfaces(&[Producer, Worker, Consumer])),
 
     ("/ordo.v1.StatusService/ListProblems", VIEWER),
     ("/ordo.v1.StatusService/QueryInterfaces", VIEWER),

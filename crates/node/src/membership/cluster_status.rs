@@ -32,6 +32,12 @@ impl Membership {
         metrics.state.is_leader() && self.peers.liveness.later_leader(metrics.vote).is_none()
     }
 
+    /// The term in which this node leads, if it does.
+    pub(crate) fn leading_term(&self) -> Option<u64> {
+        let metrics = self.metrics();
+        self.leads(&metrics).then_some(metrics.current_term)
+    }
+
     /// The leader, if it is another node and responds to this one.
     pub(crate) fn live_leader(&self) -> Option<LiveLeader> {
         let metrics = self.metrics();
@@ -66,6 +72,7 @@ impl Membership {
         problems.extend(self.peers.checks.problems());
         let cut_off = &self.peers.checks.cut_off_clients;
         problems.extend(cut_off.problems(self.live_leader()));
+        problems.extend(self.peers.checks.gateways.problems(self.leading_term()));
         problems.extend(self.security.problems((self.wall)()));
         problems.extend(self.peers.dialer.problems(self.own_id()));
         let silent_for = |node_id, member| {

@@ -1,4 +1,4 @@
-//! Metrics of the checks of settings, clocks and the configuration file, of erasures, and of cut-off clients.
+//! Metrics of the checks of settings, clocks and the configuration file, of erasures, of cut-off clients and of gateways.
 
 use super::gauge_of;
 use crate::checks::Checks;
@@ -31,6 +31,9 @@ ordo_server::metrics! {
         #[metric("clients_cut_off",
             "Number of clients, by address and identity, that reach this node but not the leader; at most 1,000")]
         clients_cut_off: Gauge,
+        #[metric("gateway_warnings",
+            "Number of lines that the status shows about senders and certificates of gateways. It is 0 on followers")]
+        gateway_warnings: Gauge,
         /// Like the next, it is updated by the task that erases.
         #[metric("erased_index",
             "Log index through which all dropped contents are erased from this node's files; 0 without storage.erase_within_ms")]
@@ -41,7 +44,14 @@ ordo_server::metrics! {
 }
 
 impl CheckMetrics {
-    pub(crate) fn show(&self, checks: &Checks, leader: Option<LiveLeader>) {
+    pub(crate) fn show(
+        &self,
+        checks: &Checks,
+        leader: Option<LiveLeader>,
+        leading_term: Option<u64>,
+    ) {
+        let warnings = checks.gateways.problems(leading_term).len() as u64;
+        self.gateway_warnings.set(gauge_of(warnings));
         let cut_off = checks.cut_off_clients.list(leader).len() as u64;
         self.clients_cut_off.set(gauge_of(cut_off));
         let differing = checks.differences().len() as u64;

@@ -110,7 +110,11 @@ impl Pages {
             .set(expiring as i64);
         let checks = &self.context.peers.checks;
         let leader = self.context.cluster.live_leader();
-        self.context.metrics.checks.show(checks, leader);
+        let leading_term = self.context.cluster.leading_term();
+        self.context
+            .metrics
+            .checks
+            .show(checks, leader, leading_term);
         self.context.security.update_metrics((self.context.wall)());
         // With many interfaces the rest takes some milliseconds, for which no stream should wait.
         let context = Arc::clone(&self.context);

@@ -304,6 +304,21 @@ impl Admin {
         respond(producer.note_oversized(request.into_inner()).await)
     }
 
+    async fn report_gateway(
+        &self,
+        request: Request<v1::ReportGatewayRequest>,
+    ) -> Answer<v1::ReportGatewayResponse> {
+        let caller = Caller::of(&request);
+        self.reader.confirm().await?;
+        let context = &self.reader.context;
+        respond(context.peers.checks.gateways.take(
+            context.cluster.leading_term(),
+            caller.identity(),
+            caller.address(),
+            request.into_inner(),
+        ))
+    }
+
     async fn init_cluster(
         &self,
         request: Request<v1::InitClusterRequest>,

@@ -111,6 +111,8 @@ pub(super) fn many_into<K: Sink>(
         abort,
         tasks,
         refused_frames: Default::default(),
+        troubles: Arc::default(),
+        partners: Arc::default(),
         late: None,
         admin: None,
     };

@@ -139,6 +139,7 @@ classify! {
     FindAwaitedRepliesResponse { results }
     TrackRepliesResponse {}
     NoteOversizedResponse {}
+    ReportGatewayResponse { warned_subjects passes }
     InitClusterResponse { cluster_id }
     GetClusterStatusResponse {
         state_agreement not_ready membership_changing due_index log_sync_age_ms configured_voters

@@ -21,6 +21,7 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
         "Ingest AwaitStage BeginOrder AddItems FinishOrder AbandonOrder GetOwnership NoteOversized",
     ),
     (&[Worker], "Work"),
+    (&[Producer, Worker, Consumer], "ReportGateway"),
     (&ROLES, "GetCaller"),
     (
         &[Consumer],
@@ -255,6 +256,8 @@ async fn no_role_reaches_or_learns_of_an_interface_outside_its_scope() {
                     | "AccountForInterfaces" => response.len(),
                     // It names only the caller's own grants.
                     "GetCaller" => 0,
+                    // It names only the warnings of the caller's own identity.
+                    "ReportGateway" => response.len(),
                     "ListHeld" => v1::ListHeldResponse::decode(response).unwrap().held.len(),
                     "ListAuditRows" => v1::ListAuditRowsResponse::decode(response)
                         .unwrap()

@@ -1,0 +1,139 @@
+//! Tells the gateway's report which senders are refused and which get through.
+//!
+//! Many senders may share an IP address, so the address identifies a sender only where nothing else does. A message's
+//! sender is its MSH-3 and MSH-4 on one interface, and a handshake's sender is the name in its certificate.
+
+use std::net::SocketAddr;
+
+use ordo_hl7::ack::Verdict;
+use ordo_server::tls::TlsPort;
+use ordo_tls::{Cause, Certificate, Io, Session, with_presented_certificate};
+use ordo_wire::request::quoted;
+
+use super::answer::asks_reply;
+use super::verdicts::{HandedOver, StageVerdict};
+use super::{Inbound, Sink};
+use crate::config::ListenerReplies;
+use crate::report::{PartnerCertificates, Subject};
+
+impl<K: Sink> Inbound<K> {
+    /// Performs a handshake, and reports a refusal.
+    pub(super) async fn handshake(
+        &self,
+        port: &TlsPort,
+        stream: Box<dyn Io>,
+        peer: SocketAddr,
+    ) -> Option<(Box<dyn Io>, Session)> {
+        let (accepted, presented) =
+            with_presented_certificate(port.accept(stream, Some(peer))).await;
+        // Health checks end in these ways.
+        if let Err(error) = &accepted
+            && !matches!(error.cause, Cause::Probe | Cause::Closed | Cause::Timeout)
+        {
+            self.report_refused_connection(peer, presented.as_ref(), &error.to_string());
+        }
+        accepted.ok()
+    }
+
+    pub(super) fn report_refused_connection(
+        &self,
+        peer: SocketAddr,
+        certificate: Option<&Certificate>,
+        reason: &str,
+    ) {
+        let name = certificate.map(|it| quoted(PartnerCertificates::name_of(it)) + " ");
+        let text = format!(
+            "the connections of sender {}at {} to listener {} are refused: {reason}",
+            name.unwrap_or_default(),
+            peer.ip(),
+            self.interface
+        );
+        self.troubles
+            .refused(self.connecting(peer, certificate), text);
+    }
+
+    pub(super) fn report_connection(&self, peer: SocketAddr, session: &Session) {
+        let certificate = session.certificate.as_deref();
+        self.troubles.passed(|| {
+            [
+                self.connecting(peer, None),
+                self.connecting(peer, certificate),
+            ]
+        });
+        if let Some(certificate) = &session.certificate {
+            self.partners.sender(&self.interface, certificate);
+        }
+    }
+
+    /// Reports the gateway's refusal of a message.
+    pub(super) fn report_refusal(
+        &self,
+        payload: &[u8],
+        peer: SocketAddr,
+        verdict: Verdict,
+        reason: &str,
+    ) {
+        let (sender, who) = self.sending(payload, peer);
+        let text = format!("the last refusal of {who}: {reason}");
+        let is_told = self.messages.replies == ListenerReplies::Always
+            || (self.addressed(payload)).map_or(true, |message| asks_reply(&message, verdict));
+        if is_told {
+            self.troubles.refused(sender, text);
+        } else {
+            self.troubles.refused_silently(sender, text);
+        }
+    }
+
+    /// Reports a message that is stored, before any wait for a stage. A stage's first rejection is no refusal, because
+    /// the cluster knows of it.
+    pub(super) fn report_stored(
+        &self,
+        payload: &[u8],
+        peer: SocketAddr,
+        message: &HandedOver,
+        is_answered: bool,
+    ) {
+        match message.stored_as {
+            Some((id, sequence)) if message.is_duplicate && !is_answered => {
+                let (sender, who) = self.sending(payload, peer);
+                let text = format!("{who} repeats sequence {sequence}, which requests no reply");
+                self.troubles
+                    .repeated(sender, Subject::of(&[id.as_bytes()]), text);
+            }
+            Some((_, sequence)) if matches!(message.verdict, StageVerdict::Rejected(_)) => {
+                let (sender, who) = self.sending(payload, peer);
+                let text = format!("{who} repeats sequence {sequence}, which a stage has rejected");
+                self.troubles.refused(sender, text);
+            }
+            _ => self
+                .troubles
+                .passed(|| [self.sending(payload, peer).0, self.sending(&[], peer).0]),
+        }
+    }
+
+    fn connecting(&self, peer: SocketAddr, certificate: Option<&Certificate>) -> Subject {
+        let address = peer.ip().to_canonical().to_string();
+        let name = certificate.map_or(address.as_str(), PartnerCertificates::name_of);
+        Subject::of(&[b"connection", self.interface.as_bytes(), name.as_bytes()])
+    }
+
+    /// The sender of a message, and its description, which has none of the message's content.
+    fn sending(&self, payload: &[u8], peer: SocketAddr) -> (Subject, String) {
+        let address = peer.ip().to_canonical().to_string();
+        let Ok(message) = self.addressed(payload) else {
+            let subject = Subject::of(&[self.interface.as_bytes(), address.as_bytes()]);
+            return (
+                subject,
+                format!("the sender at {address} on listener {}", self.interface),
+            );
+        };
+        let msh = message.msh();
+        let interface = self.router.name_of(&msh);
+        let subject = Subject::of(&[interface.as_bytes(), msh.field(3), msh.field(4)]);
+        let place = match interface.as_str() {
+            "" => format!("listener {}", self.interface),
+            name => format!("interface {name}"),
+        };
+        (subject, format!("the sender at {address} on {place}"))
+    }
+}

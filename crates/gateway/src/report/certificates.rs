@@ -1,0 +1,118 @@
+//! Warnings about the certificates of the gateway and of its partners.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use ordo_tls::{Certificate, date};
+use ordo_wire::gateway_report::{SENDER_WARNING_LASTS, age_ms};
+use ordo_wire::request::quoted;
+use ordo_wire::v1::{ClusterProblemKind as Kind, GatewayWarning};
+use tokio::time::Instant;
+
+use super::Subject;
+use crate::tls::TlsFiles;
+
+/// The time before a certificate's expiry from which it is reported, but at most a third of its lifetime.
+const WARNED_BEFORE_MS: u64 = 30 * 24 * 3_600_000;
+/// Most partners that are kept. The certificate that expires last goes first.
+const PARTNERS_MAX: usize = 4_096;
+
+/// The certificate that each partner has presented in its last successful handshake.
+#[derive(Default)]
+pub(crate) struct PartnerCertificates(Mutex<BTreeMap<String, Partner>>);
+
+struct Partner {
+    certificate: Arc<Certificate>,
+    /// The last time at which a sender was connected. A receiver has none, and is never forgotten.
+    connected_at: Option<Instant>,
+}
+
+impl PartnerCertificates {
+    /// The sender counts as connected for as long as the caller keeps `certificate`.
+    pub(crate) fn sender(&self, listener: &str, certificate: &Arc<Certificate>) {
+        let name = quoted(Self::name_of(certificate));
+        let partner = Partner {
+            certificate: Arc::clone(certificate),
+            connected_at: Some(Instant::now()),
+        };
+        self.keep(format!("sender {name} on listener {listener}"), partner);
+    }
+
+    pub(crate) fn receiver(&self, table: &str, server_name: &str, certificate: Certificate) {
+        let partner = Partner {
+            certificate: Arc::new(certificate),
+            connected_at: None,
+        };
+        self.keep(format!("receiver {server_name} ({table})"), partner);
+    }
+
+    /// The name that a certificate has in common with its successor.
+    pub(crate) fn name_of(certificate: &Certificate) -> &str {
+        match certificate.names.first() {
+            Some(name) if certificate.common_name.is_empty() => name,
+            _ => &certificate.common_name,
+        }
+    }
+
+    fn keep(&self, owner: String, mut partner: Partner) {
+        let mut partners = self.partners();
+        // A short connection must not take the place of an open one with the same certificate.
+        if let Some(known) = partners.get(&owner)
+            && known.certificate == partner.certificate
+            && Arc::strong_count(&known.certificate) > 1
+        {
+            partner.certificate = Arc::clone(&known.certificate);
+        }
+        partners.insert(owner, partner);
+        if partners.len() > PARTNERS_MAX
+            && let Some((last, _)) =
+                (partners.iter()).max_by_key(|(_, it)| it.certificate.not_after_ms)
+        {
+            let last = last.clone();
+            partners.remove(&last);
+        }
+    }
+
+    fn partners(&self) -> MutexGuard<'_, BTreeMap<String, Partner>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) fn warnings(files: &TlsFiles, partners: &PartnerCertificates) -> Vec<GatewayWarning> {
+    let now_ms = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, age_ms);
+    let mut partners = partners.partners();
+    partners.retain(|_, partner| {
+        let Some(connected_at) = &mut partner.connected_at else {
+            return true;
+        };
+        if Arc::strong_count(&partner.certificate) > 1 {
+            *connected_at = Instant::now();
+        }
+        connected_at.elapsed() < SENDER_WARNING_LASTS
+    });
+    let own = files
+        .certificates()
+        .filter_map(|(table, certificate)| warning(table, &certificate, now_ms));
+    let others = (partners.iter())
+        .filter_map(|(owner, partner)| warning(owner, &partner.certificate, now_ms));
+    own.chain(others).collect()
+}
+
+fn warning(owner: &str, certificate: &Certificate, now_ms: u64) -> Option<GatewayWarning> {
+    let end_ms = certificate.not_after_ms;
+    let lifetime_ms = end_ms.saturating_sub(certificate.not_before_ms);
+    if end_ms.saturating_sub(now_ms) > WARNED_BEFORE_MS.min(lifetime_ms / 3) {
+        return None;
+    }
+    let verb = if now_ms > end_ms {
+        "expired"
+    } else {
+        "expires"
+    };
+    let text = format!("the certificate of {owner} {verb} at {}", date(end_ms));
+    let subject = Subject::of(&[text.as_bytes()]);
+    Some(subject.warning(Kind::GatewayCertificate, &text, Duration::ZERO))
+}

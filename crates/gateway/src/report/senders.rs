@@ -1,0 +1,257 @@
+//! The senders whose messages do not get through.
+//!
+//! While no sender is in trouble, an accepted message costs one atomic read here.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ordo_wire::gateway_report::{
+    KINDS, SENDER_WARNING_LASTS, SUBJECTS_MAX, age_ms, ends_with_pass,
+};
+use ordo_wire::v1::{
+    ClusterProblemKind as Kind, GatewayWarning, ReportGatewayResponse, SenderPass,
+};
+use tokio::time::Instant;
+
+use super::Subject;
+
+/// The number of refusals in a row, or of repeats of one message, that raises a warning.
+const WARNED_FROM: usize = 3;
+/// The number of a sender's latest repeats that are compared, since a sender may repeat several messages in turn.
+const REPEATS_COMPARED: usize = 64;
+/// Most troubles that are kept. The oldest goes first, and a warning only if all are warnings.
+const TROUBLES_MAX: usize = 4_096;
+/// The time for which a pass is kept, in case the leader has a warning about its sender, and the number that is kept.
+const PASS_KEPT_FOR: Duration = Duration::from_secs(60);
+const PASSES_MAX: usize = 65_536;
+
+/// What has gone wrong with senders, and which of them have got through since.
+pub(crate) struct SenderTroubles {
+    table: Mutex<Table>,
+    /// False while no pass could end a trouble, here or at the leader.
+    needs_passes: AtomicBool,
+}
+
+#[derive(Default)]
+struct Table {
+    troubles: BTreeMap<(Subject, Kind), Trouble>,
+    passes: BTreeMap<Subject, Instant>,
+    /// The senders of which the leader warns, which includes those from before this gateway's start.
+    warned_by_leader: BTreeSet<Subject>,
+}
+
+struct Trouble {
+    last_at: Instant,
+    /// The latest occurrences. Those that are equal count toward a warning.
+    occurrences: VecDeque<Subject>,
+    /// `None` until the occurrences raise a warning.
+    warning: Option<String>,
+}
+
+impl Default for SenderTroubles {
+    fn default() -> Self {
+        Self {
+            table: Mutex::default(),
+            needs_passes: AtomicBool::new(true),
+        }
+    }
+}
+
+impl SenderTroubles {
+    /// Records a refusal of which the sender is not told.
+    pub(crate) fn refused_silently(&self, sender: Subject, text: String) {
+        self.record((sender, Kind::GatewayUnnoticedRefusal), sender, 1, text);
+    }
+
+    /// Records a refusal of which the sender is told.
+    pub(crate) fn refused(&self, sender: Subject, text: String) {
+        self.record(
+            (sender, Kind::GatewayRepeatedRefusals),
+            sender,
+            WARNED_FROM,
+            text,
+        );
+    }
+
+    /// Records a duplicate that gets no reply.
+    pub(crate) fn repeated(&self, sender: Subject, message: Subject, text: String) {
+        self.record(
+            (sender, Kind::GatewayUnansweredRepeats),
+            message,
+            WARNED_FROM,
+            text,
+        );
+    }
+
+    /// Records that a sender has got through. `subjects` is called only if that could end a trouble.
+    pub(crate) fn passed<S: IntoIterator<Item = Subject>>(&self, subjects: impl FnOnce() -> S) {
+        if !self.needs_passes.load(Ordering::Relaxed) {
+            return;
+        }
+        let now = Instant::now();
+        let subjects = subjects();
+        let mut table = self.table();
+        for subject in subjects {
+            table.end_troubles(subject, now);
+            if table.passes.len() < PASSES_MAX || table.warned_by_leader.contains(&subject) {
+                table.passes.insert(subject, now);
+            }
+        }
+    }
+
+    fn record(&self, key: (Subject, Kind), occurrence: Subject, warned_from: usize, text: String) {
+        let last_at = Instant::now();
+        let mut table = self.table();
+        self.needs_passes.store(true, Ordering::Relaxed);
+        let troubles = &mut table.troubles;
+        if troubles.len() >= TROUBLES_MAX && !troubles.contains_key(&key) {
+            let oldest = (troubles.iter()).min_by_key(|(_, it)| (it.warning.is_some(), it.last_at));
+            let oldest = *oldest.expect("the table is full").0;
+            troubles.remove(&oldest);
+        }
+        let trouble = troubles.entry(key).or_insert_with(|| Trouble {
+            last_at,
+            occurrences: VecDeque::new(),
+            warning: None,
+        });
+        trouble.last_at = last_at;
+        trouble.occurrences.truncate(REPEATS_COMPARED - 1);
+        trouble.occurrences.push_front(occurrence);
+        let equal = trouble.occurrences.iter().filter(|it| **it == occurrence);
+        if trouble.warning.is_some() || equal.count() >= warned_from {
+            // Refusals have log lines of their own.
+            if trouble.warning.is_none() && key.1 == Kind::GatewayUnansweredRepeats {
+                tracing::warn!("{text}");
+            }
+            trouble.warning = Some(text);
+        }
+    }
+
+    /// The current warnings, and the passes that the leader needs. It also drops what has expired.
+    pub(super) fn report(&self) -> (Vec<GatewayWarning>, Vec<SenderPass>) {
+        let table = &mut *self.table();
+        (table.troubles).retain(|_, trouble| trouble.last_at.elapsed() < SENDER_WARNING_LASTS);
+        let warned = &table.warned_by_leader;
+        (table.passes)
+            .retain(|subject, at| warned.contains(subject) || at.elapsed() < PASS_KEPT_FOR);
+        let warnings = table
+            .troubles
+            .iter()
+            .filter_map(|((subject, kind), trouble)| {
+                Some(subject.warning(*kind, trouble.warning.as_ref()?, trouble.last_at.elapsed()))
+            });
+        let passes = warned.iter().filter_map(|subject| {
+            Some(SenderPass {
+                subject: subject.0,
+                age_ms: age_ms(table.passes.get(subject)?.elapsed()),
+            })
+        });
+        (warnings.collect(), passes.take(SUBJECTS_MAX).collect())
+    }
+
+    pub(super) fn take_response(&self, response: &ReportGatewayResponse) {
+        let mut table = self.table();
+        table.warned_by_leader = response
+            .warned_subjects
+            .iter()
+            .copied()
+            .map(Subject)
+            .collect();
+        for pass in &response.passes {
+            if let Some(at) = Instant::now().checked_sub(Duration::from_millis(pass.age_ms)) {
+                table.end_troubles(Subject(pass.subject), at);
+            }
+        }
+        let has_troubles = table.troubles.keys().any(|(_, kind)| ends_with_pass(*kind));
+        let needs_passes = has_troubles || !table.warned_by_leader.is_empty();
+        self.needs_passes.store(needs_passes, Ordering::Relaxed);
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Table {
+    fn end_troubles(&mut self, sender: Subject, passed_at: Instant) {
+        for kind in KINDS.into_iter().filter(|kind| ends_with_pass(*kind)) {
+            let key = (sender, kind);
+            if self
+                .troubles
+                .get(&key)
+                .is_some_and(|it| it.last_at <= passed_at)
+            {
+                self.troubles.remove(&key);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn kinds(senders: &SenderTroubles) -> Vec<Kind> {
+        senders
+            .report()
+            .0
+            .iter()
+            .map(GatewayWarning::kind)
+            .collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_lasting_or_unnoticed_trouble_is_reported() {
+        let senders = SenderTroubles::default();
+        let sender = Subject(1);
+        // A sender has occasional bad messages, and sends a day's messages again.
+        for message in 0..100 {
+            senders.refused(sender, String::new());
+            senders.refused(sender, String::new());
+            senders.passed(|| [sender]);
+            senders.repeated(Subject(2), Subject(message), String::new());
+        }
+        assert_eq!(kinds(&senders), []);
+
+        senders.refused_silently(sender, String::new());
+        for turn in 0..2 * WARNED_FROM as u64 {
+            senders.refused(sender, String::new());
+            senders.repeated(sender, Subject(turn % 2), String::new());
+        }
+        senders.passed(|| [Subject(3)]);
+        assert_eq!(kinds(&senders), KINDS[..3]);
+        senders.passed(|| [sender]);
+        assert_eq!(kinds(&senders), KINDS[..1]);
+        tokio::time::advance(SENDER_WARNING_LASTS).await;
+        assert_eq!(kinds(&senders), []);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pass_right_after_a_restart_reaches_the_leader() {
+        let senders = SenderTroubles::default();
+        senders.passed(|| [Subject(1), Subject(2)]);
+        senders.take_response(&ReportGatewayResponse {
+            warned_subjects: vec![2, 3],
+            passes: Vec::new(),
+        });
+        let passes = senders.report().1;
+        assert_eq!(
+            passes,
+            [SenderPass {
+                subject: 2,
+                age_ms: 0
+            }]
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn single_refusals_of_many_senders_displace_no_warning() {
+        let senders = SenderTroubles::default();
+        senders.refused_silently(Subject(0), String::new());
+        (1..TROUBLES_MAX as u64 + 10).for_each(|n| senders.refused(Subject(n), String::new()));
+        assert_eq!(senders.table().troubles.len(), TROUBLES_MAX);
+        assert_eq!(kinds(&senders), KINDS[..1]);
+    }
+}
