@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod security;
+#[cfg(target_os = "linux")]
+mod tcp;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

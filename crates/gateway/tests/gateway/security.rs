@@ -16,16 +16,16 @@ use super::*;
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const HOST: &str = "127.0.0.1";
 
-type Mllp = Framed<Box<dyn Io>, MllpCodec>;
+pub(super) type Mllp = Framed<Box<dyn Io>, MllpCodec>;
 
 /// A CA, with its files in a directory.
-struct Site {
+pub(super) struct Site {
     directory: tempfile::TempDir,
     authority: Authority,
 }
 
 impl Site {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let (authority, ca) = Authority::create("Test CA", valid_for(10 * DAY)).unwrap();
         ca.write(directory.path(), "ca").unwrap();
@@ -63,7 +63,7 @@ impl Site {
     }
 
     /// Settings for the gateway and for a partner that trust each other.
-    fn pair(&self, is_pinned: bool) -> (Settings, Settings) {
+    pub(super) fn pair(&self, is_pinned: bool) -> (Settings, Settings) {
         if !is_pinned {
             return (self.signed("gateway"), self.signed("partner"));
         }
@@ -101,7 +101,11 @@ fn listening_with(tls: Settings) -> GatewayConfig {
     config
 }
 
-fn sending_with(receiver: &TcpListener, settings: Settings, name: Option<&str>) -> GatewayConfig {
+pub(super) fn sending_with(
+    receiver: &TcpListener,
+    settings: Settings,
+    name: Option<&str>,
+) -> GatewayConfig {
     let mut config = sending(receiver.local_addr().unwrap());
     config.http = Some(FREE);
     let server_name = name.map(str::to_owned);
@@ -176,7 +180,7 @@ async fn assert_accepted(
     assert_eq!(code(sender).await, "AA");
 }
 
-async fn acknowledge_next(receiver: &mut Mllp) -> Bytes {
+pub(super) async fn acknowledge_next(receiver: &mut Mllp) -> Bytes {
     let received = within(receiver.next()).await.unwrap().unwrap();
     let msh = Msh::scan(&received).unwrap();
     let reply = acknowledge(&msh, &Outcome::Accepted, Hl7Time::from_unix_ms(0), "1").unwrap();
