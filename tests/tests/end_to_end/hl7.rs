@@ -12,3 +12,4 @@ mod replies;
 mod sequence_numbers;
 mod takeover;
 mod third_party;
+mod warnings;
