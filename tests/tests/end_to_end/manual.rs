@@ -1,5 +1,6 @@
 //! The manual's shell examples run, its code is that of the example programs, and its links lead somewhere.
 
+mod mirth;
 mod tutorial;
 
 use crate::support::shell::with_ordo;
