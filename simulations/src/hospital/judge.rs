@@ -123,13 +123,18 @@ fn judge_order(hospital: &Hospital, order: Order, result: &DeliveryResult, is_re
         copies <= result.times_sent as usize,
     );
     let shows_rejected = result.reply() == ReplyKind::Rejected;
+    // Guarantee 21 names this as a case that no sender can prevent.
+    let is_confusable = lab.confusable.borrow().contains(&number);
     if lab.rejected.borrow().contains(&order) {
-        check("no_reply_is_lost", shows_rejected || is_reported);
+        check(
+            "no_reply_is_lost",
+            shows_rejected || is_reported || is_confusable,
+        );
         if shows_rejected && result.state() == DeliveryState::Delivered {
             hospital.notes.count(LATE_REJECTIONS);
         }
     } else if result.state() == DeliveryState::Delivered || shows_rejected {
-        check("no_reply_is_misfiled", !shows_rejected);
+        check("no_reply_is_misfiled", !shows_rejected || is_confusable);
         check(
             "delivered_is_filed",
             lab.filed.borrow()[ward].contains(&number),

@@ -47,6 +47,12 @@ pub struct Lab {
     pub(super) filed: RefCell<[Vec<u64>; WARDS]>,
     pub(super) archived: RefCell<[Vec<u64>; WARDS]>,
     pub(super) rejected: RefCell<BTreeSet<Order>>,
+    /// The numbers of the orders that each connection has carried.
+    carried: RefCell<BTreeSet<(u64, u64)>>,
+    /// The connections on which a reply has shown that it is for another connection's order.
+    tangled: RefCell<BTreeSet<u64>>,
+    /// The numbers of the orders whose replies no gateway can tell apart.
+    pub(super) confusable: RefCell<BTreeSet<u64>>,
     pub(super) unfiled: Cell<usize>,
     /// Replies on connections of its own that no gateway has committed yet.
     pub(super) uncommitted: Cell<usize>,
@@ -73,6 +79,16 @@ impl Lab {
 
     fn close(&self, link: u64) {
         self.links.borrow_mut().remove(&link);
+    }
+
+    /// Notes a reply that names no ward, and goes to a connection other than its order's. If that connection has carried
+    /// an order with the same control id, and nothing has shown yet that replies stray, the reply looks like that order's.
+    fn note_stray_reply(&self, link: u64, number: u64) {
+        if !self.carried.borrow().contains(&(link, number)) {
+            self.tangled.borrow_mut().insert(link);
+        } else if !self.tangled.borrow().contains(&link) {
+            self.confusable.borrow_mut().insert(number);
+        }
     }
 
     fn write(&self, link: u64, reply: String) {
@@ -144,6 +160,7 @@ async fn carry(hospital: Rc<Hospital>, port: u16, link: u64, stream: TcpStream) 
                 let (ward, number) = order_in(&frame).expect("only orders are sent");
                 hospital.notes.line(format_args!("lab: W{ward}/{number} arrives on {link}"));
                 lab.arrived.borrow_mut()[ward].push(number);
+                lab.carried.borrow_mut().insert((link, number));
                 let _ = arrival.send(((ward, number), mode_in(&frame).unwrap_or_default().to_owned()));
             }
         }
@@ -271,6 +288,9 @@ async fn file(
             };
             until(|| newest().is_some()).await;
             let newest = newest().unwrap_or(link);
+            if newest != link && hospital.plan.is_ambiguous() {
+                lab.note_stray_reply(newest, number);
+            }
             lab.write(newest, reply(&hospital, order, code, ""));
         }
         _ => lab.write(link, reply(&hospital, order, code, "")),
