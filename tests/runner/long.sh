@@ -138,6 +138,9 @@ section_sweep() {
     "$target/debug/simulations" --scenario outages --replay 2 --seeds 300 --jobs "$(nproc)"
     # A reply that comes on another message's connection crosses the close of that connection.
     "$target/debug/simulations" --scenario gateway --seed 9904018
+    # Replies that name no ward stray to another connection, or are counted by two gateways at once.
+    "$target/debug/simulations" --scenario gateway --seed 10410049
+    "$target/debug/simulations" --scenario gateway --seed 10410279
     # A watch is on a node that is removed, which leaves a single member.
     "$target/debug/simulations" --scenario progress --seed 1406
     # Large reports wait for a narrow link for longer than a lease lasts.

@@ -244,10 +244,11 @@ impl HospitalPlan {
                 }
             );
         }
-        // Without the setting, such a laboratory is waited for only while its replies come in time.
+        // Without the setting, such a laboratory is waited for only while its replies are matched in time.
+        // Two gateways that count ambiguous replies at once match neither.
         if habits.manner == Manner::CommitsFirst(Route::Own)
             && habits.filing == Filing::ByConnection
-            && !self.is_calm
+            && (!self.is_calm || self.is_ambiguous())
         {
             table += "files_in_commit_order = false\n";
         }
