@@ -128,7 +128,7 @@ pub(super) struct Machine {
     dialing: BTreeSet<ConnectionId>,
     /// Set once a new connection has failed.
     limit: Option<PoolLimit>,
-    /// The time since which `queue` has not been empty.
+    /// The time since which some interface has always waited for a connection.
     queued_since: Option<Instant>,
     /// The interfaces that are this gateway's to deliver, as far as is known.
     ours: BTreeSet<InterfaceId>,
@@ -202,7 +202,10 @@ impl Machine {
         if cfg!(debug_assertions) {
             self.check_invariants();
         }
-        self.queued_since = (!self.queue.is_empty()).then(|| self.queued_since.unwrap_or(self.now));
+        let has_queue = |id| !self.connections[id].queue.is_empty();
+        let is_any_queued =
+            !self.queue.is_empty() || (self.limit.is_some() && self.healthy.iter().any(has_queue));
+        self.queued_since = is_any_queued.then(|| self.queued_since.unwrap_or(self.now));
         let is_awaited = |at: &Instant| *at > self.now && !self.queue.is_empty();
         let dials = self.dial_times().filter(is_awaited);
         dials.chain(self.timers.first().map(|(at, _)| *at)).min()

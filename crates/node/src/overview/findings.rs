@@ -12,6 +12,7 @@ use ordo_core::{
     DeadLetterKey, DeadLetterPlace, DependencyId, Destination, DestinationNumber, Interface,
     Sequence, Slot, Try, TryKind, Wait,
 };
+use ordo_wire::awaited::CONNECTIONS_SETTING;
 use ordo_wire::v1::{self, ProblemKind};
 
 /// Time for which a condition that usually ends by itself is not a problem.
@@ -174,8 +175,14 @@ impl Examination<'_> {
     }
 
     pub(super) fn has_lasted(&self, finding: &Finding) -> bool {
-        let grace_ms = match finding.kind {
-            ProblemKind::NoConsumer => CLIENT_GRACE_MS,
+        let grace_ms = match (finding.kind, &finding.reason) {
+            (ProblemKind::NoConsumer, _) => CLIENT_GRACE_MS,
+            // The relay has timed the shortage of connections, in which each message may wait only briefly.
+            (ProblemKind::DeliveryStuck, Reason::Text(text))
+                if text.contains(CONNECTIONS_SETTING) =>
+            {
+                0
+            }
             _ => GRACE_MS,
         };
         self.ms_since(finding.since_ms) >= grace_ms
