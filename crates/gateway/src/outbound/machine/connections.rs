@@ -360,6 +360,9 @@ impl Machine {
         if is_busy {
             return;
         }
+        if rank == Rank::Working {
+            self.make_room(id);
+        }
         let connection = &self.connections[&id];
         let unread = connection.recent.iter().filter(|sent| {
             sent.flight > connection.answered_through && sent.outcome == Outcome::Unanswered

@@ -199,7 +199,10 @@ impl Machine {
     fn cause_of_delay(&self, id: InterfaceId, sequence: u64) -> String {
         let interface = &self.interfaces[id];
         if !interface.is_idle() {
-            return match interface.home.and_then(|home| self.served_besides(home)) {
+            return match interface
+                .home
+                .and_then(|home| self.limit_behind_silence(home))
+            {
                 Some(served) => format!(
                     "a new connection has no acknowledgement yet: {}",
                     describe_limit(served)

@@ -5,14 +5,17 @@
 //! connections are open than the limit allows. An outage is the same case with a limit of 0.
 //!
 //! For example, a receiver closes its eleventh connection. The limit is 10, and an eleventh is tried every few seconds.
+//!
+//! Another receiver accepts further connections, but reads them only when an earlier one ends. For each such connection the
+//! machine closes a working one, so that the message in it is read and needs no repeat.
 
 use std::time::Duration;
 
 use ordo_wire::awaited::CONNECTIONS_SETTING;
 use tokio::time::Instant;
 
-use super::tables::{Connection, Outcome, Phase};
-use super::{ConnectionId, InterfaceId, Machine, Output};
+use super::tables::{Connection, Outcome, Phase, Sent};
+use super::{ConnectionId, InterfaceId, Machine, Output, Row};
 use crate::backoff::Backoff;
 use crate::outbound::socket::End;
 
@@ -104,10 +107,22 @@ impl Machine {
     /// Notes that a message on a connection is settled.
     pub(super) fn connection_worked(&mut self, id: ConnectionId) {
         self.receiver.newest_working = self.receiver.newest_working.max(id);
-        let open = self.open_connections();
+        let room_made_at = self
+            .connections
+            .get_mut(&id)
+            .and_then(|it| it.room_made_at.take());
+        let is_beyond_limit = |limit: usize| match room_made_at {
+            // A reply that does not follow the close of the other connection was only slow.
+            Some(at) => self.now > at + self.short_wait(),
+            None => self.open_connections() > limit,
+        };
+        let ends_limit = self
+            .limit
+            .as_ref()
+            .is_some_and(|limit| is_beyond_limit(limit.connections));
         if let Some(limit) = &mut self.limit
             && limit.trial.take_if(|trial| *trial == id).is_some()
-            && open > limit.connections
+            && ends_limit
         {
             self.limit = None;
         }
@@ -160,27 +175,87 @@ impl Machine {
 
     /// Limits the pool if a connection on which a message has waited for `ack_ms` may not be served.
     pub(super) fn limit_after_silence(&mut self, id: ConnectionId) {
-        if let Some(connections) = self.served_besides(id) {
-            self.limit = Some(PoolLimit {
-                connections,
-                cause: LimitCause::Silent,
-                trial: Some(id),
-                dial_at: self.now,
-                trial_at: self.now + self.limits.pause_max + self.limits.ack_max,
-                failures: 0,
-                written_at: self.now,
-            });
+        let has_room = self
+            .connections
+            .get(&id)
+            .is_some_and(|it| it.room_made_at.is_some());
+        let Some(working) = self.served_besides(id) else {
+            return;
+        };
+        if has_room {
+            return;
+        }
+        // Working connections may just have been closed for others that fell silent together with this one.
+        let is_recent = |limit: &&PoolLimit| {
+            limit.cause == LimitCause::Silent && self.now < limit.written_at + self.limits.ack
+        };
+        let earlier = self.limit.as_ref().filter(is_recent);
+        self.limit = Some(PoolLimit {
+            connections: working.max(earlier.map_or(0, |limit| limit.connections)),
+            cause: LimitCause::Silent,
+            trial: Some(id),
+            dial_at: self.now + self.limits.silence,
+            trial_at: self.now + self.limits.pause_max + self.limits.ack_max,
+            failures: 0,
+            written_at: self.now,
+        });
+        self.marked
+            .extend(self.healthy.iter().copied().map(Row::Connection));
+    }
+
+    /// Drains a working connection on which nothing is under way, if a silent one may be waiting for its place.
+    pub(super) fn make_room(&mut self, id: ConnectionId) {
+        let connection = &self.connections[&id];
+        let is_limited = self
+            .limit
+            .as_ref()
+            .is_some_and(|limit| limit.cause == LimitCause::Silent);
+        let has_unfiled =
+            !connection.bound.is_empty() && connection.recent.iter().any(Sent::is_pending);
+        if !is_limited
+            || connection.phase != Phase::Open
+            || !connection.awaiting.is_empty()
+            || has_unfiled
+        {
+            return;
+        }
+        let unserved = self.connections.iter_mut().find(|(other, row)| {
+            row.replied_at.or(row.room_made_at).is_none()
+                && row.phase == Phase::Open
+                && !row.awaiting.is_empty()
+                && row
+                    .used_at
+                    .is_some_and(|at| self.now >= at + self.limits.ack)
+                && !self.healthy.contains(other)
+        });
+        if let Some((_, unserved)) = unserved {
+            unserved.room_made_at = Some(self.now);
+            if let Some(limit) = &mut self.limit {
+                limit.dial_at = self.now + self.limits.silence;
+            }
+            self.drain(id);
         }
     }
 
     /// If older connections work, but neither this connection nor a newer one has, returns the number of the former.
-    pub(super) fn served_besides(&self, id: ConnectionId) -> Option<usize> {
+    fn served_besides(&self, id: ConnectionId) -> Option<usize> {
         if id <= self.receiver.newest_working || self.connections.get(&id)?.replied_at.is_some() {
             return None;
         }
         let older = self.healthy.range(..id);
         let working = older.filter(|older| self.connections[older].answered_through > 0);
         Some(working.count()).filter(|count| *count > 0)
+    }
+
+    /// The limit that may explain why a connection has had no reply.
+    pub(super) fn limit_behind_silence(&self, id: ConnectionId) -> Option<usize> {
+        match self.connections.get(&id)?.room_made_at {
+            None => self.served_besides(id),
+            Some(at) if self.now <= at + self.short_wait() => {
+                Some(self.limit.as_ref()?.connections)
+            }
+            Some(_) => None,
+        }
     }
 
     /// The limit, unless the receiver is down.

@@ -102,26 +102,56 @@ fn a_wait_for_a_limited_pool_names_the_limit_and_no_message() {
 }
 
 #[test]
-fn a_silent_connection_limits_the_pool_for_long_unless_a_newer_one_works() {
-    for (has_newer, reason, expected) in [
-        (false, "send.connections", "write"),
-        (true, "message #11", "dial write"),
-    ] {
+fn a_silent_connection_gets_the_place_of_a_working_one_and_only_a_prompt_reply_confirms_the_limit()
+{
+    for (reply_after, expected) in [(0, ""), (20, "dial write")] {
         let mut script = Script::new("connections = 'each'");
         script.deliver(0, 1, "");
         script.deliver(1, 11, "");
-        if has_newer {
-            script.deliver(2, 21, "");
-            script.reply(2, "AA|21");
-        }
-        script.wait(1);
         script.reply(0, "AA|1");
-        assert_eq!(script.wait(29), "delay");
-        assert!(script.delay.contains(reason), "{}", script.delay);
-        script.machine.withdraw(1);
-        script.wait(290);
-        let id = script.machine.add(&"W3".into()).unwrap();
-        script.update(id, RelayUpdate::default());
-        assert_eq!(script.deliver(id, 31, ""), expected);
+        assert!(script.wait(30).contains("close"));
+        assert!(
+            script.delay.contains("send.connections"),
+            "{}",
+            script.delay
+        );
+        script.wait(reply_after);
+        assert_eq!(script.reply(1, "AA|11"), "accept");
+        script.wait(280);
+        assert_eq!(
+            [script.deliver(1, 12, ""), script.deliver(0, 2, "")],
+            ["write", expected]
+        );
     }
+}
+
+#[test]
+fn silent_connections_beyond_the_limit_are_served_in_turn_without_a_repeat() {
+    let mut script = Script::new("connections = 3");
+    for id in 0..3 {
+        script.deliver(id, 1, "");
+    }
+    script.reply(0, "AA|1");
+    assert_eq!(script.wait(30).matches("close").count(), 1);
+    assert_eq!(script.reply(1, "AA|1"), "accept close");
+    assert_eq!(script.reply(2, "AA|1"), "accept");
+    assert_eq!(
+        [script.deliver(0, 2, ""), script.deliver(1, 2, "")],
+        ["write", ""]
+    );
+}
+
+#[test]
+fn an_ignored_message_is_no_limit_if_a_newer_connection_works() {
+    let mut script = Script::new("connections = 'each'");
+    for id in 0..3 {
+        script.deliver(id, 1, "");
+    }
+    script.reply(0, "AA|1");
+    script.reply(2, "AA|1");
+    assert_eq!(script.wait(30), "delay");
+    assert!(script.delay.contains("message #1"), "{}", script.delay);
+    let id = script.machine.add(&"W3".into()).unwrap();
+    script.update(id, RelayUpdate::default());
+    assert_eq!(script.deliver(id, 31, ""), "dial write");
 }
