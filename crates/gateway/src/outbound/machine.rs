@@ -126,6 +126,8 @@ pub(super) struct Machine {
     /// The connections that are open, and neither spent nor stalled.
     healthy: BTreeSet<ConnectionId>,
     dialing: BTreeSet<ConnectionId>,
+    /// The connections that are half-closed, and read only for the reply to a withdrawn message. They take no capacity.
+    parted: BTreeSet<ConnectionId>,
     /// Set once a new connection has failed.
     limit: Option<PoolLimit>,
     /// The time since which some interface has always waited for a connection.
@@ -168,6 +170,7 @@ impl Machine {
             free: BTreeSet::new(),
             healthy: BTreeSet::new(),
             dialing: BTreeSet::new(),
+            parted: BTreeSet::new(),
             limit: None,
             queued_since: None,
             ours: BTreeSet::new(),
@@ -221,6 +224,11 @@ impl Machine {
 
     pub(super) fn has_stopped(&self) -> bool {
         self.is_stopping && self.connections.is_empty()
+    }
+
+    /// The number of connections that take capacity.
+    fn pool_size(&self) -> usize {
+        self.connections.len() - self.parted.len()
     }
 
     fn is_one_per_connection(&self) -> bool {

@@ -26,7 +26,7 @@ const UNBOUNDED: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Frames that are read before a write. A receiver that has sent more is talking to itself.
 const AHEAD_MAX: usize = 100_000;
 /// Time in which a reset comes if a message has crossed the end of the connection, or a reply that has crossed it.
-const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
+pub(super) const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
 const UNSOLICITED: &str = "the receiver keeps sending unsolicited data";
 const UNREAD: &str = "the receiver closed the connection without reading the message";
 const UNACKNOWLEDGED: &str = "TCP got no acknowledgement";
@@ -145,12 +145,7 @@ impl Session<'_> {
                     socket.tell(Event::Received(frame)).await;
                 }
             };
-            // A receiver need not close its side.
-            let _ = timeout(
-                ROUND_TRIP_MAX,
-                socket.close.run_until_cancelled(take_replies),
-            )
-            .await;
+            socket.close.run_until_cancelled(take_replies).await;
         }
     }
 

@@ -14,10 +14,12 @@ use super::tables::{Connection, Flight, Outcome, Phase, Progress, Rank, Sent, Tr
 use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row};
 use crate::config::Replies;
 use crate::outbound::BEGIN_AGAIN;
-use crate::outbound::socket::End;
+use crate::outbound::socket::{End, ROUND_TRIP_MAX};
 
 /// Connections that are being opened at once.
 const DIALING_MAX: usize = 128;
+/// Half-closed connections beyond the capacity. They take reserved file descriptors.
+const PARTED_MAX: usize = 16;
 /// Messages without a reply on one connection.
 const AWAITING_MAX: usize = 4;
 /// Messages that a connection remembers; if their replies are pending; and if the cluster does not keep those.
@@ -154,6 +156,7 @@ impl Machine {
             self.tangle();
         }
         self.dialing.remove(&id);
+        self.parted.remove(&id);
         self.limit_after_end(&connection, &end);
         let is_unused = connection.count == 0 && !has_worked && !is_own_end;
         self.requeue(connection, is_unused.then_some(reason));
@@ -203,23 +206,63 @@ impl Machine {
 
     pub(super) fn close(&mut self, id: ConnectionId, reason: &'static str) {
         self.connection(id).phase = Phase::Closing(reason);
+        self.connection(id).read_until = None;
         self.dialing.remove(&id);
         self.unlist(id);
         self.emit(Output::Close(id));
     }
 
-    /// Closes a drained connection. Some receivers reply on their newest connection, whichever brought the message, so a
-    /// reply that another connection awaits may be on its way here.
+    /// Closes a drained connection, or only the gateway's side of it while a reply may still come.
     fn retire(&mut self, id: ConnectionId) {
+        // Some receivers reply on their newest connection, whichever brought the message.
         let awaits_reply =
             |(other, row): (&ConnectionId, &Connection)| *other != id && !row.bound.is_empty();
         let may_get_stray = self.commits()
             && !self.habits().replies_at_listener()
-            && self.to.application_replies != Some(false);
-        if may_get_stray && self.connections.iter().any(awaits_reply) {
-            self.connection(id).phase = Phase::Closing(REPLACED);
-            self.emit(Output::HalfClose(id));
+            && self.to.application_replies != Some(false)
+            && self.connections.iter().any(awaits_reply);
+        let until = if let Some(until) = self.withdrawn_reply_due_at(id) {
+            self.parted.insert(id);
+            if self.connections[&id].recent.iter().any(Sent::is_pending) {
+                self.tangle();
+            }
+            until
+        } else if may_get_stray {
+            self.now + ROUND_TRIP_MAX
         } else {
+            return self.close(id, REPLACED);
+        };
+        let connection = self.connection(id);
+        connection.phase = Phase::Closing(REPLACED);
+        connection.read_until = Some(until);
+        let waiting = std::mem::take(&mut connection.queue);
+        waiting
+            .into_iter()
+            .for_each(|interface| self.dequeue(interface));
+        self.unlist(id);
+        self.emit(Output::HalfClose(id));
+        self.mark(Row::Connection(id));
+    }
+
+    /// The time until which a reply to a skipped or canceled message is worth recording.
+    fn withdrawn_reply_due_at(&self, id: ConnectionId) -> Option<Instant> {
+        let connection = &self.connections[&id];
+        let is_open = |sent: &&Sent| sent.is_withdrawn && sent.outcome == Outcome::Unanswered;
+        let due_at = connection.recent.iter().rfind(is_open)?.begun_at + self.limits.ack_max;
+        let is_possible = !self.is_stopping
+            && connection.awaiting.is_empty()
+            && !connection
+                .recent
+                .iter()
+                .any(|sent| connection.may_be_unread(sent))
+            && (self.parted.len() < PARTED_MAX || self.parted.contains(&id));
+        (is_possible && self.now < due_at).then_some(due_at)
+    }
+
+    /// Closes a half-closed connection when its reply has come, or its time is up. A receiver need not close its side.
+    fn examine_half_closed(&mut self, id: ConnectionId, until: Instant) {
+        let is_done = self.parted.contains(&id) && self.withdrawn_reply_due_at(id).is_none();
+        if is_done || self.reach_or_wake_at(until, Row::Connection(id)) {
             self.close(id, REPLACED);
         }
     }
@@ -317,6 +360,9 @@ impl Machine {
         let Some(connection) = self.connections.get(&id) else {
             return;
         };
+        if let Some(until) = connection.read_until {
+            return self.examine_half_closed(id, until);
+        }
         let last = connection.recent.back().map(|sent| sent.outcome);
         if let Some(connected_at) = connection.connected_at
             && connection.phase == Phase::Dialing

@@ -259,7 +259,9 @@ impl Machine {
     }
 
     pub(super) fn home(&self, id: InterfaceId) -> Option<(ConnectionId, &Connection)> {
-        let home = self.interfaces[id].home?;
+        let home = self.interfaces[id]
+            .home
+            .filter(|home| !self.parted.contains(home))?;
         Some((home, self.connections.get(&home)?))
     }
 
@@ -345,7 +347,7 @@ impl Machine {
             self.reach_or_wake_at(until, Row::Interface(id));
             // Some receivers reply on whichever connection they have.
             let needs_one = self.is_tied(id) && !self.is_one_per_connection();
-            if needs_one && self.connections.is_empty() && self.may_dial() {
+            if needs_one && self.pool_size() == 0 && self.may_dial() {
                 self.dial(id);
             }
             return true;

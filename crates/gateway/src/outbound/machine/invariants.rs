@@ -18,7 +18,7 @@ impl Machine {
                 connection.phase == Phase::Dialing
             );
         }
-        assert!(self.connections.len() <= self.capacity);
+        assert!(self.pool_size() <= self.capacity);
         for (.., id) in &self.free {
             let free = &self.connections[id];
             assert!(matches!(free.phase, Phase::Open | Phase::Spent) && free.writing.is_none());

@@ -50,10 +50,10 @@ impl Machine {
     /// Returns true if an interface may have a new connection for its message.
     pub(super) fn may_dial(&self) -> bool {
         let is_allowed = |limit: &PoolLimit| {
-            self.connections.len() < limit.connections
+            self.pool_size() < limit.connections
                 || (self.healthy.is_empty() && self.dialing.is_empty() && self.now >= limit.dial_at)
         };
-        self.connections.len() < self.capacity && self.limit.as_ref().is_none_or(is_allowed)
+        self.pool_size() < self.capacity && self.limit.as_ref().is_none_or(is_allowed)
     }
 
     /// Returns true if a connection beyond the limit may be tried.
@@ -61,7 +61,7 @@ impl Machine {
         let is_due = |limit: &PoolLimit| {
             self.now >= limit.trial_at && !limit.trial.is_some_and(|id| self.healthy.contains(&id))
         };
-        self.connections.len() < self.capacity
+        self.pool_size() < self.capacity
             && self.dialing.is_empty()
             && self.limit.as_ref().is_some_and(is_due)
     }
@@ -76,8 +76,9 @@ impl Machine {
     pub(super) fn dial(&mut self, interface: InterfaceId) -> ConnectionId {
         self.numbered += 1;
         let id = self.numbered;
+        let pool_size = self.pool_size();
         if let Some(limit) = &mut self.limit
-            && self.connections.len() >= limit.connections
+            && pool_size >= limit.connections
         {
             limit.trial = Some(id);
         }
@@ -265,7 +266,7 @@ impl Machine {
     }
 
     fn open_connections(&self) -> usize {
-        self.connections.len() - self.dialing.len()
+        self.pool_size() - self.dialing.len()
     }
 }
 

@@ -179,6 +179,8 @@ pub(super) struct Connection {
     pub(super) used_at: Option<Instant>,
     pub(super) replied_at: Option<Instant>,
     pub(super) replied_late_at: Option<Instant>,
+    /// Set while it is half-closed: the time until which its replies are read.
+    pub(super) read_until: Option<Instant>,
     /// When another connection was closed so that the receiver may serve this one, until it has worked.
     pub(super) room_made_at: Option<Instant>,
     /// The number of frames that have settled nothing.

@@ -100,6 +100,9 @@ impl Script {
                     }
                     "write"
                 }
+                Output::HalfClose(connection) if self.machine.parted.contains(&connection) => {
+                    "part"
+                }
                 Output::Close(connection) | Output::HalfClose(connection) => {
                     self.machine.ended(connection, End::Closed, None);
                     "close"

@@ -268,3 +268,21 @@ fn a_resend_does_not_stop_a_shared_connection() {
         assert_eq!(script.outputs(), "write", "{settings}");
     }
 }
+
+#[test]
+fn the_reply_to_a_skipped_message_is_taken_while_the_next_message_goes_ahead() {
+    for is_answered in [true, false] {
+        let mut script = Script::new("connections = 'shared'");
+        script.deliver(0, 1, "");
+        script.connections[1] = script.connections[0];
+        script.machine.skip(0, script.job(0, 1, "").position);
+        assert_eq!(script.deliver(0, 2, ""), "drop part dial write");
+        script.reply(0, "AA|2");
+        assert_eq!(script.wait(50), "");
+        if is_answered {
+            assert_eq!(script.reply(1, "AA|1"), "late close");
+        } else {
+            assert_eq!(script.wait(250), "close");
+        }
+    }
+}
