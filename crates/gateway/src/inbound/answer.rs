@@ -112,12 +112,15 @@ impl<K: Sink> Inbound<K> {
             // A stored message has used its number, whatever a stage makes of it.
             message.expected = self.expected(payload, outcome.verdict()).await;
             let reply = self.reply(payload, outcome, message.expected);
-            if refused.is_none() {
-                self.report_stored(payload, peer, &message, reply.is_some());
-            }
             self.keep(payload, refused, reply.as_ref());
             messages.push(message);
             replies.push(reply);
+        }
+        // This follows the refusals, so that a batch gets through wherever its bad messages stand.
+        for (at, message) in messages.iter().enumerate() {
+            if message.outcome == Outcome::Accepted {
+                self.report_stored(&payloads[at], peer, message, replies[at].is_some());
+            }
         }
         self.await_verdicts(payloads, &mut messages).await;
         for (at, message) in messages.iter().enumerate() {

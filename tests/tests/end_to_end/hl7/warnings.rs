@@ -88,7 +88,7 @@ async fn warnings_about_senders_outlast_the_gateway_and_end_when_the_senders_get
     issue("old", 7, 3);
     issue("short", 6, 4);
     let denied = issue("denied", 1, 300);
-    let listen = "[[listen]]\ninterface = 'LAB'\naddress = '127.0.0.1:0'\n";
+    let listen = "[[listen]]\ninterface = 'LAB'\naddress = '127.0.0.1:0'\nbatch = 'split'\n";
     let files = directory.display();
     let settings = format!(
         "{listen}{listen}[listen.tls]\ncertificate = '{files}/gateway.crt'\nkey = '{files}/gateway.key'\n\
@@ -127,6 +127,9 @@ async fn warnings_about_senders_outlast_the_gateway_and_end_when_the_senders_get
         assert!(send_as("short", tls, directory).await.is_some());
         drop(TcpStream::connect(tls).await.unwrap());
     }
+    let batch = ["", "\x07", "\x07", "\x07"].map(|note| order("BATCH", "1", "", note));
+    let batch = batch.map(|frame| frame[1..frame.len() - 2].to_vec());
+    send(plain, &[framed(&batch.concat())]).await;
     assert!(send_as("old", tls, directory).await.is_some());
     let unnoticed = ("unnoticed_refusal", "on interface LAB: a control byte");
     let all = [
