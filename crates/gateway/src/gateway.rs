@@ -385,8 +385,7 @@ impl Gateway {
                 }
             );
             if let Some((webhook, files)) = to.webhook.clone().zip(files.clone()) {
-                let endpoint =
-                    Endpoint::new(webhook, files, &config.outbound, self.metrics.clone());
+                let endpoint = Endpoint::new(webhook, files, config, self.metrics.clone());
                 let receiver = Receiver {
                     endpoint,
                     config: to.clone(),
@@ -420,7 +419,7 @@ impl Gateway {
         for (stage, files) in config.stage.iter().zip(&tls.stage_webhooks) {
             let webhook = stage.webhook.clone();
             let metrics = self.metrics.clone();
-            let endpoint = Endpoint::new(webhook, files.clone(), &config.outbound, metrics);
+            let endpoint = Endpoint::new(webhook, files.clone(), config, metrics);
             tracing::info!(
                 stage = stage.name,
                 address = endpoint.address(),

@@ -143,6 +143,16 @@ impl WebhookConfig {
     }
 }
 
+impl super::ListenConfig {
+    /// Returns true if an interface may get messages from this listener.
+    pub(crate) fn may_feed(&self, interface: &str) -> bool {
+        let Some((fixed_part, _)) = self.interface.split_once('{') else {
+            return self.interface == interface;
+        };
+        interface.starts_with(fixed_part) || self.names.values().any(|name| name == interface)
+    }
+}
+
 impl WebhookUrl {
     /// Parses a URL.
     ///
@@ -355,9 +365,7 @@ impl GatewayConfig {
             let prefix = stage.interface_prefix.as_str();
             self.listen.iter().any(|listen| {
                 let mut named = listen.names.values().chain([&listen.interface]);
-                let fixed_part = listen.interface.split_once('{').map(|(fixed, _)| fixed);
-                named.any(|name| name.starts_with(prefix))
-                    || fixed_part.is_some_and(|fixed| prefix.starts_with(fixed))
+                named.any(|name| name.starts_with(prefix)) || listen.may_feed(prefix)
             })
         };
         let stages = self.stage.iter().enumerate();

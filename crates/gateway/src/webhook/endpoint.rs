@@ -16,7 +16,7 @@ use super::connection::{Connection, describe, refusal_in};
 use super::headers::{retry_after, set};
 use super::secrets::Secrets;
 use super::{body, hl7};
-use crate::config::{OnStatus, OutboundConfig, WebhookConfig};
+use crate::config::{GatewayConfig, ListenConfig, OnStatus, WebhookConfig};
 use crate::metrics::Metrics;
 use crate::outbound::dial::Tcp;
 use crate::outbound::with_address;
@@ -38,6 +38,8 @@ pub(crate) struct EndpointFiles {
 /// One URL, with its connections.
 pub(crate) struct Endpoint {
     pub(super) config: WebhookConfig,
+    /// The gateway's listeners, which know the character sets of messages without MSH-18.
+    pub(super) listeners: Vec<ListenConfig>,
     /// The number of deliveries that it has accepted or refused.
     pub(super) answers: AtomicU64,
     files: EndpointFiles,
@@ -52,6 +54,7 @@ pub(crate) struct Endpoint {
 pub(super) struct Post {
     /// The `webhook-id`.
     pub(super) id: Uuid,
+    pub(super) interface: String,
     pub(super) headers: HeaderMap,
     pub(super) payload: Bytes,
     /// Whether the body of a response with status 200 is needed.
@@ -97,19 +100,20 @@ impl Endpoint {
     pub(crate) fn new(
         config: WebhookConfig,
         files: EndpointFiles,
-        limits: &OutboundConfig,
+        gateway: &GatewayConfig,
         metrics: Metrics,
     ) -> Self {
         Self {
             tcp: Tcp {
                 sockets: Arc::new(SystemSockets),
                 address: config.url.address(),
-                limit: limits.connect,
+                limit: gateway.outbound.connect,
                 tls: files.tls.clone(),
             },
             slots: Semaphore::new(config.concurrency as usize),
             idle: Mutex::default(),
             answers: AtomicU64::new(0),
+            listeners: gateway.listen.clone(),
             config,
             files,
             metrics,
@@ -221,7 +225,12 @@ impl Endpoint {
         set(&mut map, "accept-encoding", "identity");
         if !map.contains_key(CONTENT_TYPE) {
             if self.config.posts_hl7() {
-                set(&mut map, "content-type", hl7::content_type(&post.payload));
+                let charset = hl7::listener_charset(&self.listeners, &post.interface);
+                set(
+                    &mut map,
+                    "content-type",
+                    hl7::content_type(&post.payload, charset),
+                );
             } else {
                 set(&mut map, "content-type", &self.config.content_type);
             }

@@ -7,19 +7,33 @@ use ordo_hl7::charset::Charset;
 use ordo_hl7::charset::media::MediaCharset;
 use ordo_hl7::msh::Msh;
 
-fn declared_in(payload: &[u8]) -> Charset {
-    Msh::scan(payload).map_or(Charset::ASCII, |msh| msh.charset())
+use crate::config::ListenConfig;
+
+/// The `charset` of the listener from which an interface gets its messages. Of several, the most specific one counts.
+pub(super) fn listener_charset(listeners: &[ListenConfig], interface: &str) -> Option<Charset> {
+    let feeding = listeners.iter().filter(|listen| listen.may_feed(interface));
+    let fixed_bytes = |listen: &&ListenConfig| listen.interface.find('{').unwrap_or(usize::MAX);
+    feeding.max_by_key(fixed_bytes)?.messages.charset
+}
+
+fn declared_in(payload: &[u8], default: Option<Charset>) -> Charset {
+    Msh::scan_in(payload, default).map_or(Charset::ASCII, |msh| msh.charset())
 }
 
 /// The type is `text/plain`, because integration engines take `application/*` for binary data.
-pub(super) fn content_type(payload: &[u8]) -> String {
-    let charset = MediaCharset::of_message(declared_in(payload), payload);
+pub(super) fn content_type(payload: &[u8], default: Option<Charset>) -> String {
+    let charset = MediaCharset::of_message(declared_in(payload, default), payload);
     format!("text/plain; charset={}", charset.label())
 }
 
 /// Converts a response's body from the set that its content type names to the set that the receiver expects. That is the
 /// set of the request, unless the endpoint has changed MSH-18.
-pub(super) fn recode(request: &[u8], response: &HeaderMap, body: Bytes) -> Result<Bytes, String> {
+pub(super) fn recode(
+    request: &[u8],
+    default: Option<Charset>,
+    response: &HeaderMap,
+    body: Bytes,
+) -> Result<Bytes, String> {
     let media_type = response
         .get(CONTENT_TYPE)
         .and_then(|value| value.to_str().ok());
@@ -29,7 +43,7 @@ pub(super) fn recode(request: &[u8], response: &HeaderMap, body: Bytes) -> Resul
     else {
         return Ok(body);
     };
-    let (before, after) = (declared_in(request), declared_in(&body));
+    let (before, after) = (declared_in(request, default), declared_in(&body, default));
     let changed = MediaCharset::declared(after).filter(|_| after != before);
     let target = changed.unwrap_or_else(|| MediaCharset::of_message(before, request));
     let converted = source.convert(&body, target);
@@ -39,4 +53,29 @@ pub(super) fn recode(request: &[u8], response: &HeaderMap, body: Bytes) -> Resul
             target.label()
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_without_msh_18_has_the_charset_of_its_listener() {
+        let listeners =
+            [("in/{MSH-4}", "8859/2"), ("in/west", "8859/15")].map(|(interface, name)| {
+                let mut listen = ListenConfig::new(([127, 0, 0, 1], 0).into(), interface);
+                listen.messages.charset = Charset::named(name.as_bytes());
+                listen
+            });
+        let order = b"MSH|^~\\&|A|B|C|D|||ORM^O01|1|P|2.3\rPID|1||||Micha\xb3\r";
+        for (interface, expected) in [("in/east", "-2"), ("in/west", "-15"), ("other", "-1")] {
+            let named = content_type(order, listener_charset(&listeners, interface));
+            assert!(named.ends_with(&format!("8859{expected}")), "{named}");
+        }
+        let mut response = HeaderMap::new();
+        response.insert(CONTENT_TYPE, "text/plain; charset=UTF-8".parse().unwrap());
+        let east = listener_charset(&listeners, "in/east");
+        let recoded = recode(order, east, &response, "MSH|^~\\&|Ł".into());
+        assert_eq!(recoded.unwrap(), &b"MSH|^~\\&|\xa3"[..]);
+    }
 }

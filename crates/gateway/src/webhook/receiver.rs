@@ -488,6 +488,7 @@ fn post_of(delivery: &Delivery, message: &DeliveredMessage) -> Post {
     set(&mut map, "ordo-repeats", delivery.repeats());
     Post {
         id: webhook_id(position.interface_id, delivery.destination(), message),
+        interface: delivery.interface().to_owned(),
         headers: map,
         payload: message.payload.clone(),
         wants_body: false,

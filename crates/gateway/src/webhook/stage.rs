@@ -224,7 +224,8 @@ impl Stage {
 
     fn recoded(&self, assignment: &Assignment, mut response: Response) -> Result<Response, String> {
         if self.endpoint.config.posts_hl7() && completes(&response) {
-            let recode = |body| hl7::recode(assignment.payload(), &response.headers, body);
+            let charset = hl7::listener_charset(&self.endpoint.listeners, assignment.interface());
+            let recode = |body| hl7::recode(assignment.payload(), charset, &response.headers, body);
             response.body = response.body.take().map(recode).transpose()?;
         }
         Ok(response)
@@ -281,6 +282,7 @@ fn post_of(assignment: &Assignment) -> Post {
     set_bytes(&mut map, STATE, assignment.defer_state());
     Post {
         id: assignment.idempotency_key(),
+        interface: assignment.interface().to_owned(),
         headers: map,
         payload: assignment.payload().clone(),
         wants_body: true,
