@@ -90,7 +90,7 @@ impl Acceptor {
         match accept.into_fallible().await {
             Ok(stream) => {
                 let chain = stream.get_ref().1.peer_certificates();
-                let certificate = chain.and_then(|chain| Certificate::parse(chain.first()?));
+                let certificate = Certificate::presented(chain);
                 let session = Session {
                     is_tls: true,
                     certificate: certificate.map(Arc::new),

@@ -1,5 +1,7 @@
 //! The facts about an X.509 certificate that Ordo acts on.
 
+use crate::files::now_ms;
+use rustls::pki_types::CertificateDer;
 use sha2::{Digest as _, Sha256};
 use std::fmt;
 use std::net::IpAddr;
@@ -36,6 +38,8 @@ pub struct Certificate {
     pub not_after_ms: u64,
     /// True if it may sign certificates.
     pub is_ca: bool,
+    /// Of the current CA certificates that were presented with it in a handshake, the one that expires first.
+    pub intermediate: Option<Box<Self>>,
 }
 
 impl Certificate {
@@ -61,6 +65,18 @@ impl Certificate {
             not_before_ms: ms(parsed.validity().not_before),
             not_after_ms: ms(parsed.validity().not_after),
             is_ca: parsed.is_ca(),
+            intermediate: None,
+        })
+    }
+
+    /// Parses the chain of a successful handshake. An expired CA in it cannot have been needed.
+    pub(crate) fn presented(chain: Option<&[CertificateDer<'_>]>) -> Option<Self> {
+        let (own, others) = chain?.split_first()?;
+        let others = others.iter().filter_map(|der| Self::parse(der));
+        let current = others.filter(|other| other.is_ca && other.not_after_ms >= now_ms());
+        Some(Self {
+            intermediate: current.min_by_key(|other| other.not_after_ms).map(Box::new),
+            ..Self::parse(own)?
         })
     }
 

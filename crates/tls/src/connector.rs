@@ -89,7 +89,7 @@ impl Connector {
             return Err(self.failure(&error));
         }
         let chain = stream.get_ref().1.peer_certificates();
-        let certificate = chain.and_then(|chain| Certificate::parse(chain.first()?));
+        let certificate = Certificate::presented(chain);
         let certificate = certificate.expect("the verifier has parsed it");
         Ok((Box::new(stream), certificate))
     }

@@ -98,6 +98,7 @@ mod tests {
             not_before_ms: 10,
             not_after_ms: 20,
             is_ca: false,
+            intermediate: None,
         };
         let at =
             |now_ms| CertificateCard::new(certificate.clone(), Path::new("a.crt"), None, now_ms);

@@ -96,8 +96,16 @@ pub(super) fn warnings(files: &TlsFiles, partners: &PartnerCertificates) -> Vec<
     let own = files
         .certificates()
         .filter_map(|(table, certificate)| warning(table, &certificate, now_ms));
-    let others = (partners.iter())
-        .filter_map(|(owner, partner)| warning(owner, &partner.certificate, now_ms));
+    let others = partners.iter().filter_map(|(owner, partner)| {
+        warning(owner, &partner.certificate, now_ms).or_else(|| {
+            let intermediate = partner.certificate.intermediate.as_ref()?;
+            warning(
+                &format!("a CA in the chain of {owner}"),
+                intermediate,
+                now_ms,
+            )
+        })
+    });
     own.chain(others).collect()
 }
 

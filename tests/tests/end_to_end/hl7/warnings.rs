@@ -88,6 +88,12 @@ async fn warnings_about_senders_outlast_the_gateway_and_end_when_the_senders_get
     issue("old", 7, 3);
     issue("short", 6, 4);
     let denied = issue("denied", 1, 300);
+    issue("chained", 1, 300);
+    let (_, other_ca) = Authority::create("other", now - 300 * DAY..now + DAY).unwrap();
+    shell.write(
+        "chained.crt",
+        &(shell.read("chained.crt") + &other_ca.certificate_pem),
+    );
     let listen = "[[listen]]\ninterface = 'LAB'\naddress = '127.0.0.1:0'\nbatch = 'split'\n";
     let files = directory.display();
     let settings = format!(
@@ -131,6 +137,7 @@ async fn warnings_about_senders_outlast_the_gateway_and_end_when_the_senders_get
     let batch = batch.map(|frame| frame[1..frame.len() - 2].to_vec());
     send(plain, &[framed(&batch.concat())]).await;
     assert!(send_as("old", tls, directory).await.is_some());
+    assert!(send_as("chained", tls, directory).await.is_some());
     let unnoticed = ("unnoticed_refusal", "on interface LAB: a control byte");
     let all = [
         unnoticed,
@@ -139,6 +146,7 @@ async fn warnings_about_senders_outlast_the_gateway_and_end_when_the_senders_get
         ("unanswered_repeats", "repeats sequence 1"),
         ("certificate", "of listen[1].tls expires"),
         ("certificate", "of sender \"old\" on listener LAB expires"),
+        ("certificate", "a CA in the chain of sender \"chained\""),
     ];
     until_warned(&shell, &all).await;
     first.shutdown().await;
