@@ -1,16 +1,16 @@
-//! The status shows the senders that do not get through a gateway, and the certificates that expire.
+//! The status shows the senders that do not get through a gateway, expiring certificates, and a lack of connections.
 
 use crate::support::shell::Shell;
 use ordo_tests::PATIENCE;
 use ordo_tests::eventually;
-use ordo_tests::mllp::{RawSender, framed, gateway};
+use ordo_tests::mllp::{RawSender, field, framed, gateway, next_frame};
 use ordo_tls::issue::{Authority, Subject};
 use ordo_tls::{Connector, Io, Protocol, Settings};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const HOST: &str = "127.0.0.1";
@@ -167,4 +167,41 @@ async fn warnings_about_senders_outlast_the_gateway_and_end_when_the_senders_get
     .await;
     assert!(send_as("denied", tls, directory).await.is_some());
     until_warned(&shell, &[unnoticed]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_backlog_that_moves_through_too_few_connections_names_the_limit() {
+    let shell = Shell::new().await;
+    let lab = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = lab.local_addr().unwrap();
+    tokio::spawn(async move {
+        let (mut stream, _) = lab.accept().await.unwrap();
+        drop(lab);
+        let mut unread = Default::default();
+        while let Ok(Some(order)) = next_frame(&mut stream, &mut unread).await {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            let id = field(&order, "NTE", 3).replace("CANARY", "");
+            let reply = format!("MSH|^~\\&|LIS|LAB|||1||ACK|A|P|2.5\rMSA|AA|{id}\r");
+            stream.write_all(&framed(reply.as_bytes())).await.unwrap();
+        }
+    });
+    let settings = format!(
+        "[[listen]]\ninterface = 'in/{{MSH-4}}'\naddress = '127.0.0.1:0'\n\
+         [[send]]\ninterface = 'in/*'\naddress = '{address}'\nreplies = 'always'\n"
+    );
+    let gateway = gateway(&shell.nodes, &settings).await.unwrap();
+    for ward in ["A", "B", "C"] {
+        shell.ok(&format!("ordo interface create in/{ward}")).await;
+        let ids = (0..200).map(|n| format!("{ward}{n}"));
+        let mut sender = RawSender::connect(gateway.listening()[0]).await.unwrap();
+        for id in ids {
+            sender.write(&order(ward, &id, "", &id)).await.unwrap();
+            sender.reply(PATIENCE).await.unwrap().unwrap();
+        }
+    }
+    shell
+        .until("ordo status >status; grep 'set send.connections to 1' status")
+        .await;
+    assert!(!shell.read("status").contains("ordo delivery skip"));
 }
