@@ -69,8 +69,10 @@ impl Outage {
 
     /// Returns true if a problem lists valid orders that have failed in the outage.
     pub fn has_casualties_in(self, problem: &Value) -> bool {
+        // Held keys have no commands of their own if the outage's problem lists them all.
+        let is_listed_elsewhere = problem["in_outage"]["count"] == problem["count"];
         problem["kind"] == "failed_in_outage"
-            || self == Self::Cancellations && self.is_shown_by(problem)
+            || self == Self::Cancellations && self.is_shown_by(problem) && !is_listed_elsewhere
     }
 
     fn is_shown_by(self, problem: &Value) -> bool {
