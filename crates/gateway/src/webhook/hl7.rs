@@ -37,15 +37,16 @@ pub(super) fn recode(
     let media_type = response
         .get(CONTENT_TYPE)
         .and_then(|value| value.to_str().ok());
-    let Some(source) = media_type
-        .and_then(MediaCharset::of_media_type)
-        .filter(|_| body != request)
-    else {
-        return Ok(body);
+    let source = match media_type.and_then(MediaCharset::of_media_type) {
+        Some(source) if body != request => source,
+        _ => return Ok(body),
     };
-    let (before, after) = (declared_in(request, default), declared_in(&body, default));
-    let changed = MediaCharset::declared(after).filter(|_| after != before);
-    let target = changed.unwrap_or_else(|| MediaCharset::of_message(before, request));
+    let before = declared_in(request, default);
+    let after = declared_in(&body, default);
+    let target = match MediaCharset::declared(after) {
+        Some(changed) if after != before => changed,
+        _ => MediaCharset::of_message(before, request),
+    };
     let converted = source.convert(&body, target);
     converted.map(Bytes::from).ok_or_else(|| {
         format!(

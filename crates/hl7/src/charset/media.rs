@@ -61,8 +61,9 @@ impl MediaCharset {
         let decoded = self
             .0
             .decode_without_bom_handling_and_without_replacement(text);
-        let Some(decoded) = decoded.filter(|_| !is_in_target) else {
-            return Some(text.to_vec());
+        let decoded = match decoded {
+            Some(decoded) if !is_in_target => decoded,
+            _ => return Some(text.to_vec()),
         };
         if target.0 == WINDOWS_1252
             && let Ok(latin_1) = decoded.chars().map(u8::try_from).collect()

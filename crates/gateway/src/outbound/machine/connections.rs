@@ -179,7 +179,11 @@ impl Machine {
     /// Finds another place for the interfaces that waited for a connection which has ended. `refusal` is set if the
     /// receiver has ended it before any message. Unless another connection is healthy, that is an outage.
     fn requeue(&mut self, connection: Connection, refusal: Option<&str>) {
-        let outage = refusal.filter(|_| self.healthy.is_empty());
+        let outage = if self.healthy.is_empty() {
+            refusal
+        } else {
+            None
+        };
         let mut waiting = connection.queue;
         if let Some(reason) = outage {
             // One attempt speaks for all that wait, so that each shows the outage.
@@ -335,7 +339,11 @@ impl Machine {
                 && (connection.count == 0
                     || (self.is_pool() && !needs_new && connection.bound.is_empty()))
         });
-        let trial = self.unused_trial().filter(|_| !is_repeat || is_suspect);
+        let trial = if !is_repeat || is_suspect {
+            self.unused_trial()
+        } else {
+            None
+        };
         let prefers_new =
             !is_attractive && (self.may_dial() || (is_suspect && self.is_trial_due()));
         if !is_attractive && !prefers_new && self.is_trial_due() {

@@ -140,9 +140,10 @@ impl Machine {
             return;
         }
         let earlier = self.limit.as_ref();
-        let written_at = earlier
-            .filter(|_| connection.count == 0)
-            .map_or(self.now, |limit| limit.written_at);
+        let written_at = match earlier {
+            Some(limit) if connection.count == 0 => limit.written_at,
+            _ => self.now,
+        };
         // A receiver that closes idle connections sooner than `silence_ms` would let no trial pass its probation.
         let may_be_idle_timeout = |connected_at| {
             self.now >= connected_at + self.limits.silence / 10
@@ -261,8 +262,8 @@ impl Machine {
 
     /// The limit, unless the receiver is down.
     pub(super) fn served_connections(&self) -> Option<usize> {
-        let limit = self.limit.as_ref().filter(|_| !self.healthy.is_empty())?;
-        Some(limit.connections.max(1))
+        let limit = self.limit.as_ref()?;
+        (!self.healthy.is_empty()).then_some(limit.connections.max(1))
     }
 
     fn open_connections(&self) -> usize {
