@@ -61,7 +61,7 @@ impl Machine {
             None
         };
         self.record(id, &flight, reply.as_ref(), outcome, awaited);
-        self.connection_worked(flight.connection);
+        self.connection_worked(flight.connection, flight.begun_at);
         if outcome == Outcome::Committed || (outcome == Outcome::Filed && job.header.asks_commit) {
             self.receiver.commits = Some(outcome == Outcome::Committed);
         }

@@ -43,6 +43,7 @@ enum Fit {
 impl Machine {
     pub fn connected(&mut self, id: ConnectionId) {
         self.connection(id).connected_at = Some(self.now);
+        self.connection(id).last_dialed_with = self.numbered;
         self.mark(Row::Connection(id));
     }
 

@@ -106,12 +106,20 @@ impl Machine {
     }
 
     /// Notes that a message on a connection is settled.
-    pub(super) fn connection_worked(&mut self, id: ConnectionId) {
+    pub(super) fn connection_worked(&mut self, id: ConnectionId, begun_at: Instant) {
         self.receiver.newest_working = self.receiver.newest_working.max(id);
-        let room_made_at = self
+        let mut room_made_at = self
             .connections
             .get_mut(&id)
             .and_then(|it| it.room_made_at.take());
+        if room_made_at.is_none() && self.limit.is_some() && self.now >= begun_at + self.limits.ack
+        {
+            // The receiver has given this connection the place that was meant for another.
+            room_made_at = self
+                .connections
+                .values_mut()
+                .find_map(|it| it.room_made_at.take());
+        }
         let is_beyond_limit = |limit: usize| match room_made_at {
             // A reply that does not follow the close of the other connection was only slow.
             Some(at) => self.now > at + self.short_wait(),
@@ -177,23 +185,11 @@ impl Machine {
 
     /// Limits the pool if a connection on which a message has waited for `ack_ms` may not be served.
     pub(super) fn limit_after_silence(&mut self, id: ConnectionId) {
-        let has_room = self
-            .connections
-            .get(&id)
-            .is_some_and(|it| it.room_made_at.is_some());
-        let Some(working) = self.served_besides(id) else {
+        let Some(connections) = self.served_besides(id) else {
             return;
         };
-        if has_room {
-            return;
-        }
-        // Working connections may just have been closed for others that fell silent together with this one.
-        let is_recent = |limit: &&PoolLimit| {
-            limit.cause == LimitCause::Silent && self.now < limit.written_at + self.limits.ack
-        };
-        let earlier = self.limit.as_ref().filter(is_recent);
         self.limit = Some(PoolLimit {
-            connections: working.max(earlier.map_or(0, |limit| limit.connections)),
+            connections,
             cause: LimitCause::Silent,
             trial: Some(id),
             dial_at: self.now + self.limits.silence,
@@ -239,14 +235,28 @@ impl Machine {
         }
     }
 
-    /// If older connections work, but neither this connection nor a newer one has, returns the number of the former.
+    /// If other connections work, but neither this one nor any that was dialed after its handshake, returns the number of
+    /// places that the receiver has. Connections that are dialed together reach the receiver in any order.
     fn served_besides(&self, id: ConnectionId) -> Option<usize> {
-        if id <= self.receiver.newest_working || self.connections.get(&id)?.replied_at.is_some() {
+        let silent = self.connections.get(&id)?;
+        if self.receiver.newest_working > silent.last_dialed_with
+            || silent.replied_at.or(silent.room_made_at).is_some()
+        {
             return None;
         }
-        let older = self.healthy.range(..id);
-        let working = older.filter(|older| self.connections[older].answered_through > 0);
-        Some(working.count()).filter(|count| *count > 0)
+        let is_working = |other: &ConnectionId| self.connections[other].answered_through > 0;
+        let has_place = |other: &&Connection| {
+            matches!(other.phase, Phase::Open | Phase::Spent)
+                && other.replied_at.or(other.room_made_at).is_some()
+        };
+        let is_limited = self
+            .limit
+            .as_ref()
+            .is_some_and(|limit| limit.cause == LimitCause::Silent);
+        if !is_limited && !self.healthy.iter().any(is_working) {
+            return None;
+        }
+        Some(self.connections.values().filter(has_place).count()).filter(|count| *count > 0)
     }
 
     /// The limit that may explain why a connection has had no reply.
@@ -274,6 +284,6 @@ impl Machine {
 /// The end of a reason for a delay that the limit causes.
 pub(super) fn describe_limit(connections: usize) -> String {
     format!(
-        "the receiver seems to serve only {connections} at a time; raise its limit, or set {CONNECTIONS_SETTING} to {connections}"
+        "the receiver seems to serve only {connections} at a time; raise its limit to deliver faster, or set {CONNECTIONS_SETTING} to {connections} to accept it"
     )
 }

@@ -159,6 +159,8 @@ impl Flight {
 pub(super) struct Connection {
     pub(super) phase: Phase,
     pub(super) connected_at: Option<Instant>,
+    /// No connection with a higher number was dialed before its handshake ended.
+    pub(super) last_dialed_with: ConnectionId,
     /// The interface that has used it last, or for which it was opened.
     pub(super) user: InterfaceId,
     /// The interfaces that wait for this very connection.

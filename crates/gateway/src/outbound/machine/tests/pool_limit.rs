@@ -94,7 +94,7 @@ fn a_wait_for_a_limited_pool_names_the_limit_and_no_message() {
         script.deliver(id, sequence + 1, "");
     }
     assert!(
-        script.delay.ends_with("set send.connections to 1"),
+        script.delay.contains("set send.connections to 1"),
         "{}",
         script.delay
     );
@@ -127,18 +127,27 @@ fn a_silent_connection_gets_the_place_of_a_working_one_and_only_a_prompt_reply_c
 
 #[test]
 fn silent_connections_beyond_the_limit_are_served_in_turn_without_a_repeat() {
-    let mut script = Script::new("connections = 3");
-    for id in 0..3 {
-        script.deliver(id, 1, "");
+    for [first, second, third] in [[0, 1, 2], [2, 1, 0], [1, 0, 2]] {
+        let mut script = Script::new("connections = 3");
+        // The connections are dialed together, so the receiver may serve them in any order.
+        for id in 0..3 {
+            script.machine.deliver(id, script.job(id, 1, ""));
+        }
+        script.outputs();
+        script.reply(first, "AA|1");
+        assert_eq!(script.wait(30).matches("close").count(), 1);
+        assert!(
+            script.delay.contains("only 1 at a time"),
+            "{}",
+            script.delay
+        );
+        assert_eq!(script.reply(second, "AA|1"), "accept close");
+        assert_eq!(script.reply(third, "AA|1"), "accept");
+        assert_eq!(
+            [script.deliver(0, 2, ""), script.deliver(1, 2, "")],
+            ["write", ""]
+        );
     }
-    script.reply(0, "AA|1");
-    assert_eq!(script.wait(30).matches("close").count(), 1);
-    assert_eq!(script.reply(1, "AA|1"), "accept close");
-    assert_eq!(script.reply(2, "AA|1"), "accept");
-    assert_eq!(
-        [script.deliver(0, 2, ""), script.deliver(1, 2, "")],
-        ["write", ""]
-    );
 }
 
 #[test]
