@@ -7,7 +7,7 @@ use ordo_client::proto::{AwaitingMessage, ReceiverHabits};
 use ordo_hl7::ack::{AckError, Verdict};
 use ordo_hl7::msh::is_blank;
 
-use super::tables::{Outcome, Progress, Sent};
+use super::tables::{Outcome, Phase, Progress, Sent};
 use super::{ConnectionId, InterfaceId, Machine, Output, Row, SENDERS_MAX};
 use crate::config::Match;
 use crate::outbound::header::{Commit, Header};
@@ -292,6 +292,13 @@ impl Machine {
         let Some(connection) = self.connections.get_mut(&flight.connection) else {
             return;
         };
+        // The CA of such a message does not show that the receiver still reads the connection.
+        let is_unfiled = flight.job.header.commit == Commit::Waits
+            && !matches!(flight.progress, Progress::Answered(_));
+        if is_unfiled && connection.phase == Phase::Open {
+            connection.phase = Phase::Spent;
+            self.marked.push_back(Row::Connection(flight.connection));
+        }
         let mut written = connection
             .recent
             .iter_mut()

@@ -286,3 +286,14 @@ fn the_reply_to_a_skipped_message_is_taken_while_the_next_message_goes_ahead() {
         }
     }
 }
+
+#[test]
+fn the_message_after_a_skip_avoids_the_connection_on_which_the_application_hangs() {
+    let mut script = Script::new("await = 'application'");
+    script.deliver(0, 1, "AL|AL");
+    script.reply(0, "CA|1");
+    assert!(script.wait(30).contains("hold"));
+    script.machine.skip(0, script.job(0, 1, "").position);
+    let outputs = script.deliver(0, 2, "AL|AL");
+    assert!(outputs.ends_with("part dial write"), "{outputs}");
+}
