@@ -175,7 +175,7 @@ impl HospitalPlan {
         let is_concurrent =
             matches!(manner, Always | CommitsFirst(Route::Same)) && rng.random_ratio(1, 3);
         let closes_after_each = !keeps_connections && rng.random_ratio(1, 5);
-        Self {
+        let mut plan = Self {
             is_calm,
             loses_packets,
             addresses_replies: rng.random_ratio(2, 3),
@@ -206,7 +206,14 @@ impl HospitalPlan {
                     to: Habits::of_second(rng),
                 },
             },
-        }
+        };
+        // Without the setting, an unasked order may still be answered. Another ward's order with its control id then has to
+        // wait until their connection can be replaced.
+        let may_have_one_connection = plan.connections == "'shared'" || plan.descriptors == 12;
+        let mixes_modes = plan.modes.contains(&UNASKED) && plan.modes != [UNASKED; WARDS];
+        plan.lab.is_declared |=
+            manner == AsRequested && plan.count_alike && may_have_one_connection && mixes_modes;
+        plan
     }
 
     pub fn answers_everything(&self) -> bool {
