@@ -141,6 +141,8 @@ section_sweep() {
     # Replies that name no ward stray to another connection, or are counted by two gateways at once.
     "$target/debug/simulations" --scenario gateway --seed 10410049
     "$target/debug/simulations" --scenario gateway --seed 10410279
+    # Another ward's order with the control id of a surplus rejection appears at that reply's last lookup.
+    "$target/debug/simulations" --scenario gateway --seed 10430164
     # A watch is on a node that is removed, which leaves a single member.
     "$target/debug/simulations" --scenario progress --seed 1406
     # Large reports wait for a narrow link for longer than a lease lasts.

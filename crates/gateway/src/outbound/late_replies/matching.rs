@@ -146,6 +146,10 @@ impl LateReply {
                 messages.sort_by_key(|message| !is_hinted(message));
             }
         } else if lookups > LOOKUPS_SETTLED && !has_named && !messages.is_empty() {
+            // A message that appears only at the last lookup has had no time for its own reply.
+            if lookups >= LOOKUPS_MAX {
+                self.latecomers.get_or_insert_default();
+            }
             let latecomers = self.latecomers.get_or_insert_with(|| messages.clone());
             messages.retain(|message| latecomers.iter().any(|first| is_same(first, message)));
         }
