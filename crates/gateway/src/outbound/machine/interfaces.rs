@@ -187,7 +187,18 @@ impl Machine {
         if !self.reach_or_wake_at(late_at, Row::Interface(id)) {
             return;
         }
-        self.interfaces[id].late_at = Some(self.now + LATE_AFTER);
+        // The receiver soon shows whether a limit explains the silence of a connection.
+        let home = self.interfaces[id].home;
+        let is_provisional =
+            is_out && home.is_some_and(|home| self.limit_behind_silence(home).is_some());
+        let late_at = self.now
+            + if is_provisional {
+                self.short_wait().max(self.limits.silence)
+            } else {
+                LATE_AFTER
+            };
+        self.interfaces[id].late_at = Some(late_at);
+        self.reach_or_wake_at(late_at, Row::Interface(id));
         if is_out {
             log!(warn, self, id, "no acknowledgement yet; still waiting");
         }

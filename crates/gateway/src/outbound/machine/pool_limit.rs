@@ -263,9 +263,7 @@ impl Machine {
     pub(super) fn limit_behind_silence(&self, id: ConnectionId) -> Option<usize> {
         match self.connections.get(&id)?.room_made_at {
             None => self.served_besides(id),
-            Some(at) if self.now <= at + self.short_wait() => {
-                Some(self.limit.as_ref()?.connections)
-            }
+            Some(at) if self.now < at + self.short_wait() => Some(self.limit.as_ref()?.connections),
             Some(_) => None,
         }
     }

@@ -116,6 +116,7 @@ fn a_silent_connection_gets_the_place_of_a_working_one_and_only_a_prompt_reply_c
             script.delay
         );
         script.wait(reply_after);
+        assert_eq!(script.delay.contains("message #11"), reply_after > 0);
         assert_eq!(script.reply(1, "AA|11"), "accept");
         script.wait(280);
         assert_eq!(
