@@ -6,6 +6,7 @@ A response has a "status", "headers" and a "body", and perhaps "no_length", or i
 it serves TLS, and requires a client certificate that the file CA verifies.
 """
 
+import contextlib
 import json
 import ssl
 import sys
@@ -50,7 +51,9 @@ class Handler(BaseHTTPRequestHandler):
         if response in ("hang", "close"):
             self.close_connection = True
             if response == "hang":
-                self.rfile.read()
+                # The gateway resets a connection whose request it abandons.
+                with contextlib.suppress(ConnectionResetError):
+                    self.rfile.read()
                 record({"closed": port})
             return
         content = response.get("body", "").encode()
