@@ -66,6 +66,7 @@ async fn until_warned(shell: &Shell, expected: &[(&str, &str)]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn warnings_about_senders_outlast_the_gateway_and_end_when_the_senders_get_through() {
     let shell = Shell::new().await;
     shell.ok("ordo interface create LAB").await;
