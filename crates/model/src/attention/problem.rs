@@ -71,7 +71,8 @@ pub struct Problem {
     /// For an outage: the number of messages that are parked behind keys which its failed messages hold.
     pub parked: u64,
     /// For held keys and dead letters: the part of `interfaces`, `waiting` and `count` that the problem of an outage
-    /// has too. The sentence and the commands leave it out.
+    /// has too. The sentence and the commands leave it out. For held messages and destinations: all of them, if the
+    /// problem of an outage has them all.
     pub in_outage: OutageShare,
     /// When it began, in milliseconds since 1970; 0 if that is unknown.
     pub since_ms: u64,
@@ -105,7 +106,7 @@ pub struct OutageShare {
 /// What is left of a problem without the messages of an outage; `None` if it has no others.
 pub fn without_outage(problem: &proto::Problem) -> Option<proto::Problem> {
     let share = problem.in_outage.unwrap_or_default();
-    (share.count == 0 || share.count < problem.count).then(|| proto::Problem {
+    (share.interfaces == 0 || share.interfaces < problem.interfaces).then(|| proto::Problem {
         count: problem.count - share.count,
         waiting: problem.waiting.saturating_sub(share.waiting),
         interfaces: problem.interfaces.saturating_sub(share.interfaces),
@@ -133,7 +134,10 @@ impl Problem {
     pub fn new(wire: proto::Problem, prefix: &str, now_ms: u64) -> Self {
         let kind = wire.kind();
         let share = wire.in_outage.unwrap_or_default();
-        let own = without_outage(&wire);
+        let own = match kind {
+            ProblemKind::HeadHeld | ProblemKind::DestinationHeld => Some(wire.clone()),
+            _ => without_outage(&wire),
+        };
         let examples = wire.examples.iter().map(|example| Example {
             interface: example.interface.clone(),
             sequence: example.sequence,
@@ -190,7 +194,7 @@ impl Problem {
     /// no other messages.
     pub fn shown(&self) -> Option<Self> {
         let share = self.in_outage;
-        (share.count == 0 || share.count < self.count).then(|| Self {
+        (share.interfaces == 0 || share.interfaces < self.interfaces).then(|| Self {
             count: self.count - share.count,
             waiting: self.waiting.saturating_sub(share.waiting),
             interfaces: self.interfaces.saturating_sub(share.interfaces),

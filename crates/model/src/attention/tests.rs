@@ -298,6 +298,20 @@ fn a_lagging_node_is_a_warning_and_an_unraised_level_only_a_notice() {
 }
 
 #[test]
+fn interfaces_that_an_outage_has_halted_are_listed_for_programs_only() {
+    let halted = proto::Problem {
+        in_outage: Some(proto::OutageShare {
+            interfaces: 2,
+            ..Default::default()
+        }),
+        ..found(ProblemKind::HeadHeld, 2, "no such code")
+    };
+    let attention = attention(status(3, |_| {}), vec![halted]);
+    assert!(commands(&attention.problems[0])[0].ends_with("retry"));
+    assert!(!attention.text().contains("no such code"));
+}
+
+#[test]
 fn a_release_is_suggested_only_if_it_selects_no_other_group() {
     let held = |what| found(ProblemKind::RestoreHold, 2, what);
     let one = attention(status(3, |_| {}), vec![held("ingest and delivery")]);

@@ -67,8 +67,6 @@ pub(crate) fn problems_of<'a>(
             group.add(row, finding);
         }
     }
-    // A symptom is not listed, but a command that names it still works.
-    groups.retain(|_, group| only.is_some() || !group.is_symptom);
     let mut worst: Vec<_> = groups.values().map(|group| (group.rank(), group)).collect();
     if worst.len() > limit {
         worst.select_nth_unstable_by_key(limit, |(rank, _)| *rank);
@@ -206,6 +204,15 @@ impl<'a> Group<'a> {
         };
         let pairs = self.first_name.chars().zip(self.last_name.chars());
         let shared = pairs.take_while(|(first, last)| first == last);
+        let in_outage = if self.is_symptom {
+            v1::OutageShare {
+                count: self.count,
+                waiting: self.waiting,
+                interfaces: self.interfaces,
+            }
+        } else {
+            self.in_outage
+        };
         let mut problem = v1::Problem {
             id: finding.id.to_string(),
             kind: finding.kind.into(),
@@ -218,7 +225,7 @@ impl<'a> Group<'a> {
             since_ms: self.since_ms.unwrap_or(0),
             last_failed_at_ms: self.last_failed_at_ms,
             examples: examples.iter().map(example).collect(),
-            in_outage: (self.in_outage.count > 0).then_some(self.in_outage),
+            in_outage: (in_outage != v1::OutageShare::default()).then_some(in_outage),
             common_prefix: shared.map(|(dead_letter, _)| dead_letter).collect(),
             has_answered: self.has_answered,
             ..v1::Problem::default()

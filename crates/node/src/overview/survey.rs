@@ -126,7 +126,7 @@ impl Survey {
         let mut seen: FixedMap<ProblemId, ()> = FixedMap::default();
         for row in &self.rows {
             let mut kinds_seen = 0_u64;
-            for finding in row.findings.iter().filter(|finding| !finding.is_symptom) {
+            for finding in &row.findings {
                 let index = finding.kind as usize - 1;
                 if seen.insert(finding.id, ()).is_none() {
                     counts[index].problems += 1;

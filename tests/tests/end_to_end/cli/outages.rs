@@ -51,7 +51,7 @@ async fn site(place: Place, interfaces: &[(&str, &str)]) -> (Shell, Vec<Child>) 
     (shell, clients)
 }
 
-/// Waits until a problem has this kind and count, and no other is critical.
+/// Waits until a problem has this kind and count, and no other is critical, except for the holds that an outage has caused.
 async fn problem(shell: &Shell, kind: &str, count: u64) -> Value {
     eventually(kind, async || {
         let status = shell.json("ordo status").await;
@@ -59,9 +59,12 @@ async fn problem(shell: &Shell, kind: &str, count: u64) -> Value {
         let found = problems
             .iter()
             .find(|problem| problem["kind"] == kind && problem["count"] == count)?;
-        let is_alone = problems
-            .iter()
-            .all(|problem| problem == found || problem["severity"] != "critical");
+        let is_alone = problems.iter().all(|problem| {
+            let is_symptom = problem["in_outage"]["interfaces"] == problem["interfaces"];
+            problem == found
+                || problem["severity"] != "critical"
+                || (is_symptom && problem["interfaces"] != 0)
+        });
         is_alone.then(|| found.clone())
     })
     .await

@@ -77,7 +77,11 @@ fn an_outage_has_the_commonest_reason_in_scope_and_keeps_its_id_when_it_is_over(
         (found[0].kind(), found[0].count),
         (ProblemKind::DependencyFailing, 10)
     );
-    assert_eq!(found[1].severity(), v1::Severity::Warning);
+    let halted = (found[1].kind(), found[1].in_outage.map(|it| it.interfaces));
+    assert_eq!(halted, (ProblemKind::HeadHeld, Some(1)));
+    assert_eq!(found[2].severity(), v1::Severity::Warning);
+    let counts = survey(&cluster).counts();
+    assert_eq!(counts[ProblemKind::HeadHeld as usize - 1].interfaces, 1);
     let rows = survey(&cluster).rows;
     assert_eq!(problems_of(&rows, None, 1).0[0].interface, id("b"));
     let (narrow, _) = problems_of(&rows[..1], None, 1);
