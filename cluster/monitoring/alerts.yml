@@ -417,11 +417,19 @@ groups:
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#ingest-is-refused
 
       - alert: OrdoSenderRefused
-        expr: max by (job, kind) (ordo_problem_interfaces{kind="sender_refused"}) > 0
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="sender_refused",severity!="warning"}) > 0
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: "Interfaces that are paused, draining or short of capacity, and refuse a sender: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#ingest-is-refused
+
+      - alert: OrdoMessageTooLarge
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="sender_refused",severity="warning"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Interfaces for which a gateway has refused a message for its size within the last hour: {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#ingest-is-refused
 
       - alert: OrdoMessagesLate

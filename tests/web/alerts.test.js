@@ -72,6 +72,7 @@ const CASES = {
   OrdoOperatorHoldForgotten: [["ordo_operator_hold_oldest_seconds", "86000x30", "90000x30"]],
   OrdoInterfaceFull: ["window_full", "backlog_full", "dead_letter_cap"].map(kind),
   OrdoSenderRefused: [kind("sender_refused")],
+  OrdoMessageTooLarge: [flag('ordo_problem_interfaces{kind="sender_refused",severity="warning"}')],
   OrdoMessagesLate: ["head_stuck", "delivery_stuck", "destination_retrying"].map(kind),
   OrdoDependencySlow: [kind("messages_late")],
   OrdoDeadLetters: [kind("dead_letters")],

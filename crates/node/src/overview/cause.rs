@@ -103,7 +103,7 @@ impl fmt::Display for ProblemId {
     }
 }
 
-/// The severity of every problem of a kind.
+/// The severity of the problems of a kind, except of those about an oversized message.
 pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
     match kind {
         ProblemKind::Unspecified => Severity::Unspecified,

@@ -1,7 +1,7 @@
 //! Finds what is wrong with one interface. The work depends on its held keys and on what outages have cost it, but not
 //! on its other messages or dead letters.
 
-use super::cause::{ProblemId, Reason};
+use super::cause::{ProblemId, Reason, severity_of};
 use super::delays::Head;
 use super::outages::{Casualties, OutagePart};
 use super::standstills::Standstills;
@@ -13,7 +13,7 @@ use ordo_core::{
     Sequence, Slot, Try, TryKind, Wait,
 };
 use ordo_wire::awaited::CONNECTIONS_SETTING;
-use ordo_wire::v1::{self, ProblemKind};
+use ordo_wire::v1::{self, ProblemKind, Severity};
 
 /// Time for which a condition that usually ends by itself is not a problem.
 const GRACE_MS: u64 = 5_000;
@@ -56,6 +56,8 @@ pub(super) struct Finding {
     pub(super) is_symptom: bool,
     /// True if an unavailable receiver has said so itself.
     pub(super) has_answered: bool,
+    /// True if a sender was refused only for the size of a message, so that its other messages pass.
+    pub(super) is_oversized: bool,
 }
 
 /// A message that a finding counts, and that a command for its problem acts on.
@@ -98,6 +100,15 @@ impl Finding {
             waiting_in_outage: 0,
             is_symptom: false,
             has_answered: false,
+            is_oversized: false,
+        }
+    }
+
+    pub(super) const fn severity(&self) -> Severity {
+        if self.is_oversized {
+            Severity::Warning
+        } else {
+            severity_of(self.kind)
         }
     }
 
@@ -592,7 +603,10 @@ impl Examination<'_> {
         };
         let lasting_ms = u64::try_from(lasting.as_millis()).ok()?;
         let since_ms = self.view.wall_time.0.saturating_sub(lasting_ms);
-        Some(Finding::new(ProblemKind::SenderRefused, since_ms, 0).because(state))
+        Some(Finding {
+            is_oversized: reason == v1::Reason::TooLarge,
+            ..Finding::new(ProblemKind::SenderRefused, since_ms, 0).because(state)
+        })
     }
 
     fn expired_orders(&self) -> Option<Finding> {

@@ -1,6 +1,6 @@
 //! Groups the findings of many interfaces by their cause.
 
-use super::cause::{ProblemId, Reason, severity_of};
+use super::cause::{ProblemId, Reason};
 use super::findings::Finding;
 use super::survey::Row;
 use crate::fixed_map::FixedMap;
@@ -178,7 +178,7 @@ impl<'a> Group<'a> {
     /// Lowest for the worst. Among equals, kinds that are causes have lower numbers than their symptoms.
     fn rank(&self) -> (Reverse<[u64; 4]>, v1::ProblemKind, ProblemId) {
         let finding = self.shown.1;
-        let severity = severity_of(finding.kind) as u64;
+        let severity = finding.severity() as u64;
         let size = [severity, self.interfaces, self.waiting, self.count];
         (Reverse(size), finding.kind, finding.id)
     }
@@ -216,7 +216,7 @@ impl<'a> Group<'a> {
         let mut problem = v1::Problem {
             id: finding.id.to_string(),
             kind: finding.kind.into(),
-            severity: severity_of(finding.kind).into(),
+            severity: finding.severity().into(),
             interfaces: self.interfaces,
             waiting: self.waiting,
             count: self.count,

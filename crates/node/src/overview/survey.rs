@@ -113,7 +113,7 @@ impl Survey {
             || (self.decision_count == decision_count && asked < self.began + VALID_FOR)
     }
 
-    /// The numbers of problems and of affected interfaces, for every kind.
+    /// The numbers of problems and of affected interfaces, for every kind. The last count is that of oversized messages.
     pub(crate) fn counts(&self) -> Vec<ProblemCount> {
         let kinds = (1..=i32::MAX).map_while(|number| ProblemKind::try_from(number).ok());
         let empty = |kind| ProblemCount {
@@ -123,11 +123,20 @@ impl Survey {
             interfaces: 0,
         };
         let mut counts: Vec<_> = kinds.map(empty).collect();
+        let oversized = counts.len();
+        counts.push(ProblemCount {
+            severity: Severity::Warning,
+            ..empty(ProblemKind::SenderRefused)
+        });
         let mut seen: FixedMap<ProblemId, ()> = FixedMap::default();
         for row in &self.rows {
             let mut kinds_seen = 0_u64;
             for finding in &row.findings {
-                let index = finding.kind as usize - 1;
+                let index = if finding.is_oversized {
+                    oversized
+                } else {
+                    finding.kind as usize - 1
+                };
                 if seen.insert(finding.id, ()).is_none() {
                     counts[index].problems += 1;
                 }
@@ -221,13 +230,13 @@ impl Row {
             finding.members.sort_unstable();
         }
         self.findings
-            .sort_by_key(|finding| Reverse(severity_of(finding.kind)));
+            .sort_by_key(|finding| Reverse(finding.severity()));
     }
 
     /// The severity of its worst problem.
     pub(super) fn severity(&self) -> Severity {
         let worst = self.findings.first();
-        worst.map_or(Severity::Unspecified, |finding| severity_of(finding.kind))
+        worst.map_or(Severity::Unspecified, Finding::severity)
     }
 
     /// The messages that a problem counts in this interface, in order.

@@ -418,6 +418,10 @@ async fn a_message_that_is_too_large_for_either_limit_shows_in_the_status() {
     for (ward, limit) in [("A", 1_000), ("B", 1 << 20)] {
         shell.until(&format!("ordo status --prefix {ward} | grep 'limited to 4000 bytes.*inbound.payload_bytes.* {limit} '")).await;
     }
+    shell.says("ordo status --check", 1, "WARNING").await;
+    let series = r#"ordo_problem_interfaces{kind="sender_refused",severity="warning"} 2"#;
+    let metrics = ordo_tests::get(shell.nodes.nodes[0].http, "/metrics").await;
+    assert!(metrics.unwrap().contains(series));
     shell
         .ok("ordo status --prefix A | grep -o 'ordo interface update A.*' | sh")
         .await;
