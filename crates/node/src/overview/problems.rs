@@ -175,11 +175,18 @@ impl<'a> Group<'a> {
         self.since_ms = self.since_ms.into_iter().chain(since_ms).min();
     }
 
-    /// Lowest for the worst. Among equals, kinds that are causes have lower numbers than their symptoms.
-    fn rank(&self) -> (Reverse<[u64; 4]>, v1::ProblemKind, ProblemId) {
+    /// Lowest for the worst. The holds that an outage has caused come after the other problems of their severity. Among
+    /// equals, kinds that are causes have lower numbers than their symptoms.
+    fn rank(&self) -> (Reverse<[u64; 5]>, v1::ProblemKind, ProblemId) {
         let finding = self.shown.1;
         let severity = finding.severity() as u64;
-        let size = [severity, self.interfaces, self.waiting, self.count];
+        let size = [
+            severity,
+            u64::from(!self.is_symptom),
+            self.interfaces,
+            self.waiting,
+            self.count,
+        ];
         (Reverse(size), finding.kind, finding.id)
     }
 
