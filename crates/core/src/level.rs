@@ -46,6 +46,8 @@ impl FeatureLevel {
     /// Below this level, a message that an operator skips or cancels while a relay writes it does not count as sent, and
     /// the reason of a skipped message does not say that the receiver may have it.
     pub const WITHDRAWN_WRITES: Self = Self::V9;
+    /// Below this level, the copy of a template does not get the template's restore holds.
+    pub const COPIED_RESTORE_HOLDS: Self = Self::V9;
 
     /// Selects from a table of levels, settings and whether they are in use.
     pub(crate) fn needed_by(

@@ -47,13 +47,18 @@ impl CommandContext<'_> {
         for destination in &mut interface.destinations {
             destination.epoch = interface.incarnation.first_epoch();
         }
-        if let Some(template) = command
+        let template = command
             .start
             .held_like
-            .and_then(|id| self.state.interface(id))
-        {
+            .and_then(|id| self.state.interface(id));
+        if let Some(template) = template {
             interface.copy_operator_holds(template);
         }
+        let restore_holds = template
+            .filter(|template| {
+                template.is_held() && self.level >= FeatureLevel::COPIED_RESTORE_HOLDS
+            })
+            .and_then(|template| template.restored.clone());
         if interface.config.paused && self.level >= FeatureLevel::V2 {
             interface.clock.stop(self.state.clock.cluster_time.0);
         }
@@ -65,6 +70,9 @@ impl CommandContext<'_> {
         let mut context = self.interface(id)?;
         context.start(command.start, &hold_reason)?;
         context.start_silence_alarm(false);
+        if let Some(template) = restore_holds {
+            context.copy_restore_holds(&template);
+        }
         context.effect(Effect::Interface { interface: id });
         Ok(Reply::Configured {
             interface: id,

@@ -225,6 +225,19 @@ impl InterfaceContext<'_> {
         }
     }
 
+    /// Holds a new interface like its template. The restore may have lost an interface of the same name, whose sender
+    /// has to resend before anything new is accepted or delivered. The copy has no earlier incarnation, and so no branch.
+    pub(super) fn copy_restore_holds(&mut self, template: &Restored) {
+        let now = self.clock.cluster_time;
+        self.change_holds(|restored| {
+            restored.delivery_held = template.delivery_held;
+            restored.resends_until = template.resends_until;
+            if template.ingest_clock.is_stopped() {
+                restored.ingest_clock.stop(now.0);
+            }
+        });
+    }
+
     fn end_holds(&mut self, command: &ReleaseInterfaces) {
         let now = self.clock.cluster_time;
         self.change_holds(|restored| {

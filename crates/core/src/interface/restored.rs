@@ -9,7 +9,7 @@ use crate::limits::STEPS_PER_ENTRY;
 use crate::remembered::DERIVED;
 use serde::{Deserialize, Serialize};
 
-/// The state of an interface that has been restored at least once.
+/// The state of an interface that has been restored at least once, or was copied from a template under a restore hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restored {
     /// One for each earlier incarnation of the interface, oldest first.

@@ -118,6 +118,29 @@ fn a_new_interface_has_the_clusters_incarnation_and_is_not_held() {
 }
 
 #[test]
+fn a_copy_gets_the_restore_holds_that_its_template_still_has() {
+    for (ended, expected) in [
+        ("", held(2, 2, 2)),
+        ("release ingest -> released 1\n", held(0, 2, 2)),
+        ("release delivery -> released 1\n", held(2, 0, 2)),
+        ("release ingest delivery -> released 1\n", held(0, 0, 0)),
+    ] {
+        let scenario = restored(&format!(
+            "{ended}interface new to=his like=lab -> version 1"
+        ));
+        assert_eq!(scenario.bench.state.held_interfaces(), expected, "{ended}");
+        let loaded = scenario.bench.store.load();
+        assert_eq!(loaded.held_interfaces(), expected, "{ended}");
+        assert_eq!(loaded.suspects().count(), 0, "{ended}");
+    }
+    restored(
+        "interface new to=his like=lab -> version 1
+         release ingest delivery       -> released 2
+         ingest order                  -> 1",
+    );
+}
+
+#[test]
 fn holds_end_separately_with_one_audit_row_for_each_batch_that_changes_something() {
     let mut scenario = play(
         "raise                      -> done

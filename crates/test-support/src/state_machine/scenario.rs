@@ -372,7 +372,7 @@ impl Scenario {
                     config: config(words),
                     start: ordo_core::InterfaceStart {
                         held: words.has("held"),
-                        held_like: None,
+                        held_like: words.value("like").map(|name| InterfaceId(id_of(name))),
                         first_sequence_pending: words.has("pending"),
                         first_sequence: Sequence(words.value_number("first").unwrap_or(1)),
                     },

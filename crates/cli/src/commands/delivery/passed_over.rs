@@ -29,10 +29,12 @@ impl PassedOver {
         through: u64,
         is_named: bool,
     ) -> Result<Self> {
-        let Some(branch) = interface.branches.last() else {
-            return Ok(Self::default());
+        let after_sequence = match interface.branches.last() {
+            Some(branch) => branch.last_sequence.max(checkpoint),
+            // The copy of a held template has only messages from after the restore.
+            None if interface.delivery_held => checkpoint,
+            None => return Ok(Self::default()),
         };
-        let after_sequence = branch.last_sequence.max(checkpoint);
         let last = through.saturating_sub(is_named.into());
         if last <= after_sequence {
             return Ok(Self::default());
