@@ -140,8 +140,16 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
         }
         ProblemKind::SenderRefused => "The refused messages wait at their sender.",
         ProblemKind::Silent => "Check the sender, and the gateway or producer that it uses.",
+        ProblemKind::RestoreHold if is_ingest_held(&problem.reason) => {
+            "Next in the manual's \"Return to service\", after steps 1 to 4 (add the nodes, read the loss report, repeat lost \
+             changes, start the consumers), is step 5: stop the senders, and restart the listening gateways."
+        }
         ProblemKind::RestoreHold => {
-            "Release it in the order that the manual gives under \"Return to service\"."
+            "Next in the manual's \"Return to service\", once the senders have resent what was lost, is step 7: tell Ordo \
+             what each receiver has, with `ordo delivery received`. Otherwise receivers get messages twice."
+        }
+        ProblemKind::ReceiverAhead => {
+            "This is decided in step 7 of the manual's \"Return to service\", once the senders have resent what was lost."
         }
         ProblemKind::OperatorHold => {
             "Messages wait in order until all holds of their destination are ended."
@@ -201,16 +209,21 @@ pub(super) fn add_release(problems: &mut [Problem], prefix: &str) {
     }
 }
 
+/// Reads the reason of a restore hold, which names what is held.
+fn is_ingest_held(held: &str) -> bool {
+    held.starts_with("ingest")
+}
+
 /// Ingest comes first, so that senders resend before anything is delivered.
 fn next_release(held: &str) -> (&'static str, &'static str) {
-    if held.starts_with("ingest") {
+    if is_ingest_held(held) {
         (
-            "Once the senders are ready to resend, release ingest",
+            "Once the senders are stopped, release ingest, and have them resend (step 6)",
             " --ingest",
         )
     } else {
         (
-            "Once Ordo knows what each receiver has, release delivery",
+            "Once Ordo knows what each receiver has, release delivery (step 8)",
             " --delivery",
         )
     }

@@ -324,6 +324,15 @@ fn a_release_is_suggested_only_if_it_selects_no_other_group() {
         vec![held("ingest and delivery"), held("delivery")],
     );
     assert!(!two.text().contains("interface release"));
+    let runbook = include_str!("../../../../docs/operating/restore.md");
+    for (problem, (number, title)) in two.problems.iter().zip([
+        (5, "Stop the senders"),
+        (7, "Tell Ordo what each receiver has"),
+    ]) {
+        let step = format!("step {number}: {title}").to_lowercase();
+        assert!(problem.advice.to_lowercase().contains(&step), "{problem:?}");
+        assert!(runbook.contains(&format!("### {number}. {title}\n")));
+    }
 }
 
 #[test]
