@@ -151,11 +151,28 @@ impl Repository {
         self.mark_chain(old, new, now_ms).await
     }
 
-    async fn mark_chain(&self, old: Uuid, new: Uuid, now_ms: u64) -> Result<Vec<Uuid>> {
+    /// The one of these clusters that has superseded all the others, directly or through further restores. It is not enough
+    /// that only one has no mark: the successor of the others may have no directory yet, and that one may be unrelated.
+    pub(crate) async fn common_successor(&self, ids: &[Uuid]) -> Result<Option<Uuid>> {
+        let mut common = None;
+        for id in ids {
+            let last = match self.chain(*id, None).await?.pop() {
+                Some((last, mark)) if mark.is_none_or(|mark| mark.is_removed) => last,
+                _ => return Ok(None),
+            };
+            if *common.get_or_insert(last) != last {
+                return Ok(None);
+            }
+        }
+        Ok(common.filter(|id| ids.contains(id)))
+    }
+
+    /// The cluster `old` and its successors before `end`, in order, each with its mark.
+    async fn chain(&self, old: Uuid, end: Option<Uuid>) -> Result<Vec<(Uuid, Option<Mark>)>> {
         let mut chain: Vec<(Uuid, Option<Mark>)> = Vec::new();
         let mut next = Some(old);
         while let Some(id) = next
-            && id != new
+            && Some(id) != end
             && chain.iter().all(|(seen, _)| *seen != id)
         {
             if chain.len() == RESTORES_READ_MAX {
@@ -167,6 +184,11 @@ impl Repository {
             next = mark.and_then(|mark| mark.successor_id);
             chain.push((id, mark));
         }
+        Ok(chain)
+    }
+
+    async fn mark_chain(&self, old: Uuid, new: Uuid, now_ms: u64) -> Result<Vec<Uuid>> {
+        let chain = self.chain(old, Some(new)).await?;
         // From the end, so that a second run after a failure still finds the rest.
         for (id, before) in chain.iter().rev() {
             // These credentials may not be allowed to write what others have written already.

@@ -105,9 +105,13 @@ impl Repository {
         Ok(ids)
     }
 
-    /// The existing directory of the given cluster, or of the only one.
+    /// The existing directory of the given cluster, of the only one, or of the one that has superseded all others.
     pub async fn find_cluster(&self, id: Option<Uuid>) -> Result<ClusterDirectory> {
         let ids = self.clusters().await?;
+        let id = match id {
+            None if ids.len() > 1 => self.common_successor(&ids).await?,
+            id => id,
+        };
         match (id, &ids[..]) {
             (None, [only]) => Ok(self.cluster(*only)),
             (Some(id), _) if ids.contains(&id) => Ok(self.cluster(id)),

@@ -124,13 +124,17 @@ async fn the_cluster_must_be_named_if_there_are_several_and_a_claim_succeeds_onc
         archive(&other.writer(Recipients::default()), &[(1, 1)]).await;
         let error = repository.find_cluster(None).await.unwrap_err();
         assert_says(&error, &["--cluster-id", &id, &OTHER_CLUSTER.to_string()]);
-        repository
-            .supersede(CLUSTER, OTHER_CLUSTER, 1)
-            .await
-            .unwrap();
+        // The only cluster without a mark is unrelated, until it supersedes the successor that has no directory.
+        let unwritten = uuid::Uuid::from_u128(99);
+        repository.supersede(CLUSTER, unwritten, 1).await.unwrap();
         let error = repository.find_cluster(None).await.unwrap_err();
         assert_says(&error, &[&format!("{id}, superseded")]);
-        let found = repository.find_cluster(Some(OTHER_CLUSTER)).await.unwrap();
+        repository
+            .supersede(unwritten, OTHER_CLUSTER, 2)
+            .await
+            .unwrap();
+        let found = repository.find_cluster(None).await.unwrap();
+        assert_eq!(found.id(), OTHER_CLUSTER);
         let inventory = found.inventory().await.unwrap();
         assert_says(
             &inventory.plan(None, Until::End).unwrap_err(),

@@ -35,8 +35,8 @@ pub struct ConfiguredSource {
 /// How to find a cluster's directory at a location.
 #[derive(Debug, clap::Args)]
 struct Directory {
-    /// The cluster whose backups to use. Needed if the location has those of several clusters, as it does after a
-    /// restore.
+    /// The cluster whose backups to use. Needed if the location has those of several clusters, unless one of them has
+    /// superseded the others.
     #[arg(long, value_name = "ID")]
     cluster_id: Option<Uuid>,
     /// The history to use, from 1, if the cluster's nodes were reverted to an earlier state or cloned. Default: the
