@@ -18,6 +18,7 @@ mod location;
 mod log_reader;
 mod manifest;
 mod mark;
+mod obsolete;
 mod progress;
 mod prune;
 mod reader;

@@ -6,7 +6,7 @@ mod context;
 mod refusal;
 mod restore;
 
-pub use backup::{BackupList, CreatedBackup, PrunedBackups, verification};
+pub use backup::{BackupList, CreatedBackup, ObsoleteBackups, PrunedBackups, verification};
 pub use certificate::CertificateCard;
 pub use context::ContextRow;
 pub use ordo_model::*;

@@ -77,6 +77,40 @@ async fn a_prune_deletes_only_what_no_kept_backup_of_its_own_cluster_needs() {
 }
 
 #[tokio::test]
+async fn only_an_earlier_history_can_be_deleted_whole() {
+    let repository =
+        Repository::on_store(std::sync::Arc::new(object_store::memory::InMemory::new()));
+    let first = repository.cluster(CLUSTER);
+    let second = first.with_history(2);
+    first.fork(1, "reverted".to_owned()).await.unwrap();
+    for history in [&first, &second] {
+        fill(&history.writer(Recipients::default())).await;
+    }
+    let obsolete = async || {
+        let found = second.obsolete_backups().await.unwrap();
+        found
+            .iter()
+            .map(ClusterDirectory::history)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(obsolete().await, [1]);
+    assert_says(
+        &second.delete_obsolete(false).await.unwrap_err(),
+        &["not superseded"],
+    );
+    let deleted = first.delete_obsolete(false).await.unwrap();
+    assert_eq!(
+        (deleted.backups.len(), deleted.files, deleted.segments),
+        (3, 4, 5)
+    );
+    assert!(obsolete().await.is_empty());
+    assert_eq!(
+        restorable(&second.reader(Identities::default())).await,
+        [10, 20, 30]
+    );
+}
+
+#[tokio::test]
 async fn either_rule_keeps_a_backup_and_the_newest_always_stays() {
     let (writer, _) = plain(&FaultyStore::default().repository());
     fill(&writer).await;

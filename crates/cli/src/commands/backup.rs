@@ -20,7 +20,7 @@ use crate::exit::Conflict;
 use crate::output::{self, Output};
 use crate::staged_file::StagedFile;
 use crate::values;
-use crate::views::{BackupList, PrunedBackups};
+use crate::views::{BackupList, ObsoleteBackups, PrunedBackups};
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -42,7 +42,8 @@ pub enum Command {
     /// Delete old backups, and the files and archived log that only they need. Needs no key and no cluster.
     ///
     /// A backup is kept if either option keeps it, and the newest is always kept. It is safe to interrupt a prune, and
-    /// to run it during a backup.
+    /// to run it during a backup. The backups of superseded clusters and of earlier histories are left alone, and named
+    /// with the command that deletes them.
     Prune(Prune),
     /// Mark a cluster as superseded by another, or remove its mark. Needs no key and no cluster.
     ///
@@ -70,6 +71,9 @@ pub struct Prune {
     /// If the newest backup is more than an hour old, the period ends there, because this machine's clock may be wrong.
     #[arg(long, value_name = "TIME", group = "retention", value_parser = values::span)]
     keep_for: Option<Duration>,
+    /// Delete all backups and the archive of a superseded cluster, or of an earlier history.
+    #[arg(long, group = "retention", requires = "cluster_id", conflicts_with_all = ["keep", "keep_for"])]
+    all: bool,
     /// Show what would be deleted, and delete nothing.
     #[arg(long)]
     dry_run: bool,
@@ -118,10 +122,14 @@ async fn prune(output: Output, args: Prune) -> Result<()> {
         keep: args.keep,
         keep_for_ms: args.keep_for.map(milliseconds),
     };
-    let pruned = match directory
-        .prune(retention, super::now_ms(), args.dry_run)
-        .await
-    {
+    let pruned = if args.all {
+        directory.delete_obsolete(args.dry_run).await
+    } else {
+        directory
+            .prune(retention, super::now_ms(), args.dry_run)
+            .await
+    };
+    let pruned = match pruned {
         Err(error @ (Error::Missing { .. } | Error::Truncated { .. } | Error::Damaged { .. })) => {
             return Err(error).context(
                 "refusing to prune while a manifest or the newest backup is damaged (delete a damaged manifest, or take \
@@ -130,7 +138,15 @@ async fn prune(output: Output, args: Prune) -> Result<()> {
         }
         pruned => pruned?,
     };
-    let view = PrunedBackups::new(directory.id(), pruned, args.dry_run);
+    let obsolete = directory.obsolete_backups().await;
+    let obsolete = obsolete
+        .context("the prune is done, but the backups of other clusters could not be examined")?;
+    let obsolete = obsolete.iter().map(|other| ObsoleteBackups {
+        cluster_id: other.id(),
+        history: other.history(),
+        command: format!("ordo backup prune{} --all", args.source.options_for(other)),
+    });
+    let view = PrunedBackups::new(directory.id(), pruned, args.dry_run, obsolete.collect());
     output.done(&view.text(), &view)
 }
 

@@ -108,6 +108,16 @@ pub struct PrunedBackups {
     deleted_files: u64,
     deleted_segments: u64,
     deleted_bytes: u64,
+    obsolete: Vec<ObsoleteBackups>,
+}
+
+/// The backups of a superseded cluster or of an earlier history, which a prune leaves alone.
+#[derive(Serialize)]
+pub struct ObsoleteBackups {
+    pub cluster_id: Uuid,
+    pub history: u64,
+    /// The command that deletes them.
+    pub command: String,
 }
 
 impl From<&Manifest> for BackupRow {
@@ -371,7 +381,12 @@ impl GapRange {
 }
 
 impl PrunedBackups {
-    pub fn new(cluster_id: Uuid, pruned: Pruned, dry_run: bool) -> Self {
+    pub fn new(
+        cluster_id: Uuid,
+        pruned: Pruned,
+        dry_run: bool,
+        obsolete: Vec<ObsoleteBackups>,
+    ) -> Self {
         Self {
             cluster_id: cluster_id.to_string(),
             dry_run,
@@ -380,6 +395,7 @@ impl PrunedBackups {
             deleted_files: pruned.files,
             deleted_segments: pruned.segments,
             deleted_bytes: pruned.bytes,
+            obsolete,
         }
     }
 
@@ -398,7 +414,19 @@ impl PrunedBackups {
             bytes(self.deleted_bytes),
             counted(self.kept_backups.len() as u64, "backup"),
         );
-        lines(each.chain([total]))
+        let obsolete = self.obsolete.iter().map(|other| {
+            let id = other.cluster_id;
+            let owner = if id.to_string() == self.cluster_id {
+                format!("history {} of this cluster", other.history)
+            } else {
+                format!("the superseded cluster {id}")
+            };
+            format!(
+                "nothing prunes the backups of {owner}, which keep erased messages; once you need no restore from them, run:\n  {}",
+                escape::one_line(&other.command)
+            )
+        });
+        lines(each.chain([total]).chain(obsolete))
     }
 }
 

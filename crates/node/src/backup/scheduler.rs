@@ -165,9 +165,18 @@ impl<'a> Scheduler<'a> {
         let interval_ms = self.status.config.interval_ms;
         let prune = move |writer: Writer| async move {
             let directory = writer.directory();
-            Ok(directory
+            let pruned = directory
                 .prune_scheduled(retention, interval_ms, now_ms)
-                .await?)
+                .await?;
+            for other in directory.obsolete_backups().await? {
+                tracing::warn!(
+                    "nothing prunes the backups of a superseded cluster or an earlier history; once you need no restore \
+                     from them, run `ordo backup prune --cluster-id {} --history {} --all` with --from",
+                    other.id(),
+                    other.history()
+                );
+            }
+            Ok(pruned)
         };
         match self.uploader.run(PRUNE_WITHIN, prune).await {
             Ok(pruned) => {

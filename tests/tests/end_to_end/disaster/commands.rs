@@ -161,6 +161,39 @@ async fn two_clusters_share_a_location_and_each_restore_has_its_own_incarnation(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_prune_prints_the_command_that_deletes_the_backups_of_a_superseded_cluster() {
+    let mut shell = Shell::new().await;
+    shell
+        .ok("ordo interface create lab && echo patient | ordo produce lab")
+        .await;
+    let old = shell.json(CREATE).await["cluster_id"].take();
+    let delete = |id: &Value| format!("ordo backup prune --from backups --cluster-id {id} --all");
+    shell.says(&delete(&old), 2, "is not superseded").await;
+    shell.destroy();
+    shell.restore("--from backups --supersede").await;
+    shell.serve(0).await;
+    let new = shell.json(CREATE).await["cluster_id"].take();
+
+    let prune = "ordo backup prune --from backups --keep 1";
+    shell.says(prune, 0, text(&old)).await;
+    let pruned = shell.json(prune).await;
+    assert_eq!(pruned["cluster_id"], new);
+    let command = text(&pruned["obsolete"][0]["command"]);
+    let before = contents(&shell.path("backups"));
+    shell
+        .says(&format!("{command} --dry-run"), 0, "would delete 1 backup")
+        .await;
+    shell.says(&delete(&new), 2, "is not superseded").await;
+    assert_eq!(contents(&shell.path("backups")), before);
+    shell.says(command, 0, "deleted 1 backup").await;
+    let left = format!("find backups/{old} -type f");
+    assert_eq!(shell.ok(&left).await, "");
+    assert_eq!(shell.json(prune).await["obsolete"], json!([]));
+    let verified = shell.json("ordo backup verify --from backups").await;
+    assert_eq!(verified["pending_messages"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_unencrypted_backup_follows_an_encrypted_one_only_on_request() {
     let shell = Shell::new().await;
     shell.ok("ordo backup keygen --out key >public").await;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use ordo_backup::{ClusterDirectory, Error, Identities, Location, Repository, S3Settings};
 use ordo_client::Uuid;
+use ordo_model::command::option;
 use ordo_node::config::BackupConfig;
 
 use crate::exit::{Exit, UsageError};
@@ -83,6 +84,28 @@ impl Source {
         self.directory
             .find(self.directory.s3.open(&self.from)?)
             .await
+    }
+
+    /// The options that select another directory of the same repository, quoted for a shell.
+    pub fn options_for(&self, other: &ClusterDirectory) -> String {
+        let s3 = &self.directory.s3;
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let values = [
+            ("from", Some(self.from.clone())),
+            ("s3-endpoint", s3.s3_endpoint.clone()),
+            ("s3-region", s3.s3_region.clone()),
+            ("s3-credentials-file", path(&s3.s3_credentials_file)),
+            ("s3-ca", path(&s3.s3_ca)),
+            ("cluster-id", Some(other.id().to_string())),
+            ("history", Some(other.history().to_string())),
+        ];
+        let flag = if s3.s3_allow_http {
+            " --s3-allow-http"
+        } else {
+            ""
+        };
+        let options = values.map(|(name, value)| option(name, &value.unwrap_or_default()));
+        options.concat() + flag
     }
 }
 
