@@ -111,13 +111,7 @@ impl SnapshotStore {
         backend: Arc<Backend>,
     ) -> Result<Self, StoreError> {
         make_directory(directory)?;
-        for name in list(directory)? {
-            // The received part of a snapshot is worth keeping: it may have taken hours on a slow line.
-            // RocksDB puts a checkpoint together beside its place, under a longer name.
-            if name.starts_with(BUILDING) || name.starts_with(PINNED) || name == COPYING {
-                remove_directory(&directory.join(name))?;
-            }
-        }
+        remove_leftovers(directory)?;
         let snapshots = Self {
             directory: directory.to_owned(),
             state_memory_bytes_max: options.state_memory_bytes_max,
@@ -133,7 +127,6 @@ impl SnapshotStore {
             pins: Arc::default(),
         };
         *lock(&snapshots.newest) = Kept::newest_in(directory)?;
-        snapshots.remove_older()?;
         Ok(snapshots)
     }
 
@@ -351,19 +344,33 @@ impl SnapshotStore {
             path: place,
         };
         *newest = Some(kept.clone());
-        self.remove_older()?;
+        remove_older(&self.directory)?;
         Ok(kept)
     }
+}
 
-    /// Removes finished snapshots but for the newest.
-    fn remove_older(&self) -> Result<(), StoreError> {
-        let mut names = finished_in(&self.directory)?;
-        names.pop();
-        for old in names {
-            remove_directory(&self.directory.join(old))?;
+/// Removes what a crash has left unfinished in the directory of snapshots, and the snapshots before the newest.
+pub(crate) fn remove_leftovers(directory: &Path) -> Result<(), StoreError> {
+    for name in list(directory)? {
+        // The received part of a snapshot is worth keeping: it may have taken hours on a slow line.
+        // RocksDB puts a checkpoint together beside its place, under a longer name.
+        if name.starts_with(BUILDING) || name.starts_with(PINNED) || name == COPYING {
+            remove_directory(&directory.join(name))?;
         }
-        Ok(())
     }
+    // If the newest snapshot is damaged, the older ones stay.
+    Kept::newest_in(directory)?;
+    remove_older(directory)
+}
+
+/// Removes finished snapshots but for the newest.
+fn remove_older(directory: &Path) -> Result<(), StoreError> {
+    let mut names = finished_in(directory)?;
+    names.pop();
+    for old in names {
+        remove_directory(&directory.join(old))?;
+    }
+    Ok(())
 }
 
 /// The directories of finished snapshots, oldest first.

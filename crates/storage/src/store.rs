@@ -146,6 +146,16 @@ impl StateStore {
         Self::open_backend(backend, &data_dir.join("snapshots"), options)
     }
 
+    /// Removes what crashes have left in `data_dir`, as [`Self::open`] does, but writes nothing, and so works on a full
+    /// disk. The caller must have locked the directory.
+    ///
+    /// # Errors
+    /// Damage, or a directory that cannot be read.
+    pub fn remove_leftovers(data_dir: &Path) -> Result<(), StoreError> {
+        StateDirectory::at(&data_dir.join("state"), 0).remove_leftovers()?;
+        crate::snapshot::remove_leftovers(&data_dir.join("snapshots"))
+    }
+
     /// Opens a store on the engines of `factory` instead of RocksDB. Its snapshots are still files.
     ///
     /// # Errors

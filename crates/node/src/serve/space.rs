@@ -2,8 +2,10 @@
 //! with a status after which a service manager does not restart it.
 
 use crate::config::Config;
+use crate::identity;
 use crate::log_throttle::LogThrottle;
-use ordo_storage::disk_free_bytes;
+use ordo_storage::{StateStore, disk_free_bytes};
+use std::path::Path;
 use std::time::Duration;
 
 /// Enough for the files that opening the storage writes, and for a vote.
@@ -13,6 +15,9 @@ const MEASURE_EVERY: Duration = Duration::from_millis(500);
 /// Waits until the disk of the data directory has the space to start a node, and logs that meanwhile.
 pub async fn wait_for_space(config: &Config) {
     let mut throttle = LogThrottle::default();
+    if let Ok(..START_BYTES_MIN) = disk_free_bytes(&config.data_dir) {
+        remove_leftovers(&config.data_dir);
+    }
     // The start reports a directory that cannot be examined.
     while let Ok(free_bytes @ ..START_BYTES_MIN) = disk_free_bytes(&config.data_dir) {
         if throttle.may_log() {
@@ -24,5 +29,15 @@ pub async fn wait_for_space(config: &Config) {
             );
         }
         tokio::time::sleep(MEASURE_EVERY).await;
+    }
+}
+
+/// Frees the space that crashes have left occupied, unless the directory is no node's, or another process is using it.
+fn remove_leftovers(data_dir: &Path) {
+    if let Ok(Some(_)) = identity::read(data_dir)
+        && let Ok(_lock) = identity::lock(data_dir)
+        && let Err(error) = StateStore::remove_leftovers(data_dir)
+    {
+        tracing::warn!(%error, "the leftovers of a crash could not be removed");
     }
 }

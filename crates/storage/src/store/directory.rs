@@ -26,33 +26,42 @@ pub(crate) struct StateDirectory {
 }
 
 impl StateDirectory {
+    /// Names the directory, without reading or changing it.
+    pub(crate) fn at(path: &Path, margin_bytes: u64) -> Self {
+        Self {
+            path: path.to_owned(),
+            shared: RocksShared::new(margin_bytes),
+        }
+    }
+
     /// Creates the directory and an empty store at the first start, and removes leftovers of crashes. Automatic
     /// compactions leave `margin_bytes` of the disk free.
     pub(crate) fn open(path: &Path, margin_bytes: u64) -> Result<Self, StoreError> {
         make_directory(path)?;
-        let directory = Self {
-            path: path.to_owned(),
-            shared: RocksShared::new(margin_bytes),
-        };
-        remove_directory(&directory.path.join(MAKING))?;
-        let mut numbers = directory.numbers()?;
-        if numbers.pop().is_none() {
+        let directory = Self::at(path, margin_bytes);
+        directory.remove_leftovers()?;
+        if directory.numbers()?.is_empty() {
             let making = directory.path.join(MAKING);
             drop(RocksEngine::create(&directory.shared, &making)?);
             rename(&making, &directory.numbered(1))?;
         }
-        for old in numbers {
-            remove_directory(&directory.numbered(old))?;
-        }
         Ok(directory)
+    }
+
+    /// Removes the store that a crash has left unfinished, and those that were replaced.
+    pub(crate) fn remove_leftovers(&self) -> Result<(), StoreError> {
+        remove_directory(&self.path.join(MAKING))?;
+        let mut numbers = self.numbers()?;
+        numbers.pop();
+        for old in numbers {
+            remove_directory(&self.numbered(old))?;
+        }
+        Ok(())
     }
 
     /// Opens the store in use under `path` for reading, without changing anything. Also returns its directory.
     pub(crate) fn open_current_to_read(path: &Path) -> Result<(RocksEngine, PathBuf), StoreError> {
-        let directory = Self {
-            path: path.to_owned(),
-            shared: RocksShared::new(0),
-        };
+        let directory = Self::at(path, 0);
         let current = directory.numbered(directory.current()?);
         Ok((directory.open_to_read(&current)?, current))
     }

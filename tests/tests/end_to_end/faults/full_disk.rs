@@ -179,4 +179,13 @@ async fn a_node_that_starts_on_a_full_disk_comes_back_when_there_is_space() {
     disk.empty();
     nodes.wait_up(FULL).await;
     nodes.agree().await;
+
+    // The files of a backup that was being read when the node crashed take the last space.
+    nodes.nodes[FULL].kill().unwrap();
+    let pinned = nodes.nodes[FULL].data.join("snapshots/pinned-1");
+    std::fs::create_dir(&pinned).unwrap();
+    std::fs::write(pinned.join("000001.sst"), vec![1; 20 * MIB as usize]).unwrap();
+    disk.fill(0);
+    nodes.start(FULL).await;
+    assert!(!pinned.exists());
 }
