@@ -258,9 +258,13 @@ impl Liveness {
         });
     }
 
-    /// Notes that a node has received more of a snapshot, or of a long append.
-    pub(crate) fn transfer_advanced(&self, node_id: u64) {
-        self.sent_large(node_id, true);
+    /// Notes that a node has got further with a snapshot or a long append, of which at least `arrived_bytes` have crossed the
+    /// link. Only many bytes show that the link carries large packets: the small ones at the start of a transfer pass
+    /// a link with a wrong MTU too, and do so again at every retry.
+    pub(crate) fn transfer_advanced(&self, node_id: u64, arrived_bytes: u64) {
+        if arrived_bytes >= LARGE_BYTES as u64 {
+            self.sent_large(node_id, true);
+        }
         self.update(node_id, |link| {
             link.replication.since = None;
             link.transfer_at = Some(Instant::now());

@@ -13,6 +13,7 @@ use super::liveness::{LARGE_BYTES, Liveness, STALLED_AFTER};
 use super::snapshot;
 use crate::config::RaftTiming;
 use crate::level::SUPPORTED;
+use crate::transport::keep_alive::REPORTED_BYTES_MIN;
 use futures_util::stream::{self, Fuse, Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{
@@ -454,6 +455,7 @@ struct Session {
 
 impl Session {
     async fn next(&mut self) -> Option<Appended> {
+        let mut arrived_bytes = 0;
         let answer = loop {
             let is_due = !self.unanswered.is_empty();
             let is_behind = self.log.as_ref().and_then(Log::last_synced_index) > self.matched;
@@ -467,7 +469,11 @@ impl Session {
                 Ok(Ok(Some(proto::AppendResponse {
                     result: Some(proto::append_response::Result::Arriving(_)),
                     ..
-                }))) => self.liveness.transfer_advanced(self.to.node_id),
+                }))) => {
+                    arrived_bytes += REPORTED_BYTES_MIN;
+                    self.liveness
+                        .transfer_advanced(self.to.node_id, arrived_bytes);
+                }
                 Ok(answer) => break answer,
                 // An answer to something sent before this wait began is still missing. Or the follower lacks entries
                 // that openraft counts as sent, and sends again only on a new stream.
@@ -678,10 +684,15 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             let node_id = self.to.node_id;
             let opened = opened??;
             process_id = process_of(opened.metadata());
-            let answers = opened.into_inner().inspect(|answer| {
-                if answer.as_ref().is_ok_and(|answer| answer.held.is_none()) {
-                    liveness.transfer_advanced(node_id);
+            // Until the receiver has said which files it has, its progress comes from reading those, and not from the link.
+            let mut before_chunks = u64::MAX;
+            let answers = opened.into_inner().inspect(move |answer| match answer {
+                Ok(answer) if answer.held.is_some() => before_chunks = answer.progress,
+                Ok(answer) => {
+                    liveness
+                        .transfer_advanced(node_id, answer.progress.saturating_sub(before_chunks));
                 }
+                Err(_) => {}
             });
             // Not before: a node that can't be reached must not hold up this one's next snapshot.
             let _sending = self.store.sending();

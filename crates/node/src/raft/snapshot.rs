@@ -315,6 +315,7 @@ async fn write(
                 });
                 let answer = InstallSnapshotResponse {
                     held,
+                    progress: store.snapshot_progress(),
                     ..InstallSnapshotResponse::default()
                 };
                 // A sender that has left is noticed where its parts are read.

@@ -24,7 +24,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const SILENT_CHECKS_MAX: u32 = 4;
 /// Time without a response after which a receiver reports that bytes arrive, and their least number: more than pings have.
 const REPORT_AFTER: Duration = Duration::from_millis(250);
-const REPORTED_BYTES_MIN: u64 = 1_024;
+pub(crate) const REPORTED_BYTES_MIN: u64 = 1_024;
 
 /// The number of bytes that have arrived on a connection. Clones share it.
 #[derive(Clone, Debug, Default)]

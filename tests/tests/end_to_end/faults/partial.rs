@@ -1,5 +1,6 @@
 //! Half-broken machines: the cluster goes on where it can, and `ordo status` says what is wrong.
 
+use ordo_client::Message;
 use ordo_test_support::waiting::retry;
 use ordo_tests::clients::{send, send_singly};
 use ordo_tests::file_damage::{files, flip};
@@ -9,6 +10,7 @@ use ordo_tests::{FOUR_THREADS, Nodes, PATIENCE, STABLE_LEADER, eventually};
 use std::fs;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::unix::pipe;
+use tokio::time::timeout;
 
 /// Waits until `ordo LINE` has this exit status and says all of these `parts`.
 pub(super) async fn says(nodes: &Nodes, line: &str, status: i32, parts: &[&str]) {
@@ -76,6 +78,40 @@ async fn a_leader_whose_disk_hangs_gives_way_and_leads_again_when_it_is_needed()
     nodes.nodes[leader].kill().unwrap();
     nodes.start(behind).await;
     send(&cluster, 21, 30).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_leader_whose_large_packets_are_lost_gives_way_while_a_follower_needs_a_snapshot() {
+    let settings = format!("{STABLE_LEADER}snapshot_entries = 100\nkeep_entries = 0\n");
+    let mut nodes = Nodes::configure(3, &settings).unwrap();
+    let net = Net::between(&nodes).await.unwrap();
+    nodes.form().await.unwrap();
+    let cluster = net.cluster().unwrap();
+    nodes.succeeds("interface create lab --held").await;
+    let leader = nodes.leader().await;
+    let [current, behind] = [1, 2].map(|next| (leader + next) % 3);
+    nodes.nodes[behind].kill().unwrap();
+    send_singly(&cluster, 1, 700).await.unwrap();
+    let has_snapshot = async || {
+        nodes
+            .status(leader)
+            .await
+            .filter(|it| it.snapshot_index > 500)
+    };
+    eventually("the leader's snapshot", has_snapshot).await;
+
+    net.set_peers(leader, &[current, behind], Way::Mtu(1_400), Way::Open);
+    nodes.nodes[behind].start().unwrap();
+    let producer = cluster.producer().start().unwrap();
+    let large = Message::new(vec![b'x'; 20_000]);
+    let accepted = timeout(PATIENCE, producer.send("lab", large)).await;
+    accepted.expect("another node leads").unwrap();
+    let snapshots = nodes.nodes[behind].data.join("snapshots");
+    assert!(
+        fs::read_dir(snapshots).unwrap().next().is_some(),
+        "no snapshot was sent"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

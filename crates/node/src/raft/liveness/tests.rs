@@ -250,7 +250,7 @@ async fn a_full_link_excuses_late_heartbeats_for_a_limited_time() {
     let mut nodes = Nodes::new();
     nodes.after(2).await;
     assert!(!nodes.nodes[&1].leads_over_full_link());
-    nodes.nodes[&1].transfer_advanced(2);
+    nodes.nodes[&1].transfer_advanced(2, LARGE_BYTES as u64);
     for node_id in [2, 2, 3] {
         nodes.nodes[&node_id].append_arrives();
     }
