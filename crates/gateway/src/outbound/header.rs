@@ -19,6 +19,9 @@ pub(super) struct Header {
     pub(super) sender: u32,
     /// Set if it is itself a reply, and needs no answer.
     pub(super) forwarded: Option<Forwarded>,
+    /// True for an ACK that waits only because its MSH-15 asks for a commit. Many senders leave `AL` there although their
+    /// receiver answers no ACKs.
+    pub(super) is_asking_ack: bool,
     /// It asks for no reply that would settle it as accepted.
     pub(super) is_unasked: bool,
     /// True if a reply is expected in case of an error, so that silence says something about the receiver.
@@ -92,7 +95,8 @@ impl Header {
             None => asks_commit(&message, Verdict::Accept),
         };
         let is_final = is_final(&message) && !is_answered;
-        let kind = if code == b"ACK" {
+        let is_ack = code == b"ACK";
+        let kind = if is_ack {
             Forwarded::Ack
         } else {
             Forwarded::Response
@@ -108,7 +112,9 @@ impl Header {
             }
             Some(Await::Application) => (false, Commit::Waits),
         };
-        let follows = if is_final || application == b"NE" {
+        // HL7 allows a commit for an ACK, but no application reply.
+        let commit = if is_ack { Commit::Settles } else { commit };
+        let follows = if is_final || is_ack || application == b"NE" {
             Follows::Never
         } else if asks_application || accept == AckMode::Original {
             Follows::Requested
@@ -122,6 +128,7 @@ impl Header {
                 .map_or(0, |id| id.component(1).len()),
             sender: party_hash(msh.sending_application(), msh.sending_facility()),
             forwarded: is_final.then_some(kind),
+            is_asking_ack: is_ack && is_answered && to.answers.is_none(),
             is_unasked,
             expects_errors: !is_final
                 && (accept == AckMode::OnError

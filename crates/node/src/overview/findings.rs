@@ -492,7 +492,7 @@ impl Examination<'_> {
         let mut finding = Finding::new(ProblemKind::ReplyOverdue, 0, 0).counting(count);
         if let Some(first) = awaited.extension.missing.first() {
             finding = finding.because(&format!(
-                "the first is #{first}; it has answered such messages before (see send.answers), or has reset their connection"
+                "the first is #{first}; it was asked for a reply or has answered such messages before (see send.answers), or has reset their connection"
             ));
         }
         (count > 0).then(|| Finding {

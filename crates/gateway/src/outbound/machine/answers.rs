@@ -7,6 +7,7 @@ use ordo_client::proto::AwaitedReply;
 use ordo_client::{Answer, Position, ReceiverReply};
 use ordo_hl7::ack::Verdict;
 
+use super::receiver::AskingAcks;
 use super::tables::{Binding, Expects, Flight, Outcome, Progress};
 use super::{InterfaceId, Job, Machine, Output, Row};
 use crate::backoff::Backoff;
@@ -117,6 +118,7 @@ impl Machine {
     ) -> Option<AwaitedReply> {
         let may_come = match header.forwarded {
             Some(_) => self.usually_answers(header),
+            None if header.is_asking_ack => commit.is_none(),
             None if commit.is_some() && self.to.application_replies == Some(false) => false,
             None => header.follows != Follows::Never || self.replies_later(),
         };
@@ -212,7 +214,10 @@ impl Machine {
         }
         kept.is_absent = reply.is_none();
         kept.is_implied = kept.is_absent && header.expects_errors;
-        kept.is_missing = kept.is_absent && self.usually_answers(header);
+        kept.is_missing = kept.is_absent && self.misses_reply(header);
+        if kept.is_absent && self.may_go_unanswered(header) {
+            self.receiver.asking_acks = AskingAcks::Ignored;
+        }
         kept.is_late = flight.is_reported();
         kept.awaited = awaited;
         kept.habits = self.untold_habits(id, awaited.is_some());

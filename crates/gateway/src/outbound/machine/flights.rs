@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::answers::Failure;
+use super::receiver::AskingAcks;
 use super::tables::Progress::{Answered, Committed, Doubted, Failed, Held, Writing, Written};
 use super::tables::{Connection, Outcome, Phase, Sent};
 use super::{InterfaceId, Machine, Output, Row};
@@ -50,6 +51,13 @@ impl Machine {
             Committed | Doubted { .. } => limits.silence,
             Written { .. } if is_consent && self.usually_answers(header) => {
                 limits.silence * PARTING_SILENCES
+            }
+            Written { .. }
+                if self.may_go_unanswered(header)
+                    && self.receiver.asking_acks == AskingAcks::Untried
+                    && is_consent =>
+            {
+                limits.ack
             }
             Written { .. } if is_brief => limits.silence.min(FINAL_SILENCE),
             Written { .. } if is_consent => limits.silence,
@@ -133,7 +141,8 @@ impl Machine {
         let repeats = flight.job.repeats;
         // A receiver that has not read everything resets the connection. After earlier messages, an end is a failure.
         let is_first = self.home(id).is_some_and(|(_, home)| home.count == 1);
-        let is_orderly = is_first && matches!(end, End::Closed);
+        // An ACK that may go unanswered can outlast the receiver's patience with an idle connection.
+        let is_orderly = (is_first || self.may_go_unanswered(header)) && matches!(end, End::Closed);
         let reason = match (&flight.progress, end) {
             (Committed, _) if header.commit == Commit::Waits => {
                 return self.hold_committed(id, "and had not answered when the connection ended");

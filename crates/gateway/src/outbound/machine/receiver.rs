@@ -16,6 +16,8 @@ pub(super) struct Receiver {
     pub(super) learned: ReceiverHabits,
     /// Whether it has committed the last message that asked for that.
     pub(super) commits: Option<bool>,
+    /// How it has treated ACKs that ask for a commit.
+    pub(super) asking_acks: AskingAcks,
     /// It sends replies that name no message.
     pub(super) is_nameless: bool,
     /// It has named a message by the first component of its control id.
@@ -43,6 +45,18 @@ pub(super) struct Receiver {
     pub(super) answers: u64,
 }
 
+/// What a receiver has done with ACKs whose MSH-15 asks for a commit.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum AskingAcks {
+    /// None has been sent. The first is given `ack_ms`.
+    #[default]
+    Untried,
+    /// It has left one unanswered, and has answered none. Later ones are given `silence_ms`.
+    Ignored,
+    /// It has answered one, so they wait like any message.
+    Answered,
+}
+
 /// The reply after which a receiver closes its connections.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ClosesAfter {
@@ -65,6 +79,9 @@ impl Machine {
 
     /// Learns from a plain acceptance of a message that may have needed none.
     pub(super) fn learn_from_acceptance(&mut self, header: &Header) {
+        if header.is_asking_ack {
+            self.receiver.asking_acks = AskingAcks::Answered;
+        }
         self.learn(ReceiverHabits {
             answers_unasked: Some(header.is_unasked),
             answers_acks: Some(header.forwarded == Some(Forwarded::Ack)),
@@ -110,9 +127,23 @@ impl Machine {
         }
     }
 
+    /// Returns true for an ACK that asks for a commit from a receiver which is not known to answer ACKs.
+    pub(super) fn may_go_unanswered(&self, header: &Header) -> bool {
+        header.is_asking_ack
+            && self.to.replies != Some(Replies::Never)
+            && self.receiver.asking_acks != AskingAcks::Answered
+            && !self.habits().answers_acks()
+    }
+
+    /// Returns true if the cluster is told of a missing reply when silence has settled this message.
+    pub(super) fn misses_reply(&self, header: &Header) -> bool {
+        self.usually_answers(header) || self.may_go_unanswered(header)
+    }
+
     /// Returns true if the receiver's silence ends the wait for this message.
     pub(super) fn is_silence_consent(&self, header: &Header) -> bool {
         header.forwarded.is_some()
+            || self.may_go_unanswered(header)
             || self.to.replies == Some(Replies::Never)
             || (header.is_unasked && !self.habits().answers_unasked())
     }

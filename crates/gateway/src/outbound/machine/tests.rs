@@ -179,6 +179,15 @@ impl Script {
         self.outputs()
     }
 
+    /// Delivers a reply for the first interface. `kind` is its header from MSH-9 on.
+    fn forward(&mut self, sequence: u64, kind: &str) -> String {
+        let payload = format!("MSH|^~\\&|LIS|LAB|HIS|W0|1||{kind}{FORWARDED}\r");
+        let header = Header::read(payload.as_bytes(), &self.machine.to).unwrap();
+        let job = self.job(0, sequence, "");
+        self.machine.deliver(0, Job { header, ..job });
+        self.outputs()
+    }
+
     fn reply(&mut self, id: InterfaceId, msa: &str) -> String {
         let frame = format!(
             "MSH|^~\\&|LIS|LAB|{}|1||ACK|1|P|2.5\rMSA|{msa}\r",
@@ -541,17 +550,46 @@ fn a_forwarded_reply_waits_if_it_asks_or_the_setting_says_so() {
         ("answers = ['ORL']", "ACK|1|P|2.5|||AL|NE", "accept"),
     ] {
         let mut script = Script::new(settings);
-        let payload = format!("MSH|^~\\&|LIS|LAB|HIS|W0|1||{kind}{FORWARDED}\r");
-        let header = Header::read(payload.as_bytes(), &script.machine.to).unwrap();
-        script.machine.deliver(
-            0,
-            Job {
-                header,
-                ..script.job(0, 1, "")
-            },
-        );
-        script.outputs();
+        script.forward(1, kind);
         assert_eq!(script.wait(20), expected, "{settings}: {kind}");
+    }
+}
+
+#[test]
+fn an_ack_that_asks_for_a_commit_blocks_only_a_receiver_that_is_known_to_answer() {
+    let ack = |id: u64| format!("ACK|{id}|P|2.5|||AL|AL");
+    let mut script = Script::new("");
+    script.forward(1, &ack(1));
+    assert_eq!([script.wait(29), script.wait(1)], ["", "missing"]);
+    assert_eq!(script.forward(2, &ack(2)), "write");
+    assert_eq!(script.wait(1), "missing");
+    assert_eq!(script.reply(0, "CA|2"), "late");
+    script.forward(3, &ack(3));
+    assert_eq!(script.wait(300), "repeat");
+
+    let mut script = Script::new("answers = ['ACK']");
+    script.forward(1, &ack(1));
+    assert_eq!(script.wait(300), "repeat");
+
+    let mut script = Script::new("");
+    script.deliver(0, 1, "");
+    script.reply(0, "AA|1");
+    script.forward(2, &ack(2));
+    assert_eq!(script.hang_up(0), "missing");
+}
+
+#[test]
+fn no_ack_is_owed_an_application_reply() {
+    for settings in [
+        "application_replies = true",
+        "await = 'application'",
+        "answers = ['ACK']",
+    ] {
+        let mut script = Script::new(settings);
+        script.forward(1, "ACK|1|P|2.5|||AL|AL");
+        assert_eq!(script.reply(0, "CA|1"), "accept", "{settings}");
+        let binding = script.machine.interfaces[0].binding.unwrap();
+        assert!(binding.expects == tables::Expects::Nothing, "{settings}");
     }
 }
 
