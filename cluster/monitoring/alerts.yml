@@ -93,7 +93,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "A token that is in use on {{ $labels.instance }} expires soon."
+          summary: "A token that is in use on {{ $labels.instance }} expires soon or has expired."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-token-expires
 
       - alert: OrdoIdentityProviderUnavailable

@@ -120,7 +120,7 @@ const fn describe(kind: Kind) -> (Severity, &'static str, &'static str) {
         ),
         Kind::TokenExpires => (
             Warning,
-            "tokens that are in use expire soon",
+            "tokens that are in use expire soon or have expired",
             "a-token-expires",
         ),
         Kind::GatewayUnnoticedRefusal => (

@@ -217,6 +217,7 @@ impl Gate {
                     return Err(Failure::new(Reason::CredentialsRevoked, text));
                 }
                 Some((identity, token)) if token.has_expired(now) => {
+                    self.usage.note_use(identity);
                     let at = token.expires.unwrap_or(now);
                     return Err(expired(identity, at.0));
                 }
@@ -306,17 +307,20 @@ impl Gate {
         self.usage.begin(identity, connection)
     }
 
-    /// The valid tokens that are in use on this node and expire soon, the earliest first.
+    /// The tokens that are in use on this node and expire soon or have expired, the earliest first.
+    ///
+    /// The warning lasts as long after the expiry as before it, and beyond that if a client has presented the expired token.
+    /// A token for an hour that nobody presents afterward is thus reported for 40 minutes, and not for days.
     pub(crate) fn expiring_tokens(&self) -> Vec<(WallTime, Arc<str>)> {
         let access = self.access();
         let now = self.now();
-        let expiring = |identity: Arc<str>| {
-            let token = access
-                .token(&identity)
-                .filter(|token| token.is_valid(now))?;
+        let expiring = |(identity, idle): (Arc<str>, Duration)| {
+            let token = access.token(&identity).filter(|token| !token.revoked)?;
             let expires = token.expires?;
             let life_ms = expires.0.saturating_sub(token.created.0);
-            (expires.0 - now.0 <= EXPIRY_WARNING_MS.min(life_ms / 3)).then_some((expires, identity))
+            let is_near = expires.0.abs_diff(now.0) <= EXPIRY_WARNING_MS.min(life_ms / 3);
+            let was_refused = u128::from(now.0) >= u128::from(expires.0) + idle.as_millis();
+            (is_near || was_refused).then_some((expires, identity))
         };
         let mut tokens: Vec<_> = self
             .usage
@@ -331,9 +335,15 @@ impl Gate {
     /// A problem for each of the first expiring tokens. All nodes have the same text for a token.
     pub(crate) fn token_problems(&self) -> impl Iterator<Item = v1::ClusterProblem> {
         let named = self.expiring_tokens().into_iter().take(EXPIRING_NAMED_MAX);
-        named.map(|(expires, identity)| {
+        let now = self.now();
+        named.map(move |(expires, identity)| {
+            let verb = if expires <= now {
+                "has expired"
+            } else {
+                "expires"
+            };
             let text = format!(
-                "{identity} is in use and expires at {}",
+                "{identity} is in use and {verb} at {}",
                 ordo_tls::date(expires.0)
             );
             v1::ClusterProblemKind::TokenExpires.problem(text)
@@ -414,7 +424,7 @@ mod tests {
     use ordo_core::{Key, Row, State};
 
     #[tokio::test(start_paused = true)]
-    async fn only_valid_tokens_in_use_are_reported_near_their_expiry() {
+    async fn tokens_in_use_are_reported_near_their_expiry_and_while_they_are_refused() {
         const DAY_MS: u64 = 86_400_000;
         let tokens = [
             ("token:streaming", 0, 114, false),
@@ -423,6 +433,7 @@ mod tests {
             ("token:young", 99, 101, false),
             ("token:expired", 0, 100, false),
             ("token:revoked", 0, 101, true),
+            ("token:short", 98, 99, false),
             ("token:unused", 0, 101, false),
         ];
         let rows = (0..)
@@ -444,7 +455,7 @@ mod tests {
         .unwrap();
         gate.follow(State::load(rows).unwrap().access());
         let _stream = gate.begin(&tokens[0].0.into(), 1).unwrap();
-        for (name, ..) in &tokens[1..6] {
+        for (name, ..) in &tokens[1..7] {
             gate.begin(&(*name).into(), 1).unwrap();
         }
         let reported = || -> Vec<String> {
@@ -453,7 +464,24 @@ mod tests {
                 .map(|(_, name)| name.to_string())
                 .collect()
         };
-        assert_eq!(reported(), ["token:called", "token:streaming"]);
+        assert_eq!(
+            reported()[..],
+            [
+                "token:short",
+                "token:expired",
+                "token:called",
+                "token:streaming"
+            ]
+        );
+        tokio::time::advance(Duration::from_millis(2 * DAY_MS)).await;
+        // By now, the last use of the short token was before its expiry.
+        assert_eq!(
+            reported(),
+            ["token:expired", "token:called", "token:streaming"]
+        );
+        let short = Credential::Token(TokenHash([6; 32]));
+        assert!(gate.authenticate(&short).is_err());
+        assert_eq!(reported()[0], "token:short");
         tokio::time::advance(Duration::from_millis(8 * DAY_MS)).await;
         assert_eq!(reported(), ["token:streaming"]);
     }

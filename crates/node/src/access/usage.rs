@@ -6,7 +6,7 @@ use ordo_core::access::TOKEN_PREFIX;
 use ordo_core::limits::TOKENS_MAX;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -75,13 +75,26 @@ impl Usage {
         Err(Failure::new(Reason::RateLimited, text).retry_after(RETRY_AFTER))
     }
 
-    /// The identities that have an open call, and the tokens that had one recently.
-    pub(super) fn in_use(&self) -> BTreeSet<Arc<str>> {
-        let mut identities: BTreeSet<_> = self.open().keys().cloned().collect();
+    /// The identities that have an open call, and the tokens that were used recently, each with the time since its last use.
+    pub(super) fn in_use(&self) -> BTreeMap<Arc<str>, Duration> {
+        let open: Vec<_> = self.open().keys().cloned().collect();
         let mut last_used = self.last_used();
         last_used.retain(|_, at| at.elapsed() < IN_USE_FOR);
-        identities.extend(last_used.keys().cloned());
-        identities
+        let recent = last_used
+            .iter()
+            .map(|(token, at)| (Arc::clone(token), at.elapsed()));
+        recent
+            .chain(open.into_iter().map(|identity| (identity, Duration::ZERO)))
+            .collect()
+    }
+
+    /// Records that a call with a token has ended, or was refused because the token has expired.
+    pub(super) fn note_use(&self, token: &Arc<str>) {
+        let mut last_used = self.last_used();
+        last_used.insert(Arc::clone(token), Instant::now());
+        if last_used.len() > TOKENS_MAX {
+            last_used.pop_first();
+        }
     }
 
     fn last_used(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Instant>> {
@@ -108,11 +121,7 @@ impl Drop for CallPermit {
         if open.calls == 0 {
             all.remove(&self.identity);
             if self.identity.starts_with(TOKEN_PREFIX) {
-                let mut last_used = self.usage.last_used();
-                last_used.insert(Arc::clone(&self.identity), Instant::now());
-                if last_used.len() > TOKENS_MAX {
-                    last_used.pop_first();
-                }
+                self.usage.note_use(&self.identity);
             }
         }
     }

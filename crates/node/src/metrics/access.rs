@@ -18,7 +18,7 @@ ordo_server::metrics! {
         would_deny: Family<Label, Counter>,
         #[metric("access_rate_limited", "Number of failed authentications beyond the limit for their address")]
         pub(crate) rate_limited: Counter,
-        #[metric("tokens_expiring", "Number of tokens that are in use on this node and expire soon")]
+        #[metric("tokens_expiring", "Number of tokens that are in use on this node and expire soon or have expired")]
         pub(crate) tokens_expiring: Gauge,
     }
 }
