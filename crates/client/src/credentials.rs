@@ -2,11 +2,12 @@
 
 use crate::error::{ConnectError, Refusal};
 use ordo_tls::{Connector, Protocol, Reload, Settings};
-use ordo_wire::token::{METADATA, SCHEME, Secret, SecretError};
+use ordo_wire::token::{FIRST_METADATA, METADATA, SCHEME, Secret, SecretError, is_jwt};
 use ordo_wire::v1::Reason;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::watch;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
@@ -17,7 +18,8 @@ use tonic::{Request, Status};
 /// the program runs. If a new file cannot be used, that is logged and the previous contents stay in use. A stream or
 /// call whose credentials are refused is retried if the files have changed since it began, and fails otherwise.
 /// Once a token file has worked, the client waits for its renewal if the token has expired or is unknown, as it would
-/// wait for a leader. A revoked token is not waited for.
+/// wait for a leader. A revoked token is not waited for. With a new token in the file, the client stays the same worker,
+/// consumer and producer session. [`Cluster::follow_token_file`](crate::Cluster::follow_token_file) moves open streams to it.
 ///
 /// ```no_run
 /// # use ordo_client::{Cluster, Credentials};
@@ -97,11 +99,12 @@ impl Credentials {
         Ok(LoadedCredentials {
             tls,
             token_file,
+            renewals: watch::Sender::new(0),
             has_token: secret.is_some(),
             has_worked: AtomicBool::new(false),
             current: Mutex::new(Current {
                 version: 0,
-                bearer: Bearer(secret.as_ref().map(authorization)),
+                bearer: secret.as_ref().map(Bearer::of).unwrap_or_default(),
                 token_error: None,
                 refused_version: None,
             }),
@@ -149,7 +152,9 @@ pub(crate) struct LoadedCredentials {
     pub(crate) tls: Option<Arc<Tls>>,
     pub(crate) has_token: bool,
     has_worked: AtomicBool,
-    token_file: Option<PathBuf>,
+    pub(crate) token_file: Option<PathBuf>,
+    /// Streams that began with a lower version of the files than this one end, and are opened again.
+    pub(crate) renewals: watch::Sender<u64>,
     current: Mutex<Current>,
 }
 
@@ -182,7 +187,7 @@ impl LoadedCredentials {
             current.version += 1;
         }
         if let Some(path) = &self.token_file {
-            current.take_token(Secret::read(path));
+            current.take_token(Secret::read(path), self.has_worked.load(Ordering::Relaxed));
         }
         (current.version, current.bearer.clone())
     }
@@ -215,13 +220,18 @@ impl LoadedCredentials {
 }
 
 impl Current {
-    fn take_token(&mut self, read: Result<Secret, SecretError>) {
+    /// `has_worked` says that a node has accepted a call, so that the client may hold grants or assignments.
+    fn take_token(&mut self, read: Result<Secret, SecretError>, has_worked: bool) {
         match &read {
             Ok(secret) => {
-                let value = Some(authorization(secret));
-                if value != self.bearer.0 {
+                let current = Some(authorization(secret));
+                if current != self.bearer.current {
                     tracing::info!("reloaded the token file");
-                    self.bearer = Bearer(value);
+                    let replaced = std::mem::replace(&mut self.bearer.current, current);
+                    // A renewed JWT has the same identity, and two of them may exceed the limit on a request's headers.
+                    let replaced = replaced
+                        .filter(|value| has_worked && !is_jwt(&value.as_bytes()[SCHEME.len()..]));
+                    self.bearer.first = self.bearer.first.take().or(replaced);
                     self.version += 1;
                 }
             }
@@ -235,19 +245,28 @@ impl Current {
 }
 
 /// Adds the token, if there is one, to each call.
-#[derive(Clone)]
-pub(crate) struct Bearer(Option<AsciiMetadataValue>);
+#[derive(Clone, Default)]
+pub(crate) struct Bearer {
+    current: Option<AsciiMetadataValue>,
+    /// The first token that the token file had while the client worked, once it is replaced.
+    first: Option<AsciiMetadataValue>,
+}
 
 impl Bearer {
     pub(crate) fn of(secret: &Secret) -> Self {
-        Self(Some(authorization(secret)))
+        Self {
+            current: Some(authorization(secret)),
+            first: None,
+        }
     }
 }
 
 impl Interceptor for Bearer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(value) = &self.0 {
-            request.metadata_mut().insert(METADATA, value.clone());
+        for (name, value) in [(METADATA, &self.current), (FIRST_METADATA, &self.first)] {
+            if let Some(value) = value {
+                request.metadata_mut().insert(name, value.clone());
+            }
         }
         Ok(request)
     }

@@ -55,7 +55,7 @@ impl Interceptor for CallMetadata {
 pub(crate) struct Dialer {
     /// Replaces TCP and TLS.
     custom: Option<Box<dyn Connect>>,
-    credentials: Arc<LoadedCredentials>,
+    pub(crate) credentials: Arc<LoadedCredentials>,
     pub(crate) fence: Fence,
     resolver: Arc<Resolver>,
 }
@@ -203,6 +203,20 @@ impl Dialed {
     pub(crate) fn is_current(&self) -> bool {
         self.version == self.credentials.version()
             && self.refused.load(Ordering::Relaxed) < REFUSED_MAX
+    }
+
+    /// Resolves with the reason to end a stream on this channel, once the client moves its streams to a newer token.
+    pub(crate) async fn token_replaced(&self) -> Refusal {
+        if self.credentials.token_file.is_none() || !self.sends_own_token {
+            return std::future::pending().await;
+        }
+        let mut renewals = self.credentials.renewals.subscribe();
+        // The sender is part of the credentials.
+        let _ = renewals.wait_for(|version| *version > self.version).await;
+        Refusal {
+            renewal: Some(Renewal::Done),
+            ..Refusal::local(Code::Unavailable, "the token file has a new token")
+        }
     }
 
     /// Fails if the client has seen a higher incarnation than this one, which a stream on this channel began with.

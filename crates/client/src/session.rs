@@ -85,7 +85,11 @@ impl<A> Incoming<A> {
 
     /// Waits for the next frame; an error is the end of the stream. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<A, Refusal> {
-        let frame = self.frames.message().await;
+        let frame = tokio::select! {
+            biased;
+            refusal = self.dialed.token_replaced() => return Err(refusal),
+            frame = self.frames.message() => frame,
+        };
         // Another part of this client may have reached a restored cluster since the stream began.
         self.dialed.check_incarnation(self.incarnation)?;
         frame

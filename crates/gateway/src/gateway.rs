@@ -192,6 +192,13 @@ impl Gateway {
         let files = Arc::clone(&tls.files);
         let ended = gateway.ended.clone();
         tokio::spawn(async move { ended.run_until_cancelled(files.watch()).await });
+        let following = cluster.clone();
+        let ended = gateway.ended.clone();
+        tokio::spawn(async move {
+            ended
+                .run_until_cancelled(following.follow_token_file())
+                .await
+        });
         let reply_ids = Arc::new(ReplyIds::new());
         let refused_frames = config.inbound.refused_interface.as_ref().map(|interface| {
             let bytes = config.inbound.refused_bytes_per_hour;

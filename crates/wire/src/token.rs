@@ -7,6 +7,9 @@ use std::str::FromStr;
 
 /// The metadata that carries it, after [`SCHEME`].
 pub const METADATA: &str = "authorization";
+/// The metadata with the token that a client has replaced, in the same form. It grants nothing, and only keeps the client's
+/// worker, consumer and session ids in the namespace of that token's identity.
+pub const FIRST_METADATA: &str = "ordo-first-authorization";
 /// The authentication scheme, with its separator.
 pub const SCHEME: &str = "Bearer ";
 /// Lengths of a secret. Those that Ordo makes have 69 characters; the first admin's may come from another tool.

@@ -11,7 +11,7 @@ use ordo_core::access::{
 use ordo_tls::Certificate;
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
-use ordo_wire::token::{METADATA, SCHEME, is_jwt};
+use ordo_wire::token::{FIRST_METADATA, METADATA, SCHEME, is_jwt};
 use ordo_wire::v1::{self, Reason};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -48,9 +48,21 @@ pub(crate) enum Credential {
 impl Credential {
     /// A call's token, or else its connection's certificate.
     pub(crate) fn of(headers: &http::HeaderMap, certificate: Option<Arc<Certificate>>) -> Self {
-        let Some(value) = headers.get(METADATA) else {
-            return certificate.map_or(Self::None, Self::Certificate);
-        };
+        match headers.get(METADATA) {
+            Some(value) => Self::of_bearer(value),
+            None => certificate.map_or(Self::None, Self::Certificate),
+        }
+    }
+
+    /// The token with which the caller began, if it has replaced that.
+    pub(crate) fn first_token(headers: &http::HeaderMap) -> Option<TokenHash> {
+        match Self::of_bearer(headers.get(FIRST_METADATA)?) {
+            Self::Token(hash) => Some(hash),
+            _ => None,
+        }
+    }
+
+    fn of_bearer(value: &http::HeaderValue) -> Self {
         match value.as_bytes().split_at_checked(SCHEME.len()) {
             Some((scheme, secret)) if scheme.eq_ignore_ascii_case(SCHEME.as_bytes()) => {
                 let secret = secret.trim_ascii();
@@ -80,6 +92,10 @@ pub(crate) struct Caller {
     logged: Arc<AtomicU32>,
 }
 
+fn namespace_of(identity: &str) -> Uuid {
+    Uuid::new_v5(&Uuid::NAMESPACE_OID, identity.as_bytes())
+}
+
 /// Admission of a call, which `services::authorize` performs.
 impl Caller {
     /// A caller that is not checked yet, and has no grants.
@@ -102,13 +118,20 @@ impl Caller {
         }
     }
 
+    /// Keeps the caller's ids in the namespace of the token with which it began, so that it stays the same worker, consumer
+    /// and producer session. That token may be revoked or expired, since all roles come from the current credential.
+    pub(crate) fn continue_as(&mut self, first_token: &TokenHash) {
+        let access = self.gate.access();
+        let first = access.token_with(first_token);
+        self.namespace = first.map(|(identity, _)| namespace_of(identity));
+    }
+
     /// Authenticates the caller, and checks that it may make this RPC for some interface. Nothing is counted yet.
     pub(crate) fn admit(&mut self) -> Result<(), Failure> {
         self.grants = Arc::default();
         let (identity, grants) = self.gate.authenticate(&self.credential)?;
-        if self.identity.is_none() {
-            self.namespace = Some(Uuid::new_v5(&Uuid::NAMESPACE_OID, identity.as_bytes()));
-        }
+        self.namespace
+            .get_or_insert_with(|| namespace_of(&identity));
         (self.identity, self.grants) = (Some(identity), grants);
         let has = |role: &Role| self.grants.iter().any(|grant| grant.role.includes(*role));
         let everywhere = |role| {

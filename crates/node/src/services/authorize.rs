@@ -102,12 +102,16 @@ where
         let remote = request.extensions().get::<Remote>().cloned();
         let remote = remote.expect("every connection has one");
         let credential = Credential::of(request.headers(), remote.session.certificate.clone());
+        let first_token = Credential::first_token(request.headers());
         let has_credential = !matches!(credential, Credential::None);
         let address = remote.address.map(|address| address.ip());
         let span = tracing::info_span!("call", rpc = rpc.name(), caller = field::Empty);
         let call = async move {
             let credential = context.gate.verify(credential).await;
             let mut caller = Caller::new(&context.gate, rpc, credential, address);
+            if let Some(first_token) = &first_token {
+                caller.continue_as(first_token);
+            }
             let admitted = admit(&context, &mut caller, rpc, has_credential).await;
             Span::current().record("caller", field::display(caller.name()));
             // A node that sends a caller to the leader may not have looked at its credentials.

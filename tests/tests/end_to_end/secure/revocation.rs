@@ -2,14 +2,18 @@
 
 use super::{DENIED, items};
 use crate::support::shell::Shell;
+use bytes::BytesMut;
 use ordo_client::proto::watch_service_client::WatchServiceClient;
 use ordo_client::proto::{
     ListInterfacesRequest, WatchRequest, admin_service_client::AdminServiceClient,
 };
 use ordo_client::{ConsumeError, Credentials, Reason, Refusal, WorkError};
+use ordo_tests::mllp::{Sender, field, framed, next_frame};
 use ordo_tests::proxy::{Net, Way};
 use ordo_tests::{Nodes, PATIENCE, eventually, get};
 use std::sync::Arc;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -321,4 +325,39 @@ async fn the_last_admin_stays_and_a_lock_out_is_recovered_from_a_followers_data_
         "{rows:?}"
     );
     shell.ok("ordo audit verify").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_moves_to_a_new_token_while_its_receiver_has_a_message() {
+    let shell = Shell::secure(1).await;
+    let lab = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = lab.local_addr().unwrap();
+    shell
+        .ok("ordo interface create HL7 && ordo cert server gateway --dir . --host 127.0.0.1")
+        .await;
+    let send = format!("[[send]]\ninterface = 'HL7'\naddress = '{address}'\n");
+    let gateway = shell.gateway(&send).await;
+    let mut sender = Sender::connect(gateway.mllp).await.unwrap();
+    let mut order = async |id: u64| {
+        let text = format!("MSH|^~\\&|HIS|WARD|LIS|LAB|20240101||ORM^O01|{id}|P|2.5\r");
+        assert_eq!(sender.send(&text.into()).await.unwrap().0, "AA");
+    };
+    order(1).await;
+    let (mut connection, _) = lab.accept().await.unwrap();
+    let mut unread = BytesMut::new();
+    let first = next_frame(&mut connection, &mut unread).await.unwrap();
+    assert_eq!(field(&first.unwrap(), "MSH", 10), "1");
+
+    shell.token("next", &["producer", "consumer"]).await;
+    shell.ok("mv next.token gateway.token").await;
+    shell
+        .until("ordo clients --consumers | grep token:next")
+        .await;
+    shell.ok("ordo token revoke gateway").await;
+    order(2).await;
+    // A new consumer would have closed this connection, and sent the first order again on another.
+    let accepted = framed(&ordo_demo::lab::reply("AA", b"1"));
+    connection.write_all(&accepted).await.unwrap();
+    let second = next_frame(&mut connection, &mut unread).await.unwrap();
+    assert_eq!(field(&second.unwrap(), "MSH", 10), "2");
 }
