@@ -119,6 +119,14 @@ async def test_a_refused_position_stops_only_its_interface(caplog):
     assert "in/a waits until its stored position" in caplog.text
 
 
+async def test_closing_a_prefix_returns_a_grant_under_which_nothing_arrives() -> None:
+    leader = Leader()
+    await leader.offer()
+    leader.tell(2, granted={"epoch": 1, "interface_id": leader.interface_id.bytes, "incarnation": 1})
+    leader.prefix.close()
+    assert sorted((await leader.next_frame()).unsubscribe) == [1, 2]
+
+
 async def test_refusals_are_explained(caplog):
     leader = Leader()
     await leader.offer()

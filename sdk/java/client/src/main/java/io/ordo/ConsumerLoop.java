@@ -237,10 +237,28 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
 
   /** A standby gets no destination under a prefix while this consumer owns that. */
   private void giveUpPrefix(SubscribeTo failing) {
-    Subscription claim = failing.endsWhenIdle() ? open.get(failing.claimKey()) : null;
+    Subscription claim = claimOf(failing);
     if (claim != null && claim.state() == Subscription.State.GRANTED) {
       unsubscribe(slots.get(claim.number));
     }
+  }
+
+  /**
+   * Closes a subscription that has a grant under a prefix which another consumer owns. A suspended
+   * destination has no delivery that could give way, so its grant would stay until its own probe.
+   */
+  private void leaveToOwner(Subscription subscription) {
+    Subscription claim = claimOf(subscription.to);
+    if (claim != null
+        && claim.state() == Subscription.State.WAITING
+        && subscription.state() == Subscription.State.GRANTED) {
+      subscription.close();
+    }
+  }
+
+  /** Returns the subscription to the prefix for which {@code to} was offered, or null. */
+  private Subscription claimOf(SubscribeTo to) {
+    return to.endsWhenIdle() ? open.get(to.claimKey()) : null;
   }
 
   private void checkExits() {
@@ -607,11 +625,15 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     slot.phase = Phase.CONFIRMED;
     if (state.hasGranted()) {
       slot.subscription.granted(state.getGranted(), positionOf(slot.subscription));
+      leaveToOwner(slot.subscription);
       checkLease(slot.subscription);
     } else if (state.hasOwned()) {
       slot.subscription.owned();
     } else {
       slot.subscription.revoked(Subscription.State.WAITING);
+      if (slot.subscription.to.discovery != null) {
+        slots.values().forEach(other -> leaveToOwner(other.subscription));
+      }
     }
     leaveIfClosed(slot);
   }

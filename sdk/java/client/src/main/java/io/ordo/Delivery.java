@@ -107,8 +107,9 @@ public final class Delivery implements Contents {
   /**
    * Answers for a handler that is stuck, from any thread. It aborts the handler, and lets a standby
    * take the grant at once, so use it only with a receiver that fences. The owner of a prefix gives
-   * that up too, and keeps its other grants. The consumer is not {@linkplain Consumer#health
-   * healthy} until the receiver works again.
+   * that up too. If a standby takes the prefix, it also gets the other grants under that prefix,
+   * each after its delivery in flight. The consumer is not {@linkplain Consumer#health healthy}
+   * until the receiver works again.
    *
    * @param unavailable an {@link Answer#unavailable} or {@link Answer#unavailableSent}
    */

@@ -29,6 +29,7 @@ import ordo.v1.DeliveryOuterClass.Subscribe;
 import ordo.v1.DeliveryOuterClass.SubscriptionEnded;
 import ordo.v1.DeliveryOuterClass.SubscriptionGranted;
 import ordo.v1.DeliveryOuterClass.SubscriptionOwned;
+import ordo.v1.DeliveryOuterClass.SubscriptionWaiting;
 import ordo.v1.DeliveryServiceGrpc;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
@@ -73,22 +74,7 @@ class ConsumerPrefixTest {
     Subscribe first = nextSubscribe();
     assertThat(first.getIdleMs()).isEqualTo(60_000);
     int number = first.getSubscription();
-    var granted =
-        SubscriptionGranted.newBuilder()
-            .setEpoch(1)
-            .setIncarnation(1)
-            .setCheckpoint(7)
-            .setInterfaceId(Wire.bytes(SEVENTH.interfaceId()));
-    var eighth =
-        DeliveryOuterClass.Delivery.newBuilder()
-            .setSequence(8)
-            .setMessage(DeliveredMessage.getDefaultInstance());
-    call.send(
-        DeliverResponse.newBuilder()
-            .addStates(state(number).setGranted(granted))
-            .addDeliveries(
-                Deliveries.newBuilder().setSubscription(number).setEpoch(1).addDeliveries(eighth))
-            .build());
+    call.send(granted(number).addDeliveries(eighth(number)).build());
 
     try (Batch batch = consumer.poll(1, SharedServerTest.WAIT_MAX)) {
       assertThat(batch.deliveries()).hasSize(1);
@@ -121,12 +107,32 @@ class ConsumerPrefixTest {
           return Map.of("w/a", take(results));
         });
     call.send(offers("w/a").build());
-    assertThat(call.next(frame -> frame.getUnsubscribeCount() > 0).getUnsubscribeList())
-        .containsExactly(1);
+    assertThat(nextUnsubscribes()).containsExactly(1);
     results.add(SEVENTH);
     Subscribe request = nextSubscribe();
     assertThat(request.getPosition()).isEqualTo(SEVENTH.toWire().build());
     assertThat(request.getStoresPositions()).isTrue();
+  }
+
+  @Test
+  void aFormerOwnerReturnsEachGrantOnceNoDeliveryIsInFlight() throws InterruptedException {
+    own(consumer::subscribe);
+    int suspended = accept("w/suspended");
+    int busy = accept("w/busy");
+    int late = accept("w/late");
+    call.send(granted(suspended).build());
+    call.send(granted(busy).addDeliveries(eighth(busy)).build());
+
+    try (Batch batch = consumer.poll(1, SharedServerTest.WAIT_MAX)) {
+      assertThat(batch.deliveries()).hasSize(1);
+      var waiting = state(1).setWaiting(SubscriptionWaiting.getDefaultInstance());
+      call.send(DeliverResponse.newBuilder().addStates(waiting).build());
+      assertThat(nextUnsubscribes()).containsExactly(suspended);
+      call.send(granted(late).build());
+      assertThat(nextUnsubscribes()).containsExactly(late);
+      assertThat(batch.deliveries().get(0).isAborted()).isFalse();
+    }
+    assertThat(nextUnsubscribes()).containsExactly(busy);
   }
 
   @Test
@@ -205,6 +211,34 @@ class ConsumerPrefixTest {
 
   private Subscribe nextSubscribe() {
     return call.next(frame -> frame.getSubscribeCount() > 0).getSubscribe(0);
+  }
+
+  /** Offers an interface, and returns the number of the subscription to it. */
+  private int accept(String name) {
+    call.send(offers(name).build());
+    return nextSubscribe().getSubscription();
+  }
+
+  private List<Integer> nextUnsubscribes() {
+    return call.next(frame -> frame.getUnsubscribeCount() > 0).getUnsubscribeList();
+  }
+
+  private static DeliverResponse.Builder granted(int number) {
+    var granted =
+        SubscriptionGranted.newBuilder()
+            .setEpoch(1)
+            .setIncarnation(1)
+            .setCheckpoint(7)
+            .setInterfaceId(Wire.bytes(SEVENTH.interfaceId()));
+    return DeliverResponse.newBuilder().addStates(state(number).setGranted(granted));
+  }
+
+  private static Deliveries.Builder eighth(int number) {
+    var eighth =
+        DeliveryOuterClass.Delivery.newBuilder()
+            .setSequence(8)
+            .setMessage(DeliveredMessage.getDefaultInstance());
+    return Deliveries.newBuilder().setSubscription(number).setEpoch(1).addDeliveries(eighth);
   }
 
   private List<StoredPosition> nextPositions() {
