@@ -47,6 +47,19 @@ def raises_async(error):
     return handler
 
 
+class DatabaseError(Exception):
+    def __init__(self, text: str, sqlstate: str) -> None:
+        super().__init__(text)
+        self.sqlstate = sqlstate
+
+
+def wrapping(cause: Exception) -> Exception:
+    """Returns a framework's exception, whose own `sqlstate` is malformed."""
+    error = DatabaseError(SECRET, SECRET)
+    error.__cause__ = cause
+    return error
+
+
 @pytest.mark.parametrize(
     ("handler", "reason"),
     [
@@ -55,6 +68,7 @@ def raises_async(error):
         (raises_async(KeyError(SECRET)), "the handler raised KeyError"),
         (raises_async(asyncio.CancelledError(SECRET)), "the handler raised CancelledError"),
         (raises_async(BaseException(SECRET)), "the handler raised BaseException"),
+        (raises(wrapping(DatabaseError(SECRET, "23505"))), "the handler raised DatabaseError (SQLSTATE 23505)"),
         (lambda work: {"name": SECRET}, "the handler returned dict"),
         (lambda work: ordo.Outcome.complete(destinations="nowhere"), "REASON_UNKNOWN_DESTINATION"),
         (lambda work: bytes(31 << 20), "a frame allows"),

@@ -15,6 +15,8 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Generator
 from typing import Any
 
+from ._outages import first_sqlstate
+
 log = logging.getLogger("ordo")
 
 # A call's result, or the exception that it raised.
@@ -52,6 +54,10 @@ class Handler:
 def describe_failure(error: BaseException, subject: object, with_text: bool) -> str:
     """Logs a handler's exception, and returns the reason to report. Its text may hold contents, so it is optional."""
     reason = f"the handler raised {type(error).__name__}"
+    # An exception's attributes can be properties that raise.
+    with contextlib.suppress(Exception):
+        if state := first_sqlstate(error):
+            reason = f"{reason} (SQLSTATE {state})"
     if with_text:
         with contextlib.suppress(Exception):
             reason = f"{reason}: {error}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import re
 import socket
 from collections.abc import Mapping
 
@@ -113,6 +114,12 @@ def may_have_sent(error: BaseException) -> bool:
         elif _says_outage(cause) and not _matches(cause, _WRAPPER_TYPES, {}):
             return True
     return not unconnected
+
+
+def first_sqlstate(error: BaseException) -> str | None:
+    """The first well-formed SQLSTATE among the causes. Unlike a database's text, it quotes no values."""
+    states = (_sqlstate(cause) for cause in _causes(error))
+    return next((state for state in states if re.fullmatch("[0-9A-Z]{5}", state)), None)
 
 
 def _causes(error: BaseException) -> list[BaseException]:

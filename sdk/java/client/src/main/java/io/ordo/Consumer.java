@@ -301,7 +301,7 @@ public final class Consumer implements AutoCloseable {
 
     /**
      * Reports and logs the text of a handler's exception, which may hold patient data. Default:
-     * only its type.
+     * only its type and any SQLSTATE.
      */
     public Builder sendExceptionText(boolean send) {
       sendExceptionText = send;

@@ -26,8 +26,9 @@ final class Log {
         thrown instanceof CompletionException && thrown.getCause() != null
             ? thrown.getCause()
             : thrown;
+    String state = Outages.sqlState(cause).map(" (SQLSTATE %s)"::formatted).orElse("");
     String reason =
-        "the handler threw " + (withText ? cause.toString() : cause.getClass().getName());
+        "the handler threw " + (withText ? cause.toString() : cause.getClass().getName()) + state;
     Level level = level();
     if (withText) {
       LOGGER.log(level, where + ": " + reason, cause);

@@ -5,6 +5,7 @@ import java.sql.SQLException;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.Set;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -141,6 +142,8 @@ final class Outages {
           Set.of(3113, 3114, 3135, 12154, 12170, 12505, 12514, 12516, 12518, 12519, 12520),
           Set.of(12528, 12537, 12541, 12543, 12545, 12560, 12571, 17002, 17008, 17410));
 
+  private static final Pattern WELL_FORMED_STATE = Pattern.compile("[0-9A-Z]{5}");
+
   private Outages() {}
 
   static boolean isOutage(Throwable thrown) {
@@ -166,6 +169,15 @@ final class Outages {
   /** Returns false only if the exception shows that the handler got no connection. */
   static boolean mayHaveSent(Throwable thrown) {
     return causes(thrown).stream().noneMatch(Outages::isUnconnected);
+  }
+
+  /** Returns the first well-formed SQLSTATE of the causes. Unlike a text, it quotes no values. */
+  static Optional<String> sqlState(Throwable thrown) {
+    return causes(thrown).stream()
+        .filter(Outages::isSql)
+        .map(cause -> Objects.toString(((SQLException) cause).getSQLState(), ""))
+        .filter(WELL_FORMED_STATE.asMatchPredicate())
+        .findFirst();
   }
 
   private static boolean isUnconnected(Throwable cause) {

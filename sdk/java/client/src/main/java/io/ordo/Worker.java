@@ -160,7 +160,7 @@ public final class Worker implements AutoCloseable {
 
     /**
      * Reports and logs the text of a handler's exception, which may hold patient data. Default:
-     * only its type.
+     * only its type and any SQLSTATE.
      */
     public Builder sendExceptionText(boolean send) {
       sendExceptionText = send;

@@ -6,6 +6,7 @@ import io.grpc.Metadata;
 import io.grpc.Status;
 import java.nio.channels.ClosedChannelException;
 import java.security.cert.CertificateException;
+import java.sql.SQLException;
 import java.util.EnumSet;
 import java.util.UUID;
 import javax.net.ssl.SSLException;
@@ -69,5 +70,13 @@ class WireTest {
             Log.withoutText(new IllegalStateException("secret", new ArithmeticException("secret"))))
         .contains("IllegalStateException", "ArithmeticException", "WireTest")
         .doesNotContain("secret");
+  }
+
+  @Test
+  void aReasonNamesTheFirstValidSqlState() {
+    var driver = new SQLException("secret", "23505");
+    var wrapped = new IllegalStateException(new SQLException("secret", "secret", driver));
+    assertThat(new Log().handlerFailed("here", wrapped, false))
+        .isEqualTo("the handler threw java.lang.IllegalStateException (SQLSTATE 23505)");
   }
 }

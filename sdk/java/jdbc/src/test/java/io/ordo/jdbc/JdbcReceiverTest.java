@@ -189,6 +189,7 @@ class JdbcReceiverTest {
     assertThat(results()).containsExactly("close");
     assertThat(admin.listDeadLetters(name).map(DeadLetter::reason))
         .hasSize(5)
+        .anyMatch(reason -> reason.endsWith("(SQLSTATE 22P02)"))
         .noneMatch(reason -> reason.contains("4711"));
   }
 
