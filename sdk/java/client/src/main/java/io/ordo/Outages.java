@@ -118,8 +118,8 @@ final class Outages {
   /** MySQL and MariaDB have only general SQLSTATEs for these. */
   private static final Map<String, Set<Integer>> MYSQL_CODES =
       Map.of(
-          // A full disk or table, a lock timeout, and read-only servers.
-          "HY000", Set.of(1021, 1114, 1205, 1290, 1836),
+          // A write conflict, a full disk or table, a lock timeout, and read-only servers.
+          "HY000", Set.of(1020, 1021, 1114, 1205, 1290, 1836),
           // A missing privilege, database or function, and a user's limits.
           "42000", Set.of(1044, 1049, 1142, 1143, 1226, 1305));
 
@@ -142,6 +142,9 @@ final class Outages {
           Set.of(3113, 3114, 3135, 12154, 12170, 12505, 12514, 12516, 12518, 12519, 12520),
           Set.of(12528, 12537, 12541, 12543, 12545, 12560, 12571, 17002, 17008, 17410));
 
+  /** Oracle reports a constraint that fails at the commit as a rollback, like a conflict. */
+  private static final int ORACLE_DEFERRED_CONSTRAINT = 2091;
+
   private static final Pattern WELL_FORMED_STATE = Pattern.compile("[0-9A-Z]{5}");
 
   private Outages() {}
@@ -155,7 +158,7 @@ final class Outages {
       hasDatabaseType |= hasType(cause, DATABASE_TYPES);
       if (isSql(cause) && cause instanceof SQLException sql) {
         String state = Objects.toString(sql.getSQLState(), "");
-        if (DATA_STATES.stream().anyMatch(state::startsWith) && !OUTAGE_STATES.contains(state)) {
+        if (isOfData(state, sql.getErrorCode())) {
           return false;
         }
         outage |= isOfDatabase(state, sql.getErrorCode(), textOf(cause));
@@ -191,6 +194,11 @@ final class Outages {
     }
     return cause instanceof SocketTimeoutException
         && textOf(cause).equalsIgnoreCase("connect timed out");
+  }
+
+  private static boolean isOfData(String state, int code) {
+    return (DATA_STATES.stream().anyMatch(state::startsWith) && !OUTAGE_STATES.contains(state))
+        || (state.equals("40000") && code == ORACLE_DEFERRED_CONSTRAINT);
   }
 
   private static boolean isOfDatabase(String state, int code, String text) {
