@@ -1,6 +1,7 @@
 package io.ordo.jdbc;
 
 import io.ordo.Delivery;
+import io.ordo.OutageRule;
 import java.lang.System.Logger.Level;
 import java.sql.SQLException;
 import java.util.Arrays;
@@ -8,6 +9,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
 /** Describes and logs exceptions without their texts, in which drivers quote values. */
@@ -17,6 +19,9 @@ final class Failures {
   private static final int FRAMES_MAX = 16;
   private static final long WARN_EVERY = TimeUnit.SECONDS.toNanos(10);
   private static final AtomicLong WARNED_AT = new AtomicLong(System.nanoTime() - WARN_EVERY);
+
+  /** Drivers also give the general states and the internal errors to a broken connection. */
+  private static final Pattern PRECISE_STATE = Pattern.compile("(?!HY|S0|S1|XX).{5}");
 
   private Failures() {}
 
@@ -38,6 +43,12 @@ final class Failures {
   /** Looks through causes, because pools and frameworks wrap the driver's exception. */
   static Stream<SQLException> sqlCauses(Exception error) {
     return causes(error).filter(SQLException.class::isInstance).map(SQLException.class::cast);
+  }
+
+  /** Returns true if the database has refused a statement with an SQLSTATE that is no outage. */
+  static boolean isRefusal(Exception error) {
+    return sqlState(error).filter(PRECISE_STATE.asMatchPredicate()).isPresent()
+        && !OutageRule.standard().isOutage(error);
   }
 
   private static Optional<String> sqlState(Exception error) {

@@ -179,8 +179,10 @@ final class TransactionalHandler implements DeliveryHandler {
       return Answer.ack();
     } catch (Exception e) {
       boolean isOfDatabase = committing || Failures.sqlCauses(e).findAny().isPresent();
+      // MariaDB's pool closes the connection after some refusals, which is no sign of an outage.
+      boolean isReachable = transaction.rollBack() || (!committing && Failures.isRefusal(e));
       // The consumer judges the rest, such as a call to another system, which no rollback undoes.
-      if (transaction.rollBack() && !(isOfDatabase && outageRule.isOutage(e))) {
+      if (isReachable && !(isOfDatabase && outageRule.isOutage(e))) {
         throw e;
       }
       // When it comes again, the stored position tells whether the commit took effect.
