@@ -5,6 +5,7 @@ import io.ordo.Position;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.sql.SQLTransactionRollbackException;
 import java.sql.Savepoint;
 import java.util.ArrayList;
 import java.util.Collections;
@@ -228,14 +229,29 @@ final class PositionTable {
     return PostgresSessions.markOf(name, position.interfaceId(), key.destination());
   }
 
-  /** Replaces a row that this transaction has locked. */
+  /**
+   * Marks a locked row by negating its epoch, so that {@link #write} can tell whether the
+   * transaction is still the same. After a deadlock, MariaDB rolls back and lets the next statement
+   * begin another one.
+   *
+   * <p>A savepoint would not outlast a statement that commits implicitly, such as MariaDB's DDL.
+   * Such a statement commits the mark, so readers ignore the sign.
+   */
+  void mark(Transaction transaction, Row row) throws SQLException {
+    String sql = "UPDATE " + name + " SET epoch = ?" + WHERE;
+    transaction.execute(sql, -row.epoch(), row.key().interfaceName(), row.key().destination());
+  }
+
+  /** Replaces a row that has this transaction's {@link #mark}. */
   void write(Transaction transaction, Row row) throws SQLException {
     if (isPostgres) {
       PostgresSessions.limitIdleTime(transaction);
     }
     String set = " SET interface_id = ?, incarnation = ?, last_sequence = ?, epoch = ?";
-    if (transaction.execute("UPDATE " + name + set + WHERE, values(row)) != 1) {
-      throw new SQLException("the locked row of " + name + " has disappeared");
+    Object[] values = Stream.concat(Stream.of(values(row)), Stream.of(-row.epoch())).toArray();
+    if (transaction.execute("UPDATE " + name + set + WHERE + " AND epoch = ?", values) != 1) {
+      throw new SQLTransactionRollbackException(
+          "the transaction was rolled back while the handler ran", "40000");
     }
   }
 
@@ -295,7 +311,7 @@ final class PositionTable {
       while (row.next()) {
         var position =
             new Position(UUID.fromString(row.getString(1)), row.getInt(2), row.getLong(3));
-        long epoch = row.getLong(4);
+        long epoch = Math.abs(row.getLong(4));
         rows.add(new Row(new Key(row.getString(5), row.getString(6)), position, epoch));
       }
     }

@@ -155,15 +155,17 @@ final class TransactionalHandler implements DeliveryHandler {
   }
 
   private Answer apply(Transaction transaction, Delivery delivery) throws Exception {
+    Row row = new Row(key, delivery.position(), delivery.epoch());
     boolean committing = false;
     try {
+      table.mark(transaction, row);
       Answer answer = transaction.handle(handler, delivery);
       if (!Objects.requireNonNull(answer, "answer").equals(Answer.ack())) {
         return answer;
       }
       // Written last: if the handler has swallowed an error that ended the transaction, this
-      // fails, whereas PostgreSQL's commit would silently roll back.
-      table.write(transaction, new Row(key, delivery.position(), delivery.epoch()));
+      // fails, whereas a commit would succeed without the handler's earlier writes.
+      table.write(transaction, row);
       if (delivery.isAborted()) {
         return unavailable(delivery, "the grant ended before the commit");
       }

@@ -225,6 +225,8 @@ class JdbcReceiverTest {
                 throw new IllegalStateException(new SQLException("patient 4711", "40001"));
               } else if (call == 4) {
                 throw new UncheckedIOException(new SocketTimeoutException("Read timed out"));
+              } else if (call == 5) {
+                Postgres.execute(connection, "ROLLBACK");
               }
             });
     // In flight behind the first message, the second would have a repeat from the start.
@@ -232,7 +234,7 @@ class JdbcReceiverTest {
     send("b");
     awaitCheckpoint(2);
     assertThat(results()).containsExactly("a", "b");
-    assertThat(repeats.subList(2, repeats.size())).containsExactly(0, 0, 1);
+    assertThat(repeats.subList(2, repeats.size())).containsExactly(0, 0, 1, 1);
     assertThat(logged)
         .anyMatch(line -> line.contains("java.sql.SQLException (SQLSTATE 40001"))
         .noneMatch(line -> line.contains("patient"));

@@ -10,6 +10,7 @@ import io.ordo.Message;
 import io.ordo.OrdoClient;
 import io.ordo.Producer;
 import io.ordo.SubscribeTo;
+import io.ordo.admin.DeadLetter;
 import io.ordo.admin.DestinationConfig;
 import io.ordo.admin.DestinationState;
 import io.ordo.admin.InterfaceConfig;
@@ -19,9 +20,12 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.sql.SQLTransientConnectionException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.FutureTask;
 import javax.sql.DataSource;
 import org.awaitility.Awaitility;
 import org.junit.jupiter.api.AfterAll;
@@ -33,14 +37,18 @@ import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.mariadb.jdbc.MariaDbDataSource;
+import org.mariadb.jdbc.MariaDbPoolDataSource;
 
 /** What differs on MariaDB: its collations, its counts of rows and its driver's exceptions. */
 @Tag("long")
 @Timeout(300)
 class MariaDbTest {
   @RegisterExtension static final OrdoExtension ordo = OrdoExtension.perClass();
+
+  private static final String INCREMENT = "UPDATE counters SET n = n + 1 WHERE ";
 
   @TempDir static Path directory;
   private static Process server;
@@ -68,6 +76,8 @@ class MariaDbTest {
         CREATE TRIGGER refuse BEFORE INSERT ON results FOR EACH ROW
         IF NEW.payload = 'signal' THEN SIGNAL SQLSTATE '45000'; END IF
         """);
+    execute(
+        "CREATE TABLE counters (id INT PRIMARY KEY, n INT) SELECT seq id, 0 n FROM seq_1_to_99");
   }
 
   @AfterAll
@@ -102,16 +112,53 @@ class MariaDbTest {
     }
   }
 
-  @Test
-  void anErrorFromOneMessagesDataMakesADeadLetter() throws Exception {
-    var once = DestinationConfig.named("default").maxAttempts(1).build();
-    admin.createInterface("data", InterfaceConfig.builder().destination(once).build());
-    send("data", "a", "signal", "not in the enum", "b");
-    JdbcReceiver.create(source(""))
-        .subscribe(client.consumer().start(), "data", MariaDbTest::insert);
-    awaitDelivery("data", "default");
-    assertThat(results("data")).containsExactly("a", "b");
-    assertThat(admin.listDeadLetters("data")).hasSize(2);
+  /** The driver's pool closes a connection after an SQLSTATE that the driver does not know. */
+  @ParameterizedTest(name = "pooled={0}")
+  @ValueSource(booleans = {false, true})
+  void anErrorFromOneMessagesDataMakesADeadLetter(boolean pooled) throws Exception {
+    String name = createWithOneAttempt("data." + pooled);
+    send(name, "a", "signal", "not in the enum", "b");
+    try (var pool = new MariaDbPoolDataSource(url("&maxPoolSize=2"));
+        var consumer = client.consumer().start()) {
+      JdbcReceiver.create(pooled ? pool : source(""))
+          .subscribe(consumer, name, MariaDbTest::insert);
+      awaitDelivery(name, "default");
+    }
+    assertThat(results(name)).containsExactly("a", "b");
+    String thrown = "the handler threw " + SQLTransientConnectionException.class.getName();
+    assertThat(admin.listDeadLetters(name).map(DeadLetter::reason))
+        .containsExactly(thrown + " (SQLSTATE 45000)", thrown + " (SQLSTATE 01000)");
+  }
+
+  /** MariaDB rolls back after a conflict, and the next statement begins a new transaction. */
+  @ParameterizedTest(name = "error {0}, swallowed={1}")
+  @CsvSource({"1213, true", "1020, true", "1020, false"})
+  void aConflictLosesNoWriteAndCostsNoAttempt(int code, boolean swallowed) throws Exception {
+    String name = createWithOneAttempt("conflict." + code + "." + swallowed);
+    List<Integer> codes = new CopyOnWriteArrayList<>();
+    send(name, "a");
+    JdbcReceiver.create(source("&sessionVariables=innodb_snapshot_isolation=" + (code == 1020)))
+        .subscribe(
+            client.consumer().start(),
+            name,
+            (connection, delivery) -> {
+              insert(connection, delivery);
+              try {
+                if (codes.isEmpty() && code == 1020) {
+                  updateAChangedRow(connection);
+                } else if (codes.isEmpty()) {
+                  loseADeadlock(connection);
+                }
+              } catch (SQLException e) {
+                codes.add(e.getErrorCode());
+                if (!swallowed) {
+                  throw e;
+                }
+              }
+            });
+    awaitDelivery(name, "default");
+    assertThat(codes).containsExactly(code);
+    assertThat(results(name)).containsExactly("a");
   }
 
   @Test
@@ -164,7 +211,38 @@ class MariaDbTest {
   }
 
   private static DataSource source(String options) throws SQLException {
-    return new MariaDbDataSource("jdbc:mariadb://127.0.0.1:" + port + "/lab?user=lab" + options);
+    return new MariaDbDataSource(url(options));
+  }
+
+  private static String url(String options) {
+    return "jdbc:mariadb://127.0.0.1:" + port + "/lab?user=lab" + options;
+  }
+
+  private static void updateAChangedRow(Connection connection) throws SQLException {
+    Postgres.execute(connection, "SELECT * FROM counters");
+    execute(INCREMENT + "id = 1");
+    Postgres.execute(connection, INCREMENT + "id = 1");
+  }
+
+  /** The victim of a deadlock is the transaction that has changed fewer rows. */
+  private static void loseADeadlock(Connection connection) throws Exception {
+    try (Connection rival = source("").getConnection()) {
+      rival.setAutoCommit(false);
+      Postgres.execute(rival, INCREMENT + "id > 1");
+      Postgres.execute(connection, INCREMENT + "id = 1");
+      var waiting =
+          new FutureTask<Void>(
+              () -> {
+                Postgres.execute(rival, INCREMENT + "id = 1");
+                return null;
+              });
+      new Thread(waiting).start();
+      try {
+        Postgres.execute(connection, INCREMENT + "id = 99");
+      } finally {
+        waiting.get();
+      }
+    }
   }
 
   private static void execute(String sql) throws SQLException {
@@ -193,6 +271,11 @@ class MariaDbTest {
       }
       return payloads;
     }
+  }
+
+  private String createWithOneAttempt(String name) {
+    var once = DestinationConfig.named("default").maxAttempts(1).build();
+    return admin.createInterface(name, InterfaceConfig.builder().destination(once).build()).name();
   }
 
   private void send(String name, String... payloads) {
