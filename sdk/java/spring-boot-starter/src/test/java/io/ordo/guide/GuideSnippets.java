@@ -3,7 +3,6 @@ package io.ordo.guide;
 import io.opentelemetry.api.OpenTelemetry;
 import io.ordo.Assignment;
 import io.ordo.Consumer;
-import io.ordo.Delivery;
 import io.ordo.Message;
 import io.ordo.MessageHandler;
 import io.ordo.OrdoClient;
@@ -23,14 +22,12 @@ import io.ordo.spring.OrdoHeader;
 import io.ordo.spring.OrdoText;
 import io.ordo.spring.OrdoWorker;
 import java.nio.file.Path;
-import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
 import javax.net.ssl.SSLContext;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.springframework.boot.test.context.SpringBootTest;
-import org.springframework.context.annotation.Bean;
 import org.springframework.stereotype.Component;
 import org.springframework.test.context.DynamicPropertyRegistry;
 import org.springframework.test.context.DynamicPropertySource;
@@ -122,17 +119,6 @@ abstract class GuideSnippets {
       // The message is acknowledged after the commit.
     }
   }
-
-  @Bean
-  Consumer ordersConsumer(OrdoClient client, DataSource dataSource) throws SQLException {
-    Consumer consumer = client.consumer().start();
-    JdbcReceiver.create(dataSource)
-        .withHandlerTimeout(Duration.ofSeconds(30))
-        .ownPrefix(consumer, "ward/", "lis", this::insert);
-    return consumer;
-  }
-
-  abstract void insert(Connection connection, Delivery delivery);
 
   void storeExactlyOnce(Consumer consumer, DataSource dataSource) throws SQLException {
     JdbcReceiver receiver =
