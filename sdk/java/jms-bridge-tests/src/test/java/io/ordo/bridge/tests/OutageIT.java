@@ -13,9 +13,13 @@ import io.ordo.bridge.tests.support.Rig;
 import io.ordo.bridge.tests.support.Spy;
 import io.ordo.bridge.tests.support.Spy.Point;
 import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
 import java.util.UUID;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import javax.jms.Connection;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 
 /** What a bridge does while it cannot use the broker or the cluster. */
@@ -71,6 +75,35 @@ class OutageIT {
       rig.workspace.until("the bridge is ready", bridge::isReady);
       bridge.process().stop();
       assertThat(rig.broker.drain("out.state")).hasSize(1);
+    }
+  }
+
+  @Test
+  @Tag("long")
+  void theGuidesFailoverUrlFindsWhicheverBrokerIsActive() throws Exception {
+    String guide = Files.readString(Path.of("../../../docs/guides/jms-bridge.md"));
+    Matcher url = Pattern.compile("\"(\\(tcp://mq1:61616,.*)\"").matcher(guide);
+    assertThat(url.find()).as("the guide has a failover URL").isTrue();
+    try (var rig = new Rig(Provider.ARTEMIS, 1)) {
+      String primary = rig.broker.address();
+      String backup = Broker.freeAddress();
+      rig.withUrl(url.group(1).replace("mq1:61616", primary).replace("mq2:61616", backup));
+      rig.cluster.apply("interface = [{ name = 'out' }]");
+      rig.configure(SendIT.route("out", "interface = 'out'"));
+      rig.command("init").succeed();
+      rig.startBridge().awaitState("out", "active");
+
+      int sent = 0;
+      for (String next : List.of(backup, primary)) {
+        Spy.Fault commit = rig.spy("out").hold(Point.BEFORE_COMMIT);
+        rig.cluster.produce("out", numbers(sent + 1, sent + 10));
+        sent += 10;
+        commit.await();
+        rig.broker.failOverTo(next);
+        commit.release();
+        rig.cluster.awaitCheckpoint("out", sent);
+      }
+      assertThat(texts(rig.broker.drain("out"))).isEqualTo(numbers(1, sent));
     }
   }
 

@@ -21,8 +21,8 @@ public final class Broker {
 
   private final Workspace workspace;
   private final Provider provider;
-  private final String address = "127.0.0.1:" + Workspace.freePort();
-  private final ConnectionFactory factory;
+  private volatile String address = freeAddress();
+  private volatile ConnectionFactory factory;
   private volatile Child process;
 
   /** Builds the message with an index. */
@@ -34,11 +34,15 @@ public final class Broker {
   Broker(Workspace workspace, Provider provider) throws IOException {
     this.workspace = workspace;
     this.provider = provider;
-    factory = provider.connectionFactory(address);
     launch();
   }
 
+  public static String freeAddress() throws IOException {
+    return "127.0.0.1:" + Workspace.freePort();
+  }
+
   private void launch() throws IOException {
+    factory = provider.connectionFactory(address);
     var arguments = List.of(address, workspace.path("broker").toString(), USER, PASSWORD);
     process =
         workspace.startJava("broker", provider.brokerClassPath(), provider.brokerMain(), arguments);
@@ -48,7 +52,7 @@ public final class Broker {
     workspace.until("the broker is ready", process::hasPrinted);
   }
 
-  String address() {
+  public String address() {
     return address;
   }
 
@@ -65,6 +69,13 @@ public final class Broker {
   public void restart() throws Exception {
     launch();
     awaitReady();
+  }
+
+  /** Kills the broker, and starts a backup that shares its data at another address. */
+  public void failOverTo(String backup) throws Exception {
+    kill();
+    address = backup;
+    restart();
   }
 
   /** Opens a started connection. */

@@ -14,12 +14,13 @@ public final class Rig implements AutoCloseable {
 
   private final Provider provider;
   private boolean spy = true;
-  private boolean reconnect;
+  private String url;
   private String settle = "settle_ms = 100";
 
   public Rig(Provider provider, int nodes) throws Exception {
     this.provider = provider;
     broker = new Broker(workspace, provider);
+    url = provider.bridgeUrl(broker.address(), false);
     cluster = new Cluster(workspace, nodes);
     workspace.write("broker.password", Broker.PASSWORD);
     workspace.write("bridge.token", adminToken());
@@ -37,7 +38,12 @@ public final class Rig implements AutoCloseable {
 
   /** Makes later configurations let the provider reconnect by itself. */
   public void withReconnectingProvider() {
-    reconnect = true;
+    withUrl(provider.bridgeUrl(broker.address(), true));
+  }
+
+  /** Makes later configurations use this URL for the broker. */
+  public void withUrl(String url) {
+    this.url = url;
   }
 
   /** Makes later configurations keep the default of settle_ms, which matters in a takeover. */
@@ -80,7 +86,7 @@ public final class Rig implements AutoCloseable {
                 settle,
                 Broker.USER,
                 spy ? SpyContextFactory.class.getName() : provider.contextFactory(),
-                provider.bridgeUrl(broker.address(), reconnect),
+                url,
                 provider.contextFactory(),
                 routes));
   }
