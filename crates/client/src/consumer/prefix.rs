@@ -13,7 +13,8 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 /// A subscription to one destination of all interfaces under a prefix. Dropping it passes the prefix to the next
-/// consumer; the subscriptions that were made from its offers go on.
+/// consumer. The subscriptions that were made from its offers then return their grants, each after its deliveries in hand.
+/// They end if another consumer owns the prefix 2 s later, and otherwise go on.
 #[derive(Debug)]
 pub struct PrefixSubscription(pub(super) Subscription);
 
@@ -110,6 +111,7 @@ impl Offer {
                 ..self.prefix.to.clone()
             },
         );
+        subscription.inner.state().offered_by = Some(self.prefix.number);
         subscription.offer = Some(Box::new(self));
         subscription
     }

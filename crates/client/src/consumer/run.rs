@@ -63,7 +63,9 @@ pub(super) struct ConsumerTask {
     postponed: VecDeque<(Instant, Arc<SubscriptionState>)>,
     /// Subscriptions that held a grant when their stream ended, and whose state no later stream has reported.
     interrupted: BTreeSet<u32>,
-    /// While closing: the time at which those grants are left to end by themselves.
+    /// Subscriptions of a dropped prefix that have not returned their grants yet.
+    handing_over: BTreeSet<u32>,
+    /// While closing: the time at which the interrupted grants are left to end by themselves.
     return_by: Option<Instant>,
     /// When a refusal for a limit was last logged. There can be thousands at once.
     limit_logged_at: Option<Instant>,
@@ -105,6 +107,7 @@ impl ConsumerTask {
             behind: Vec::new(),
             postponed: VecDeque::new(),
             interrupted: BTreeSet::new(),
+            handing_over: BTreeSet::new(),
             return_by: None,
             limit_logged_at: None,
             outbox: Outbox::new(clock, consumer_id, settings.name),
@@ -144,6 +147,10 @@ impl ConsumerTask {
             for subscription in self.subscriptions.values() {
                 if subscription.stream_ended() {
                     self.interrupted.insert(subscription.number);
+                }
+                // An `unsubscribe` may have been lost with the stream.
+                if subscription.state().is_handing_over {
+                    self.handing_over.insert(subscription.number);
                 }
             }
             let Err(refusal) = end else { break };
@@ -213,6 +220,7 @@ impl ConsumerTask {
         loop {
             let now = Instant::now();
             self.take_wanted(now);
+            self.hand_over();
             self.ask_again(now);
             let mut return_by = None;
             if self.shared.is_closing() {
@@ -301,8 +309,11 @@ impl ConsumerTask {
             self.interrupted.remove(&number);
             self.shared.numbers().used.remove(&number);
             // The cluster may have ended it already.
-            if self.subscriptions.remove(&number).is_some() {
+            if let Some(dropped) = self.subscriptions.remove(&number) {
                 self.outbox.unsubscribe(number);
+                if dropped.to.is_prefix && !self.shared.is_closing() {
+                    self.begin_hand_over(number);
+                }
             }
             self.behind
                 .retain(|subscription| subscription.number != number);
@@ -343,6 +354,33 @@ impl ConsumerTask {
                 },
             );
         }
+    }
+
+    /// Stops the subscriptions that were made from the offers of a dropped prefix. A suspended destination never becomes
+    /// idle, so its grant would otherwise not reach the next owner.
+    fn begin_hand_over(&mut self, prefix: u32) {
+        for (number, subscription) in &self.subscriptions {
+            let mut state = subscription.state();
+            if state.offered_by.take_if(|by| *by == prefix).is_some() {
+                state.is_handing_over = true;
+                self.handing_over.insert(*number);
+            }
+        }
+    }
+
+    /// Returns the grants of stopped subscriptions as their deliveries end.
+    fn hand_over(&mut self) {
+        self.handing_over.retain(|number| {
+            let Some(subscription) = self.subscriptions.get(number) else {
+                return false;
+            };
+            let state = subscription.state();
+            if state.is_handing_over && state.can_return_grant() {
+                self.outbox.unsubscribe(*number);
+                return false;
+            }
+            state.is_handing_over
+        });
     }
 
     /// Asks for what the node ended some time ago.

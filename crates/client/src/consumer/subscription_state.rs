@@ -80,6 +80,10 @@ pub(super) struct SubscriptionInner {
     pub(super) in_hand: usize,
     /// The subscription was dropped: its grant is returned once nothing is in hand.
     pub(super) dropped: bool,
+    /// The number of the subscription to the prefix whose offer this subscription accepted.
+    pub(super) offered_by: Option<u32>,
+    /// That prefix was dropped, and the grant is yet to be returned for the next owner.
+    pub(super) is_handing_over: bool,
     /// It is on the list of subscriptions with answers to send.
     listed: bool,
     /// Error that is still to be returned, once.
@@ -134,6 +138,8 @@ impl SubscriptionState {
             answer: None,
             in_hand: 0,
             dropped: false,
+            offered_by: None,
+            is_handing_over: false,
             listed: false,
             ended: None,
             relay: to.is_relay.then(Box::default),
@@ -277,6 +283,9 @@ impl SubscriptionState {
 
     /// Takes the next delivery to handle.
     pub(super) fn take_next(state: &mut SubscriptionInner) -> Option<Received> {
+        if !state.has_next() {
+            return None;
+        }
         let next = state.queue.pop_front()?;
         state.in_hand += 1;
         Some(next)
@@ -522,6 +531,10 @@ impl SubscriptionState {
         let mut state = self.state();
         self.revoke(&mut state);
         state.grant_state = GrantState::Connecting;
+        // The leader ends the next subscription too if the prefix has another owner by then.
+        if std::mem::take(&mut state.is_handing_over) && reason == Reason::Unspecified {
+            return Ended::AskLater;
+        }
         if reason == Reason::Unspecified && self.to.idle_after.is_some() {
             state.grant_state = GrantState::Ended;
             self.changed.notify_one();
@@ -574,8 +587,14 @@ impl SubscriptionInner {
         self.prefix.as_ref().is_some_and(|prefix| prefix.is_owned)
     }
 
+    /// A hand-over holds back all deliveries except the one that a relay has begun, and still has to answer.
     pub(super) fn has_next(&self) -> bool {
-        !self.queue.is_empty()
+        !self.queue.is_empty() && (!self.is_handing_over || self.is_under_way())
+    }
+
+    /// Returns true if there is a grant, under which nothing is in flight and no answer is left to send.
+    pub(super) fn can_return_grant(&self) -> bool {
+        self.grant.is_some() && self.in_hand == 0 && !self.is_under_way() && !self.has_answers()
     }
 
     /// Takes the reason why the subscription ended; returned only once.

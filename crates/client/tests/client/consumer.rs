@@ -2,7 +2,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use ordo_client::{
     Answer, AnswerError, ConsumeError, Consumer, Delivery, GrantState, Position, PositionStore,
-    Reason, SkipReason, SubscribeTo, Subscription, Uuid,
+    PrefixEvent, Reason, SkipReason, SubscribeTo, Subscription, Uuid,
 };
 use ordo_test_support::scripted_node::{Deliver, Node, within};
 use ordo_test_support::waiting::until;
@@ -200,6 +200,17 @@ impl Side {
     async fn until_end(&mut self) {
         while let Some(request) = self.stream.next_or_end().await {
             self.take(request);
+        }
+    }
+
+    /// Serves the stream until `work` is done.
+    async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            tokio::select! {
+                result = &mut work => return result,
+                () = self.step() => {}
+            }
         }
     }
 
@@ -898,6 +909,50 @@ async fn an_idle_destination_presents_its_position_when_it_is_offered_again() {
         .await
         .0
         .unwrap();
+}
+
+#[tokio::test]
+async fn dropping_a_prefix_returns_each_of_its_grants_after_the_delivery_in_hand() {
+    let (mut node, consumer) = start().await;
+    let mut prefix = consumer.subscribe_prefix("in/");
+    let (mut side, _) = Side::open(&mut node).await;
+    let mut accepted = Vec::new();
+    for (number, name) in [(2, "in/suspended"), (3, "in/busy")] {
+        side.send(DeliverResponse {
+            offers: vec![v1::Offer {
+                subscription: 1,
+                interface: name.to_owned(),
+                interface_id: ID.to_vec().into(),
+            }],
+            ..DeliverResponse::default()
+        });
+        let Some(Ok(PrefixEvent::Offer(offer))) = within(prefix.next()).await else {
+            panic!("expected an offer");
+        };
+        accepted.push(offer.accept(None));
+        side.until_subscribed(number).await;
+    }
+    side.send(granted(2, 1, 0));
+    side.grant(3, [message(1), message(2)]);
+    let play = async {
+        let in_hand = side.during(accepted[1].next()).await.unwrap().unwrap();
+        drop(prefix);
+        side.until_unsubscribed(2).await;
+        assert_eq!(side.unsubscribed, [1, 2]);
+        in_hand.ack();
+        assert!(accepted[1].next().now_or_never().is_none());
+        side.until_unsubscribed(3).await;
+        assert_eq!(side.answers, [(3, 1, 1, "ack")]);
+
+        // A subscription asks again, and goes on if no other consumer owns the prefix.
+        side.send(ended(3, Reason::Unspecified, "given back"));
+        assert_eq!(side.until_subscribed(4).await.position.unwrap().sequence, 1);
+        side.send(granted(3, 2, 1));
+        side.send(deliver(3, 2, [message(2)]));
+        let next = side.during(accepted[1].next()).await.unwrap().unwrap();
+        assert_eq!(next.sequence(), 2);
+    };
+    within(play).await;
 }
 
 #[tokio::test]
