@@ -196,7 +196,8 @@ impl Assignment {
         self.link.map_or(&self.wire().defer_state, |_| &NONE)
     }
 
-    /// Identity of the message, as its producer chose it.
+    /// Identity of the message, as its producer chose it. A redrive at the tail has a new id, so deduplicate side
+    /// effects by [`Assignment::idempotency_key`] instead.
     #[must_use]
     pub fn message_id(&self) -> Uuid {
         uuid_of(&self.wire().message_id)

@@ -301,7 +301,7 @@ impl Delivery {
         self.message().map_or(&[], |message| &message.headers)
     }
 
-    /// Identity that the producer gave the message, also for a skipped one.
+    /// Identity that the producer gave the message, also for a skipped one. A redrive at the tail or a resend has a new id.
     #[must_use]
     pub fn message_id(&self) -> Uuid {
         match self.content() {

@@ -61,6 +61,7 @@ class Assignment:
 
     @property
     def message_id(self) -> UUID:
+        """The producer's id, or a new id after a redrive at the tail. Deduplicate by `idempotency_key` instead."""
         return UUID(bytes=self._wire.message_id)
 
     @property

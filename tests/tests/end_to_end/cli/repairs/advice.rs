@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use ordo_client::{Admin, Answer, Delivery, Message, Outcome, Producer, SubscribeTo};
+use ordo_client::{
+    Admin, Answer, Assignment, Delivery, Message, Outcome, Producer, SubscribeTo, Uuid,
+};
 use ordo_tests::PATIENCE;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -47,10 +49,22 @@ enum Incident {
 #[derive(Default)]
 struct World {
     incident: Option<Incident>,
-    /// The idempotency keys under which the first stage has run for each order.
-    bookings: BTreeMap<usize, BTreeSet<String>>,
+    /// The idempotency keys under which each stage has run for each order.
+    runs: BTreeMap<(String, usize), BTreeSet<Uuid>>,
     /// The orders of each laboratory, ward and patient, as their last copies arrived.
     books: BTreeMap<(String, usize, u8), Vec<usize>>,
+}
+
+impl World {
+    /// Records a run of a stage, and returns its order.
+    fn record_run(&mut self, assignment: &Assignment) -> Order {
+        let order: Order = serde_json::from_slice(assignment.payload()).unwrap();
+        self.runs
+            .entry((assignment.stage().to_owned(), order.number))
+            .or_default()
+            .insert(assignment.idempotency_key());
+        order
+    }
 }
 
 struct Site {
@@ -171,17 +185,13 @@ async fn run(seed: u64) {
     let worker = cluster
         .worker()
         .stage_sync("book", move |assignment| {
-            let order: Order = serde_json::from_slice(assignment.payload()).unwrap();
-            let bookings = &mut booking.lock().unwrap().bookings;
-            bookings
-                .entry(order.number)
-                .or_default()
-                .insert(assignment.idempotency_key().to_string());
+            booking.lock().unwrap().record_run(&assignment);
             Outcome::complete()
         })
         .stage_sync("map", move |assignment| {
-            let order: Order = serde_json::from_slice(assignment.payload()).unwrap();
-            match mapping.lock().unwrap().incident {
+            let mut world = mapping.lock().unwrap();
+            let order = world.record_run(&assignment);
+            match world.incident {
                 _ if !order.is_valid => Outcome::reject(INVALID),
                 Some(Incident::Stage(every)) if order.number.is_multiple_of(every) => {
                     Outcome::reject("the table of codes is missing")
@@ -245,8 +255,9 @@ async fn run(seed: u64) {
     }
     let world = world.lock().unwrap();
     assert_eq!(world.books, expected);
-    assert_eq!(world.bookings.len(), site.orders.len());
-    assert!(world.bookings.values().all(|keys| keys.len() == 1));
+    // A retry or a redrive runs the failed stage under a new message id, but under the same idempotency key.
+    assert_eq!(world.runs.len(), 2 * site.orders.len());
+    assert!(world.runs.values().all(|keys| keys.len() == 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -73,7 +73,10 @@ public final class Assignment implements Contents {
     return wire.getDeferState().toByteArray();
   }
 
-  /** Returns the id that the producer chose. */
+  /**
+   * Returns the id that the producer chose, or a new id after a redrive at the tail. Deduplicate
+   * side effects by {@link #idempotencyKey} instead.
+   */
   public UUID messageId() {
     return Wire.uuid(wire.getMessageId());
   }

@@ -130,7 +130,10 @@ public final class Delivery implements Contents {
     return isSkip() ? usual : subscription.outagePause(least, usual);
   }
 
-  /** Returns the id that the producer chose, also for a skip marker. */
+  /**
+   * Returns the id that the producer chose, also for a skip marker. A redrive at the tail or a
+   * resend has a new id.
+   */
   public UUID messageId() {
     return Wire.uuid(isSkip() ? wire.getSkip().getMessageId() : wire.getMessage().getMessageId());
   }
