@@ -9,6 +9,7 @@ mod sql_output;
 mod start;
 mod stray_rows;
 mod toml_file;
+mod toml_parts;
 
 pub use errors::FileErrors;
 pub use export::export;
@@ -111,6 +112,10 @@ fn decode(bytes: &[u8], format: Format) -> Result<String, String> {
     }
 }
 
+fn too_many_interfaces() -> String {
+    format!("the file has more than {INTERFACES_MAX} interfaces; split it")
+}
+
 /// One setting, as a file gives it.
 #[derive(Debug)]
 struct Entry {
@@ -168,9 +173,7 @@ impl Reader<'_> {
             MapEntry::Vacant(free) => free.insert(line),
         };
         if self.lines.len() > INTERFACES_MAX {
-            Err(format!(
-                "the file has more than {INTERFACES_MAX} interfaces; split it"
-            ))
+            Err(too_many_interfaces())
         } else {
             Ok(())
         }
@@ -248,17 +251,36 @@ fn extend(entries: &mut Vec<Rc<Entry>>, mut own: Vec<Entry>) {
     entries.extend(own.into_iter().map(Rc::new));
 }
 
-/// Finds the lines of offsets in a text.
-struct Lines(Vec<usize>);
+/// Finds the lines of offsets in a text. An index of every line would take 256 MiB for a file of blank lines.
+struct Lines<'a> {
+    text: &'a [u8],
+    /// The line in which each block of the text begins, and then the last line.
+    of_blocks: Vec<usize>,
+}
 
-impl Lines {
-    fn of(text: &str) -> Self {
-        Self(text.match_indices('\n').map(|(offset, _)| offset).collect())
+impl<'a> Lines<'a> {
+    const BLOCK_BYTES: usize = 128;
+
+    fn of(text: &'a str) -> Self {
+        let text = text.as_bytes();
+        let mut line = 1;
+        let mut of_blocks = vec![line];
+        for block in text.chunks(Self::BLOCK_BYTES) {
+            line += line_feeds(block);
+            of_blocks.push(line);
+        }
+        Self { text, of_blocks }
     }
 
     fn at(&self, offset: usize) -> usize {
-        1 + self.0.partition_point(|end| *end < offset)
+        let offset = offset.min(self.text.len());
+        let block = offset / Self::BLOCK_BYTES;
+        self.of_blocks[block] + line_feeds(&self.text[block * Self::BLOCK_BYTES..offset])
     }
+}
+
+fn line_feeds(bytes: &[u8]) -> usize {
+    bytes.iter().map(|byte| usize::from(*byte == b'\n')).sum()
 }
 
 impl Declaration {

@@ -7,15 +7,16 @@ use std::rc::Rc;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use toml::Spanned;
 
-use super::{Entry, Lines, Reader, extend};
+use super::toml_parts::{Document, Parts};
+use super::{Entry, FileErrors, Lines, Reader, extend, too_many_interfaces};
 use crate::settings::{Key, literals};
 
 /// Most settings of a template or an interface with those that it inherits: several times as many as there are.
 const ENTRIES_MAX: usize = 2_000;
 
-/// Most tables, keys and array items in a file. The parser builds the whole document first, at up to 1.3 KB for each, so
-/// a limit on bytes would not do: 30 MB of `1,` take 8 GB.
-const ITEMS_MAX: usize = 1_000_000;
+/// Most tables, keys and array items in one interface, and outside of all interfaces. These bound the parser's memory.
+const INTERFACE_ITEMS_MAX: usize = 10_000;
+const OTHER_ITEMS_MAX: usize = 1_000_000;
 
 type Table = Vec<(Spanned<String>, Node)>;
 
@@ -28,102 +29,110 @@ enum Node {
     Table(Table),
 }
 
+/// Reads one part of a file.
 struct File<'a, 'b> {
-    lines: Lines,
-    templates: BTreeMap<String, Vec<Rc<Entry>>>,
+    lines: &'a Lines<'a>,
+    document: &'a Document,
+    templates: &'a mut BTreeMap<String, Vec<Rc<Entry>>>,
     reader: &'a mut Reader<'b>,
 }
 
 /// Reads the interfaces of a file.
 pub(super) fn read(text: &str, reader: &mut Reader<'_>) {
-    let items = count_items(text);
-    if items > ITEMS_MAX {
-        let text = format!(
-            "the file is too large to parse: it has {items} tables, keys and array items; allowed: {ITEMS_MAX}; \
-             split it, or use templates or CSV"
-        );
-        return reader.errors.add(0, "", &text);
-    }
     let lines = Lines::of(text);
-    let mut root = match toml::from_str(text) {
-        Ok(Node::Table(root)) => root,
-        Ok(_) => unreachable!("a TOML document is a table"),
-        Err(error) => {
-            let line = error.span().map_or(0, |span| lines.at(span.start));
-            let message = error.message().trim().replace('\n', "; ");
-            let written = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
-            let is_unquoted = written.split_once('=').is_some_and(|(_, value)| {
-                value.contains(char::is_alphabetic) && !value.contains(['"', '\''])
-            });
-            let hint = if is_unquoted && !message.starts_with("duplicate") {
-                "; names, durations and sizes need quotes, such as \"30d\""
-            } else {
-                ""
-            };
-            return reader
-                .errors
-                .add(line, "", &format!("invalid TOML: {message}{hint}"));
+    let parts = Parts::of(text);
+    if let Err((line, error)) = check_sizes(&parts, &lines) {
+        return reader.errors.add(line, "", &error);
+    }
+    let mut templates = BTreeMap::new();
+    for part in [&parts.rest].into_iter().chain(&parts.interfaces) {
+        if reader.is_finished() {
+            return;
         }
-    };
-    let mut file = File {
-        lines,
-        templates: BTreeMap::new(),
-        reader,
-    };
-    root.sort_by_key(|(key, _)| key.get_ref() != "template");
-    for (key, node) in &root {
-        let line = file.line(key);
-        match (key.get_ref().as_str(), node) {
-            ("template", Node::Table(templates)) => {
-                for (name, node) in templates {
-                    file.template(name, node);
-                }
-            }
-            ("interface", Node::Array(interfaces)) => {
-                for node in interfaces {
-                    file.interface(line, node);
-                }
-            }
-            (key, _) => file.error(line, key, "expected [template.NAME] or [[interface]]"),
+        let mut file = File {
+            lines: &lines,
+            document: &part.document(text),
+            templates: &mut templates,
+            reader,
+        };
+        match toml::from_str(&file.document.text) {
+            Ok(Node::Table(root)) => file.root(root),
+            Ok(_) => unreachable!("a TOML document is a table"),
+            Err(error) => return file.syntax_error(text, &error),
         }
     }
 }
 
-/// Counts tables, keys and array items by their punctuation outside of strings and comments, without parsing.
-fn count_items(text: &str) -> usize {
-    let mut rest = text.as_bytes();
-    let mut count = 0;
-    while let [byte, after @ ..] = rest {
-        count += usize::from(b"=,.[{".contains(byte));
-        rest = match byte {
-            b'#' => &rest[rest.iter().take_while(|byte| **byte != b'\n').count()..],
-            b'"' | b'\'' => after_string(rest),
-            b'[' => rest.strip_prefix(b"[[interface]]").unwrap_or(after),
-            _ => after,
-        };
+/// Refuses a file that is too large to parse, with the line and the text of the error.
+fn check_sizes(parts: &Parts, lines: &Lines<'_>) -> Result<(), (usize, String)> {
+    if parts.has_too_many_interfaces() {
+        return Err((0, too_many_interfaces()));
     }
-    count
-}
-
-/// Skips the string that `text` begins with.
-fn after_string(text: &[u8]) -> &[u8] {
-    let quote = text[0];
-    let width = if text.starts_with(&[quote; 3]) { 3 } else { 1 };
-    let (delimiter, mut rest) = text.split_at(width);
-    while !rest.starts_with(delimiter) {
-        rest = match rest {
-            [b'\\', _, after @ ..] if quote == b'"' => after,
-            [_, after @ ..] => after,
-            [] => return rest,
-        };
+    let items = parts.rest.items;
+    if items > OTHER_ITEMS_MAX {
+        let text = format!(
+            "the file is too large to parse: it has {items} tables, keys and array items outside of its interfaces; \
+             allowed: {OTHER_ITEMS_MAX}; split it"
+        );
+        return Err((0, text));
     }
-    // A string of several lines may have quotes of its own just before its delimiter.
-    &rest[rest.iter().take_while(|byte| **byte == quote).count()..]
+    let mut interfaces = parts.interfaces.iter();
+    let Some(large) = interfaces.find(|part| part.items > INTERFACE_ITEMS_MAX) else {
+        return Ok(());
+    };
+    let text = format!(
+        "the interface is too large to parse: it has {} tables, keys and array items; allowed: \
+         {INTERFACE_ITEMS_MAX}; begin each interface with [[interface]]",
+        large.items
+    );
+    Err((lines.at(large.start()), text))
 }
 
 impl File<'_, '_> {
+    fn root(&mut self, mut root: Table) {
+        root.sort_by_key(|(key, _)| key.get_ref() != "template");
+        for (key, node) in &root {
+            let line = self.line(key);
+            match (key.get_ref().as_str(), node) {
+                ("template", Node::Table(templates)) => {
+                    for (name, node) in templates {
+                        self.template(name, node);
+                    }
+                }
+                ("interface", Node::Array(interfaces)) => {
+                    for node in interfaces {
+                        self.interface(line, node);
+                    }
+                }
+                (key, _) => self.error(line, key, "expected [template.NAME] or [[interface]]"),
+            }
+        }
+    }
+
+    /// Reports a syntax error in place of all other errors, which may only be its consequences. `text` is the whole file.
+    fn syntax_error(&mut self, text: &str, error: &toml::de::Error) {
+        let line = error.span().map_or(0, |span| self.line_at(span.start));
+        let message = error.message().trim().replace('\n', "; ");
+        let written = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
+        let is_unquoted = written.split_once('=').is_some_and(|(_, value)| {
+            value.contains(char::is_alphabetic) && !value.contains(['"', '\''])
+        });
+        let hint = if is_unquoted && !message.starts_with("duplicate") {
+            "; names, durations and sizes need quotes, such as \"30d\""
+        } else {
+            ""
+        };
+        let errors = &mut self.reader.errors;
+        *errors = FileErrors::default();
+        errors.add(line, "", &format!("invalid TOML: {message}{hint}"));
+    }
+
     fn line(&self, key: &Spanned<String>) -> usize {
-        self.lines.at(key.span().start)
+        self.line_at(key.span().start)
+    }
+
+    fn line_at(&self, offset: usize) -> usize {
+        self.lines.at(self.document.offset_in_file(offset))
     }
 
     fn error(&mut self, line: usize, key: &str, text: &str) {
@@ -140,12 +149,9 @@ impl File<'_, '_> {
         self.templates.insert(name.get_ref().clone(), entries);
     }
 
-    fn interface(&mut self, line_of_first: usize, node: &Node) {
-        if self.reader.is_finished() {
-            return;
-        }
+    fn interface(&mut self, line_of_array: usize, node: &Node) {
         let Node::Table(table) = node else {
-            return self.error(line_of_first, "interface", "expected tables: [[interface]]");
+            return self.error(line_of_array, "interface", "expected tables: [[interface]]");
         };
         let (name, line) = match (find(table, "name"), table.first()) {
             (Some((key, Node::Text(name))), _) => (name.as_str(), self.line(key)),
@@ -348,28 +354,52 @@ impl<'de> Visitor<'de> for NodeVisitor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::declarations::{self, Format};
+    use crate::declarations::{self, Format, INTERFACES_MAX};
+
+    fn error(text: &str) -> String {
+        let errors = declarations::read(text.as_bytes(), Format::Toml, "").unwrap_err();
+        errors.to_string()
+    }
 
     #[test]
-    fn punctuation_in_strings_and_comments_is_no_item() {
-        for (text, items) in [
-            (
-                "[[interface]]\nname = 'a.b' # it's, a.\nstage.s.lease = 1",
-                5,
-            ),
-            (r#"a = ["", "\",", '\', 1]"#, 5),
-            (r#"a = ["""",'"""", ''',''', {b = 1}]"#, 6),
-            ("a = 'open, ", 1),
+    fn a_part_with_too_many_items_is_refused_before_it_is_parsed() {
+        let rest = format!("a = [{}]", ",".repeat(OTHER_ITEMS_MAX));
+        let interface = format!("\n[[interface]]\n{}", "=".repeat(INTERFACE_ITEMS_MAX));
+        let array = format!("interface = [{}]", ",".repeat(2 * INTERFACES_MAX));
+        for (text, expected) in [
+            (rest, "it has 1000002 tables, keys and array items outside"),
+            (interface, "line 2: the interface is too large to parse"),
+            (array, "more than 250000 interfaces"),
         ] {
-            assert_eq!(count_items(text), items, "{text}");
+            let error = error(&text);
+            assert!(error.contains(expected), "{error}");
         }
     }
 
     #[test]
-    fn a_file_with_too_many_items_is_refused_before_it_is_parsed() {
-        let text = format!("a = [{}]", "1,".repeat(ITEMS_MAX));
-        let errors = declarations::read(text.as_bytes(), Format::Toml, "").unwrap_err();
-        let expected = "it has 1000002 tables, keys and array items; allowed: 1000000";
-        assert!(errors.to_string().contains(expected), "{errors}");
+    fn errors_have_the_lines_of_the_whole_file() {
+        for (text, expected) in [
+            (
+                "[[interface]]\nname = 'a'\n[template.t]\n[interface.stage.s]\nlease_ms = '1s'",
+                "line 5, key stage.s.lease_ms: there is no stage",
+            ),
+            (
+                "interface = [\n{ name = 'a' },\n{ name = 'a' },\n]",
+                "line 3: interface \"a\" is already declared in line 2",
+            ),
+            ("interface = [\n{}\n{}]", "line 3: invalid TOML"),
+            ("interface = [{},\n,{}]", "line 2: invalid TOML"),
+            ("interface = [{},\n{}", "line 2: invalid TOML"),
+            ("interface = []\n[[interface]]", "line 2: invalid TOML"),
+            ("[interface.a]\n[[interface]]", "line 2: invalid TOML"),
+            ("[[interface]]\n[interface]", "line 2: invalid TOML"),
+            (
+                "[[interface]]\n[[interface]]\nstages = [\n[[interface]]",
+                "line 4: invalid TOML",
+            ),
+        ] {
+            let error = error(text);
+            assert!(error.starts_with(expected), "{text}: {error}");
+        }
     }
 }

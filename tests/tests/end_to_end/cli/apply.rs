@@ -141,3 +141,16 @@ async fn kept_payloads_are_deleted_only_on_request_and_with_a_warning() {
         shell.says(&format!("ordo {line}"), status, part).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_large_toml_file_is_read_in_little_memory() {
+    let shell = Shell::new().await;
+    let stages = ["a", "b", "c", "d", "e", "f", "g", "h"]
+        .map(|name| format!("{{ name = '{name}', max_attempts = 5, lease_ms = 20000 }}"))
+        .join(", ");
+    let table = |number| format!("[[interface]]\nname = 'i{number}'\nstages = [{stages}]\n");
+    shell.write("site.toml", &(0..25_000).map(table).collect::<String>());
+    let check = "ulimit -d 500000; ordo apply site.toml --check";
+    assert_eq!(shell.ok(check).await.lines().count(), 25_001);
+}

@@ -1,0 +1,283 @@
+//! Splits a TOML file into parts that can be parsed one at a time: each interface, and the rest with the templates.
+//!
+//! The parser builds a whole document in memory, at up to 1.3 KB for each table, key and array item. Parsed at once, a
+//! valid file of 32 MiB would take 3 GB, and 30 MB of `1,` would take 8 GB. The lexer needs no memory, so it finds the
+//! parts and counts their items first.
+//!
+//! Splitting validates nothing. Every byte of the file goes to exactly one part, and the parser finds the errors there.
+
+use std::mem::take;
+use std::ops::Range;
+
+use toml_parser::Source;
+use toml_parser::lexer::{Token, TokenKind};
+
+use super::INTERFACES_MAX;
+
+/// The header that begins an interface, as it is usually written.
+const HEADER: &str = "[[interface]]";
+
+/// The parts of a file.
+#[derive(Default)]
+pub(super) struct Parts {
+    /// Everything outside of the interfaces.
+    pub(super) rest: Part,
+    /// In the order of the file. Splitting stops once there are more than a file may have.
+    pub(super) interfaces: Vec<Part>,
+}
+
+/// Pieces of a file that form a TOML document together.
+#[derive(Default)]
+pub(super) struct Part {
+    /// Ascending. An interface has several if a template stands between its tables.
+    ranges: Vec<Range<usize>>,
+    /// The number of tables, keys and array items, estimated from the punctuation.
+    pub(super) items: usize,
+    /// True for an item of `interface = [...]`.
+    is_inline: bool,
+}
+
+/// The text of a part.
+pub(super) struct Document {
+    pub(super) text: String,
+    /// For each range of the part, its start in `text` and in the file.
+    starts: Vec<(usize, usize)>,
+}
+
+/// Where the tokens that the lexer has reached belong.
+#[derive(Clone, Copy, PartialEq)]
+enum Place {
+    /// The keys before the first header.
+    Root,
+    /// The value of `interface = [...]`.
+    InlineArray,
+    /// A table of the last interface.
+    Interface,
+    OtherTable,
+}
+
+struct Splitter {
+    parts: Parts,
+    place: Place,
+    /// True if the key `interface` is defined otherwise than by `[[interface]]`. Such headers then stay in the rest,
+    /// where the parser reports the conflict.
+    is_key_taken: bool,
+    /// The start of the text that belongs to no part yet, and the number of items in that text.
+    start: usize,
+    items: usize,
+}
+
+impl Parts {
+    pub(super) fn of(text: &str) -> Self {
+        let mut splitter = Splitter {
+            parts: Self::default(),
+            place: Place::Root,
+            is_key_taken: false,
+            start: 0,
+            items: 0,
+        };
+        let mut depth = 0_usize;
+        let mut is_line_start = true;
+        for token in tokens(text) {
+            let span = token.span();
+            let line = &text[span.start()..];
+            // No value can look like the header, so an unclosed bracket does not swallow the following interfaces.
+            if is_line_start && (depth == 0 || line.starts_with(HEADER)) {
+                depth = 0;
+                if token.kind() == TokenKind::LeftSquareBracket || splitter.place == Place::Root {
+                    splitter.begin_line(line, span.start());
+                }
+            }
+            is_line_start = token.kind() == TokenKind::Newline;
+            match token.kind() {
+                TokenKind::LeftSquareBracket | TokenKind::LeftCurlyBracket => {
+                    depth += 1;
+                    splitter.items += 1;
+                }
+                TokenKind::RightSquareBracket | TokenKind::RightCurlyBracket => {
+                    depth = depth.saturating_sub(1);
+                }
+                TokenKind::Equals | TokenKind::Comma | TokenKind::Dot => splitter.items += 1,
+                _ => continue,
+            }
+            if splitter.place == Place::InlineArray {
+                splitter.split_array(token, depth);
+            }
+            if splitter.parts.has_too_many_interfaces() {
+                break;
+            }
+        }
+        splitter.assign(text.len(), splitter.place == Place::Interface);
+        splitter.parts
+    }
+
+    /// The part after the last comma of an inline array may be empty, and is therefore not counted.
+    pub(super) fn has_too_many_interfaces(&self) -> bool {
+        self.interfaces.len() > INTERFACES_MAX + 1
+    }
+}
+
+impl Splitter {
+    /// Follows a header, or a key before the first header. `line` is the file from the offset `start` on.
+    fn begin_line(&mut self, line: &str, start: usize) {
+        let words = first_words(line);
+        if words[0] == "[" {
+            self.assign(start, self.place == Place::Interface);
+            self.place = Place::OtherTable;
+        }
+        match words {
+            ["[", "[", "interface", "]"] if !self.is_key_taken => {
+                self.parts.interfaces.push(Part::default());
+                self.place = Place::Interface;
+            }
+            ["[", "interface", ..] | ["[", "[", "interface", _] => {
+                if self.is_key_taken || self.parts.interfaces.is_empty() {
+                    self.is_key_taken = true;
+                } else {
+                    self.place = Place::Interface;
+                }
+            }
+            ["interface", after @ ..] => {
+                self.is_key_taken = true;
+                if after.starts_with(&["=", "["]) {
+                    self.place = Place::InlineArray;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Cuts the items out of the inline array, each with its comma. `depth` is that after the token.
+    fn split_array(&mut self, token: Token, depth: usize) {
+        let end = match (token.kind(), depth) {
+            (TokenKind::LeftSquareBracket, 1) => return self.assign(token.span().end(), false),
+            (TokenKind::Comma, 1) => token.span().end(),
+            (TokenKind::RightSquareBracket | TokenKind::RightCurlyBracket, 0) => {
+                self.place = Place::Root;
+                token.span().start()
+            }
+            _ => return,
+        };
+        self.parts.interfaces.push(Part {
+            is_inline: true,
+            ..Part::default()
+        });
+        self.assign(end, true);
+    }
+
+    /// Gives the text up to `end` to the last interface, or to the rest.
+    fn assign(&mut self, end: usize, is_of_interface: bool) {
+        let part = match self.parts.interfaces.last_mut() {
+            Some(last) if is_of_interface => last,
+            _ => &mut self.parts.rest,
+        };
+        match part.ranges.last_mut() {
+            Some(last) if last.end == self.start => last.end = end,
+            _ => part.ranges.push(self.start..end),
+        }
+        part.items += take(&mut self.items);
+        self.start = end;
+    }
+}
+
+impl Part {
+    /// The offset in the file at which the part begins.
+    pub(super) fn start(&self) -> usize {
+        self.ranges.first().map_or(0, |range| range.start)
+    }
+
+    pub(super) fn document(&self, file: &str) -> Document {
+        let (opening, closing) = if self.is_inline {
+            ("interface = [", "]")
+        } else {
+            ("", "")
+        };
+        let mut text = opening.to_owned();
+        let mut starts = Vec::new();
+        for range in &self.ranges {
+            starts.push((text.len(), range.start));
+            text.push_str(&file[range.clone()]);
+        }
+        text.push_str(closing);
+        Document { text, starts }
+    }
+}
+
+impl Document {
+    /// Converts an offset in the document to an offset in the file.
+    pub(super) fn offset_in_file(&self, offset: usize) -> usize {
+        let begun = self.starts.partition_point(|(start, _)| *start <= offset);
+        let (start, start_in_file) = self.starts[begun.saturating_sub(1)];
+        start_in_file + offset.saturating_sub(start)
+    }
+}
+
+fn tokens(text: &str) -> impl Iterator<Item = Token> {
+    let all = Source::new(text).lex();
+    all.filter(|token| !matches!(token.kind(), TokenKind::Whitespace | TokenKind::Comment))
+}
+
+/// The first tokens of a text as they are written, except that the key `interface` loses its quotes and escapes.
+fn first_words(text: &str) -> [&str; 4] {
+    let source = Source::new(text);
+    let mut words = tokens(text).filter_map(|token| source.get(token));
+    std::array::from_fn(|_| {
+        words.next().map_or("", |word| {
+            let mut key = String::new();
+            if word.as_str().starts_with(['"', '\'']) {
+                word.decode_key(&mut key, &mut ());
+            }
+            match key.as_str() {
+                "interface" => "interface",
+                _ => word.as_str(),
+            }
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn texts(file: &str) -> Vec<String> {
+        let parts = Parts::of(file);
+        let all = [&parts.rest].into_iter().chain(&parts.interfaces);
+        all.map(|part| part.document(file).text).collect()
+    }
+
+    #[test]
+    fn punctuation_in_strings_and_comments_is_no_item() {
+        for (text, items) in [
+            ("[a]\nname = 'a.b' # it's, a.\nstage.s.lease = 1", 5),
+            (r#"a = ["", "\",", '\', 1]"#, 5),
+            (r#"a = ["""",'"""", ''',''', {b = 1}]"#, 6),
+            ("a = 'open, ", 1),
+        ] {
+            assert_eq!(Parts::of(text).rest.items, items, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_interface_has_its_tables_wherever_they_stand() {
+        let first = "[[interface]]\na = '''\n[[interface]]\n'''\nb = [\n[1],\n]\n";
+        let template = "[template.t]\ninterface = 1\n";
+        let table = "[interface.stage.s]\r\n";
+        let second = "[[ \"interf\\u0061ce\" ]] # another\n[['interface'.stages]]";
+        assert_eq!(
+            texts(&[first, template, table, second].concat()),
+            [template, &[first, table].concat(), second]
+        );
+    }
+
+    #[test]
+    fn an_inline_array_is_split_at_its_own_commas() {
+        assert_eq!(
+            texts("interface = [{ a = [1, 2], b = 3 }, # ],\n{}]\nc = [4, 5]"),
+            [
+                "interface = []\nc = [4, 5]",
+                "interface = [{ a = [1, 2], b = 3 },]",
+                "interface = [ # ],\n{}]"
+            ]
+        );
+    }
+}
