@@ -74,6 +74,13 @@ async fn an_mllp_receiver_gets_nothing_twice_once_its_last_control_id_is_given()
         .await;
     let too_far = "ordo delivery received lab --through 7 --dry-run";
     shell.says(too_far, 3, "the last one is 6").await;
+    for (options, reason) in [
+        ("--through 7", "REASON_UNKNOWN_MESSAGE"),
+        ("--through 1 --destination x", "REASON_UNKNOWN_DESTINATION"),
+    ] {
+        let line = format!("ordo delivery received lab {options} -o json");
+        shell.says(&line, 3, reason).await;
+    }
     for _ in 0..2 {
         shell
             .says(received, 0, "the next message it gets is #6")

@@ -3,8 +3,10 @@
 use anyhow::{Error, Result, bail};
 use clap::ArgGroup;
 use ordo_client::proto::{DestinationState, FindMessagesRequest, Header};
-use ordo_client::{Admin, CallError};
+use ordo_client::{Admin, CallError, Reason};
 use ordo_model::behind::Behind;
+use ordo_model::refused;
+use ordo_wire::status::Failure;
 use serde_json::json;
 
 use super::ahead;
@@ -85,15 +87,13 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
     let before = admin.get_interface(interface).await?;
     let mut destinations = before.destinations.iter();
     let Some(state) = destinations.find(|it| it.name == *destination) else {
-        bail!(NotFound(format!(
-            "{interface:?} has no destination {destination:?}"
-        )));
+        let text = format!("{interface:?} has no destination {destination:?}");
+        bail!(refused(Failure::new(Reason::UnknownDestination, text)));
     };
     if through > before.last_sequence {
-        bail!(NotFound(format!(
-            "sequence {through} is not known; the last one is {}",
-            before.last_sequence
-        )));
+        let last = before.last_sequence;
+        let text = format!("sequence {through} is not known; the last one is {last}");
+        bail!(refused(Failure::new(Reason::UnknownMessage, text)));
     }
     let passed = PassedOver::find(admin, &before, state.checkpoint, through, is_named).await?;
     if let Some(warning) = passed.warning(destination) {
@@ -194,7 +194,6 @@ fn the_only(interface: &str, sequences: &[u64], more: bool) -> Result<u64> {
 mod tests {
     use clap::Parser;
     use ordo_client::Refusal;
-    use ordo_wire::status::Failure;
 
     use super::*;
     use crate::cli::Cli;
