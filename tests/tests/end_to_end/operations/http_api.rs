@@ -142,6 +142,9 @@ async fn callers_act_with_their_own_roles_and_never_with_the_servers() {
     let path = "/message/contents?interface=lab%2F..&sequence=1";
     operator.gets(403, &format!("GET {path}"), "", "").await;
 
+    let promote = r#"{"node_id": 2, "require_comparison": true}"#;
+    operator.gets(403, "POST /node/promote", "", promote).await;
+
     let typo = r#"{"prefix": "typo/"}"#;
     operator
         .gets(404, "POST /dead-letters/redrive", "", typo)
