@@ -6,6 +6,7 @@ mod bench;
 mod browse;
 mod decisions;
 mod demos;
+mod edits;
 mod exec;
 mod help;
 mod input;

@@ -21,6 +21,9 @@ pub struct Edit {
     /// line ends and byte order mark are treated as by `ordo produce --hl7-dir`.
     #[arg(long, value_name = "FILE")]
     pub payload: Option<PathBuf>,
+    /// Send the bytes of --payload unmodified, even if they are an HL7 message.
+    #[arg(long, requires = "payload")]
+    pub raw: bool,
     /// Set this header; an empty value removes it. Other headers are kept.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = args::header)]
     pub headers: Vec<Header>,
@@ -30,7 +33,7 @@ pub struct Edit {
     pub set_key: Option<Bytes>,
     /// Use the payload and headers as they were ingested, and begin again at the first stage. Not for a message that is
     /// blocking a destination. Needs feature level 5, but not the role reader.
-    #[arg(long, conflicts_with_all = ["payload", "headers", "set_key"])]
+    #[arg(long, conflicts_with_all = ["payload", "raw", "headers", "set_key"])]
     pub from_original: bool,
 }
 
@@ -57,8 +60,12 @@ impl Edit {
 
     /// These contents after the edit.
     pub fn applied_to(self, payload: Bytes, headers: Vec<Header>) -> Result<MessageEdit> {
+        let payload = match &self.payload {
+            Some(path) => read(path, self.raw)?,
+            None => payload,
+        };
         Ok(MessageEdit {
-            payload: self.payload.as_deref().map_or(Ok(payload), read)?,
+            payload,
             headers: merged(headers, self.headers),
             from_original: false,
         })
@@ -66,7 +73,7 @@ impl Edit {
 }
 
 /// Reads a new payload. An empty one usually means that the command before it in a pipeline failed.
-fn read(path: &Path) -> Result<Bytes> {
+fn read(path: &Path, raw: bool) -> Result<Bytes> {
     let payload = input::payload(path)?;
     if payload.is_empty() && path != Path::new("/dev/null") {
         bail!(UsageError(format!(
@@ -75,9 +82,10 @@ fn read(path: &Path) -> Result<Bytes> {
         )));
     }
     match hl7_file::split(&payload).as_deref() {
-        Ok([message]) if *message != payload => {
+        Ok([message]) if !raw && *message != payload => {
             output::note(
-                "the file's line ends or byte order mark were converted, so that each HL7 segment ends with CR",
+                "the file's line ends or byte order mark were converted, so that each HL7 segment ends with CR; \
+                 --raw sends the file unmodified",
             );
             Ok(message.clone().into())
         }
@@ -101,13 +109,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_hl7_message_loses_an_editors_line_ends() {
+    fn only_an_hl7_message_loses_an_editors_line_ends_and_not_if_raw() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let order = "MSH|^~\\&|A|B|C|D|2026||ORM^O01|1|P|2.3\rPID|1\r";
         let saved = format!("\u{feff}{}", order.replace('\r', "\r\n"));
         for (text, expected) in [(&*saved, order), (order, order), ("{}\n", "{}\n")] {
             std::fs::write(file.path(), text).unwrap();
-            assert_eq!(read(file.path()).unwrap(), expected);
+            assert_eq!(read(file.path(), false).unwrap(), expected);
+            assert_eq!(read(file.path(), true).unwrap(), text);
         }
     }
 

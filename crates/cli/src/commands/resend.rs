@@ -72,6 +72,10 @@ pub struct Args {
         conflicts_with = "through"
     )]
     payload: Option<PathBuf>,
+    /// Send the bytes of --payload unmodified. Otherwise an HL7 message's line ends and byte order mark are treated as by
+    /// `ordo produce --hl7-dir`.
+    #[arg(long, requires = "payload")]
+    raw: bool,
     /// Edit one delivered message: set this header, or remove it with an empty value. The rest is that of the newest
     /// version.
     #[arg(long, value_name = "NAME=VALUE", value_parser = args::header, requires = "first", conflicts_with = "through")]
@@ -256,6 +260,7 @@ async fn edited(
     }
     let edit = edit::Edit {
         payload: args.payload.clone(),
+        raw: args.raw,
         headers: args.set_header.clone(),
         set_key: None,
         from_original: false,
