@@ -13,6 +13,7 @@ mod differences;
 mod families;
 mod missing;
 mod node;
+pub mod orders;
 pub mod originals;
 mod plan;
 pub mod request;

@@ -3,7 +3,7 @@
 use crate::families::{self, Families, Snapshot};
 use crate::originals::{BYTES_AT_ONCE, MESSAGES_AT_ONCE, edit_of_original};
 use crate::plan::{InterfaceRepairPlan, OriginPlan};
-use crate::{Proposer, Source, missing, request};
+use crate::{Proposer, Source, missing, orders, request};
 use ordo_core::{
     BodyId, Command, DestinationNumber, Edit, FeatureLevel, ManageRepair, MessageKey, Refusal,
     RepairChange, RepairMessages, RepairPart, RepairProgress, RepairStep, Reply, Sequence,
@@ -164,6 +164,11 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
                 _ => false,
             };
             let mut plan = self.plan().await?;
+            if let Some(edit) = &self.edit {
+                let restarts = request::restarts(&self.request);
+                orders::check_plan(self.reader, &self.snapshot, &plan, restarts, &edit.payload)
+                    .await?;
+            }
             self.mends = match missing::mended(&self.snapshot, &self.request, &plan) {
                 // The repair must be finished, but the destination stays held.
                 Err(failure) if has_begun => {

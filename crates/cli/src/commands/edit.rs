@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use ordo_client::Admin;
-use ordo_client::proto::{Header, MessageEdit};
+use ordo_client::proto::{Header, MessageEdit, Order};
 use ordo_model::dead_letters::from_original;
+use ordo_wire::order::items_in;
+use prost::Message as _;
 
 use super::needs_reader;
 use super::produce::hl7_file;
-use crate::exit::UsageError;
+use crate::exit::{NotFound, UsageError};
 use crate::{args, input, output, values};
 
 /// New contents. What is not given stays as it is in the version that failed.
@@ -24,6 +26,9 @@ pub struct Edit {
     /// Send the bytes of --payload unmodified, even if they are an HL7 message.
     #[arg(long, requires = "payload")]
     pub raw: bool,
+    /// For a multipart order: --payload replaces only the item with this key.
+    #[arg(long, value_name = "KEY", requires = "payload", value_parser = args::not_blank)]
+    pub item: Option<String>,
     /// Set this header; an empty value removes it. Other headers are kept.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = args::header)]
     pub headers: Vec<Header>,
@@ -33,7 +38,7 @@ pub struct Edit {
     pub set_key: Option<Bytes>,
     /// Use the payload and headers as they were ingested, and begin again at the first stage. Not for a message that is
     /// blocking a destination. Needs feature level 5, but not the role reader.
-    #[arg(long, conflicts_with_all = ["payload", "raw", "headers", "set_key"])]
+    #[arg(long, conflicts_with_all = ["payload", "raw", "item", "headers", "set_key"])]
     pub from_original: bool,
 }
 
@@ -60,9 +65,10 @@ impl Edit {
 
     /// These contents after the edit.
     pub fn applied_to(self, payload: Bytes, headers: Vec<Header>) -> Result<MessageEdit> {
-        let payload = match &self.payload {
-            Some(path) => read(path, self.raw)?,
-            None => payload,
+        let payload = match (&self.payload, &self.item) {
+            (Some(path), Some(key)) => with_item(&payload, key, read(path, self.raw)?)?,
+            (Some(path), None) => read(path, self.raw)?,
+            (None, _) => payload,
         };
         Ok(MessageEdit {
             payload,
@@ -91,6 +97,21 @@ fn read(path: &Path, raw: bool) -> Result<Bytes> {
         }
         _ => Ok(payload),
     }
+}
+
+/// A multipart order in which the item with this key has another payload.
+fn with_item(order: &[u8], key: &str, payload: Bytes) -> Result<Bytes> {
+    let Some(mut items) = items_in(order) else {
+        let text = "--item is for a multipart order, and this message is none; omit --item to replace its whole payload";
+        bail!(UsageError(text.to_owned()));
+    };
+    let Some(item) = items.iter_mut().find(|item| item.key == key) else {
+        bail!(NotFound(format!(
+            "the order has no item {key:?}; `ordo order unpack` lists its items"
+        )));
+    };
+    item.payload = payload;
+    Ok(Order { items }.encode_to_vec().into())
 }
 
 /// Sets headers by their names; an empty value removes one.

@@ -76,6 +76,10 @@ pub struct Args {
     /// `ordo produce --hl7-dir`.
     #[arg(long, requires = "payload")]
     raw: bool,
+    /// For a multipart order: --payload replaces only the item with this key. The other items are those of the newest
+    /// version.
+    #[arg(long, value_name = "KEY", requires = "payload", value_parser = args::not_blank)]
+    item: Option<String>,
     /// Edit one delivered message: set this header, or remove it with an empty value. The rest is that of the newest
     /// version.
     #[arg(long, value_name = "NAME=VALUE", value_parser = args::header, requires = "first", conflicts_with = "through")]
@@ -100,6 +104,13 @@ pub struct Args {
     expected: ExpectedInstance,
     #[command(flatten)]
     plan: ExpectedPlan,
+}
+
+impl Args {
+    /// True if an edit keeps the payload of the newest version, or some of its items.
+    fn keeps_payload(&self) -> bool {
+        self.payload.is_none() || self.item.is_some()
+    }
 }
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
@@ -197,7 +208,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 let newest = newest_version(&admin, &interface, first, &repair.destinations);
                 let base = newest.await?.unwrap_or(first);
                 // A file may have been read from the named sequence, so the plan has to say if that is replaced.
-                if args.payload.is_none() {
+                if args.keeps_payload() {
                     selected.sequences = vec![base];
                 }
                 repair.edit = Some(edited(&admin, &args, interface, base).await?);
@@ -224,11 +235,11 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     };
     let mut outdated = plan.parts.iter().flat_map(|part| &part.response.outdated);
     if is_edit
-        && args.payload.is_none()
+        && args.keeps_payload()
         && outdated.any(|finding| finding.reason() == RepairReason::Replaced)
     {
         let text = "a destination has a newer version, and this would send the old \
-                    payload; use --payload, or repair that version first";
+                    payload; use --payload for all of it, or repair that version first";
         bail!(UsageError(text.to_owned()));
     }
     planned::run(&admin, output, plan, args.dry_run).await
@@ -261,6 +272,7 @@ async fn edited(
     let edit = edit::Edit {
         payload: args.payload.clone(),
         raw: args.raw,
+        item: args.item.clone(),
         headers: args.set_header.clone(),
         set_key: None,
         from_original: false,

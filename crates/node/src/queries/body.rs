@@ -3,6 +3,7 @@
 use super::Reader;
 use crate::calls::arguments::sequence_of;
 use crate::leader::LeaderView;
+use bytes::Bytes;
 use ordo_core::{
     BodyId, DeadLetterKey, DestinationNumber, Details, EditStart, Interface, InterfaceId,
     MessageKey, Refusal, Sequence,
@@ -54,13 +55,7 @@ impl Reader {
         };
         let known = self.read_interface(name, true, look).await??;
         let hours = known.keep_payload_hours;
-        let read = move |store: &StateStore| {
-            let Some(location) = known.locate(store, id, sequence)? else {
-                return Ok(None);
-            };
-            let body = store.body(id, location.body, location.header_rows)?;
-            Ok(body.map(|body| (location, body)))
-        };
+        let read = move |store: &StateStore| known.read(store, id, sequence);
         let mut read = self.read_store(read).await?;
         if let Some(body) = read.as_ref().map(|(location, _)| location.body) {
             // The cache may still have a body that is no longer kept.
@@ -102,6 +97,23 @@ impl Reader {
             withheld: false,
             part: request.part,
         })
+    }
+
+    /// The payload that an edit at this place would replace; `None` if there is no such message, or its payload is gone.
+    pub(crate) async fn payload_to_edit(
+        &self,
+        name: &str,
+        at: DeadLetterKey,
+    ) -> Result<Option<Bytes>, Failure> {
+        let look = move |interface: &Interface, _: &LeaderView<'_>| {
+            let known = Known::of(interface, at.sequence, at.destination);
+            known.ok().map(|known| (interface.id, known))
+        };
+        let Some((id, known)) = self.read_interface(name, true, look).await? else {
+            return Ok(None);
+        };
+        let read = self.read_store(move |store| known.read(store, id, at.sequence));
+        Ok(read.await?.map(|(_, body)| body.payload))
     }
 
     /// The original of a sequence whose body is kept.
@@ -200,6 +212,20 @@ impl Known {
             unfinished,
             keep_payload_hours: interface.config.keep_payload_hours,
         })
+    }
+
+    /// `None` if the message's record or body is gone.
+    fn read(
+        self,
+        store: &StateStore,
+        id: InterfaceId,
+        sequence: Sequence,
+    ) -> Result<Option<(Location, Body)>, StoreError> {
+        let Some(location) = self.locate(store, id, sequence)? else {
+            return Ok(None);
+        };
+        let body = store.body(id, location.body, location.header_rows)?;
+        Ok(body.map(|body| (location, body)))
     }
 
     /// `None` if the message's record is gone.

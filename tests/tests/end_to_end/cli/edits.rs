@@ -1,6 +1,7 @@
 //! What a receiver gets after an operator's edit.
 
 use super::input::HL7;
+use super::repairs::procedure::commands;
 use crate::support::shell::Shell;
 
 /// Lets the receiver of `lis` reject its next message, and waits until the interface shows that.
@@ -39,4 +40,63 @@ async fn a_raw_edit_keeps_the_line_ends_of_an_hl7_file() {
             .await;
     }
     shell.says("ordo dlq edit I 1 --raw", 2, "--payload").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_edit_breaks_a_multipart_order_and_its_items_can_be_corrected() {
+    let shell = Shell::new().await;
+    let [read, edit] = commands("Correct an item")[..] else {
+        panic!("the page has changed")
+    };
+    for (name, options) in [
+        ("PARTS", "--safe --destination lis"),
+        ("HALTS", "--destination lis,on_failure=halt"),
+        ("SKIPS", "--destination lis,on_failure=skip"),
+    ] {
+        shell
+            .ok(&format!(
+                "set -e; printf sopu >first; printf bread >second; order={}
+                ordo interface create {name} {options} --first-sequence 17
+                ordo order begin {name} $order --key table-4
+                ordo order add {name} $order first=first second=second
+                ordo order finish {name} $order --items 2
+                ordo message read {name} 17 | sed 's/sopu/onion soup/' >broken",
+                uuid::Uuid::from_u128(1)
+            ))
+            .await;
+        reject(&shell, name).await;
+    }
+    let is_refused = async |edit: &str| {
+        let line = format!("ordo {edit} --destination lis --payload broken");
+        shell.says(&line, 2, "--item KEY").await;
+    };
+    let received = async |interface: &str| {
+        let items = "ordo order unpack --item first <got; ordo order unpack --item second <got";
+        let consume = format!("ordo consume {interface} --destination lis --count 1");
+        let line = format!("{consume} --exec 'cat >got' >/dev/null && {items}");
+        shell.ok(&line).await
+    };
+    is_refused("resolve PARTS edit --key table-4").await;
+    is_refused("resolve PARTS edit --key table-4 --repeat-later").await;
+    is_refused("resolve HALTS 17 edit").await;
+    is_refused("dlq edit SKIPS 17").await;
+    is_refused("dlq edit SKIPS 17 --dry-run").await;
+
+    shell.ok(read).await;
+    shell.ok("sed -i 's/sopu/onion soup, /' item").await;
+    let unknown = edit.replace("first", "third");
+    shell.says(&unknown, 3, "no item \"third\"").await;
+    shell.ok(edit).await;
+    assert_eq!(received("PARTS").await, "onion soup, bread");
+
+    is_refused("resend PARTS 17").await;
+    is_refused("resend PARTS 17 --reprocess").await;
+    shell
+        .ok("printf toast | ordo resend PARTS 17 --destination lis --item second --payload -")
+        .await;
+    assert_eq!(received("PARTS").await, "onion soup, toast");
+    shell
+        .ok("ordo dlq edit SKIPS 17 --destination lis --payload got")
+        .await;
+    assert_eq!(received("SKIPS").await, "onion soup, toast");
 }

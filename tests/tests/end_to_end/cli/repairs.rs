@@ -2,7 +2,7 @@
 
 mod advice;
 mod ledger;
-mod procedure;
+pub mod procedure;
 mod property;
 mod rejections;
 mod results;

@@ -10,6 +10,7 @@ use ordo_core::{
     Cancel, Command, DeadLetterKey, Decision, DestinationNumber, Edit, EventRow, FailCause,
     FeatureLevel, Interface, MessageKey, Reply, Resolve, ResolveKey,
 };
+use ordo_repair::orders::check_edit;
 use ordo_wire::request::{edit_of, message_key_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
@@ -206,7 +207,7 @@ impl Operator {
         }
     }
 
-    /// Checks new contents of a message, which have to fit the interface.
+    /// Checks new contents of a message, which have to fit the interface and keep a multipart order valid.
     pub(super) async fn edit(
         &self,
         interface: &str,
@@ -226,7 +227,10 @@ impl Operator {
         let config = self.reader.read_interface(interface, true, |interface, _| {
             Arc::clone(&interface.config)
         });
-        edit_of(&*config.await?, edit)
+        let edit = edit_of(&*config.await?, edit)?;
+        let current = self.reader.payload_to_edit(interface, at).await?;
+        check_edit("edit.payload", &current.unwrap_or_default(), &edit.payload)?;
+        Ok(edit)
     }
 
     pub(crate) async fn cancel(
