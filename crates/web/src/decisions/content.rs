@@ -1,11 +1,14 @@
-//! A payload as a page shows it: HL7 by segment and field, JSON indented, other text as it is, and the rest in hex.
+//! A payload as a page shows it: a multipart order by item, HL7 by segment and field, JSON indented, other text as it
+//! is, and the rest in hex.
 
 mod hl7;
 mod hl7_names;
 
 use std::fmt::Write as _;
 
+use ordo_client::proto::OrderItem;
 use ordo_format::escape;
+use ordo_wire::order::items_in;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
@@ -15,24 +18,58 @@ const TEXT_BYTES_MAX: usize = 128 * 1024;
 const LINE_END_BYTES: usize = 512;
 /// Bytes of a binary payload that a page shows.
 const BINARY_BYTES_MAX: usize = 4 * 1024;
+/// Items of a multipart order that a page shows.
+const ITEMS_MAX: usize = 200;
 /// Levels of JSON that are indented.
 const INDENT_MAX: usize = 32;
 
 /// What is shown of a payload.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Content {
-    /// "HL7", "JSON", "Text", "Binary" or "Empty".
+    /// "Multipart order", "HL7", "JSON", "Text", "Binary" or "Empty".
     format: &'static str,
     bytes: usize,
     /// Empty unless it is HL7.
     segments: Vec<hl7::Segment>,
+    /// The key and the content of each item. Empty unless the payload is a multipart order.
+    items: Vec<(String, Content)>,
     text: String,
     /// True if only a part is shown.
     cut: bool,
 }
 
+/// The items of a payload that is a multipart order. An empty payload does not count as an order.
+pub(super) fn items_of(payload: &[u8]) -> Option<Vec<OrderItem>> {
+    items_in(payload).filter(|items| !items.is_empty())
+}
+
 impl Content {
     pub(super) fn of(payload: &[u8]) -> Self {
+        let Some(items) = items_of(payload) else {
+            return Self::of_single(payload);
+        };
+        let mut order = Self {
+            format: "Multipart order",
+            bytes: payload.len(),
+            ..Self::default()
+        };
+        for item in items.iter().take(ITEMS_MAX) {
+            if order.text.len() >= TEXT_BYTES_MAX {
+                break;
+            }
+            let key = escape::one_line(&item.key).into_owned();
+            let content = Self::of_single(&item.payload);
+            // The order's own text is only compared with that of another version.
+            let _ = writeln!(order.text, "Item {key}:\n{}", content.text);
+            order.cut |= content.cut;
+            order.items.push((key, content));
+        }
+        order.cut |= order.items.len() < items.len();
+        order
+    }
+
+    /// The content of an item, or of a payload that is no multipart order.
+    fn of_single(payload: &[u8]) -> Self {
         let mut content = Self {
             bytes: payload.len(),
             cut: payload.len() > TEXT_BYTES_MAX,
@@ -200,6 +237,17 @@ mod tests {
         assert_eq!(binary.format, "Binary");
         assert_eq!(binary.text, format!("000000  {:47}  A..\n", "41 ff 00"));
         assert_eq!(Content::of(b"").format, "Empty");
+    }
+
+    #[test]
+    fn a_multipart_order_is_shown_as_its_first_items() {
+        let order = Content::of(b"\n\x07\n\x01a\x12\x02{}\n\x06\n\x01\r\x12\x01\xff");
+        let items = order.items.iter();
+        let items: Vec<_> = items.map(|(key, item)| (&**key, item.format)).collect();
+        assert_eq!(items, [("a", "JSON"), ("\\r", "Binary")]);
+        assert!(!order.cut);
+        let long = Content::of(&b"\n\x03\n\x01a".repeat(ITEMS_MAX + 1));
+        assert_eq!((long.items.len(), long.cut), (ITEMS_MAX, true));
     }
 
     #[test]

@@ -356,7 +356,11 @@ mod tests {
         let hl7 = format!("MSH|^~\\&|{MARKUP}\rPID|||{MARKUP}^{MARKUP}\r{MARKUP}");
         let long = format!("MSH|^~\\&\rOBX|||||{}", MARKUP.repeat(10_000));
         let json = json!({ MARKUP: MARKUP }).to_string();
+        let length = char::from(MARKUP.len() as u8);
+        let item = format!("\n{length}{MARKUP}\x12{length}{MARKUP}");
+        let order = format!("\n{}{item}", char::from(item.len() as u8));
         for (payload, expected) in [
+            (Some(order.as_str()), "<p>Item <strong"),
             (Some(hl7.as_str()), "Patient identifier list"),
             (Some(long.as_str()), "class=\"folded\""),
             (Some(json.as_str()), "JSON"),

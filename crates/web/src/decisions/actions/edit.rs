@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
+use ordo_client::Bytes;
 use ordo_client::proto::{MessageEdit, ReadMessageRequest, RepairKind, Role};
 use ordo_model::resend::{Repair, newest_version};
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,7 @@ use super::decide::{retry_preview, retrying};
 use super::subject::{State, Subject, Target};
 use super::{Action, nothing_to_do, resend};
 use crate::console::{Failure, Page, link, parse_query, respond};
+use crate::decisions::content::items_of;
 use crate::decisions::editable::{self, Editable};
 use crate::decisions::{diff, expired, masked, redirect, require};
 use crate::session::{Posted, Visitor, lock};
@@ -20,11 +22,18 @@ use crate::session::{Posted, Visitor, lock};
 /// A message that is being edited. The session keeps it, so that the turn is the one at which the contents were read.
 struct Draft {
     subject: Subject,
-    payload: Editable,
+    payload: Payload,
     /// The contents as they were read.
     original: Texts,
     /// What the editor sent last.
     edited: Mutex<Texts>,
+}
+
+/// The payload of a draft.
+enum Payload {
+    Text(Editable),
+    /// A multipart order, which an edit as text would break. The editor changes only its headers and key.
+    Order(Bytes),
 }
 
 /// The fields of the editor.
@@ -53,7 +62,11 @@ async fn shown(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     if let Some(id) = parse_query::<Query>(uri)?.draft {
         let draft = kept(visitor, &id)?;
         let texts = lock(&draft.edited);
-        return Ok(page(&draft.subject, Some((&id, &texts)), ""));
+        return Ok(page(
+            &draft.subject,
+            Some((&id, &draft.payload, &texts)),
+            "",
+        ));
     }
     let subject = find(visitor, &parse_query(uri)?).await?;
     Ok(page(&subject, None, ""))
@@ -90,18 +103,15 @@ async fn opened(visitor: &Visitor, uri: &Uri) -> Result<String, Failure> {
         }
     }
     .ok_or_else(|| Failure::new(StatusCode::FORBIDDEN, "Editing needs the role reader."))?;
-    let payload = Editable::new(&payload).map_err(|text| {
-        let text = match subject.command("edit --payload FILE", Some("edit --payload FILE")) {
-            command if command.is_empty() => text,
-            command => format!("{text} The command is: {command}"),
-        };
-        Failure::new(StatusCode::CONFLICT, text).titled("This message is too large to edit here")
-    })?;
+    let payload = Payload::of(payload, &subject)?;
     let original = Texts {
         key: String::new(),
         draft: String::new(),
         repeat_later: true,
-        payload: payload.text(),
+        payload: match &payload {
+            Payload::Text(editable) => editable.text(),
+            Payload::Order(_) => String::new(),
+        },
         headers: editable::headers_text(&headers),
     };
     Ok(editor_link(&visitor.keep(Draft {
@@ -121,7 +131,8 @@ pub(super) async fn preview(visitor: Visitor, Posted(texts): Posted<Texts>) -> R
     let (edit, diffs) = match draft.apply(&texts) {
         Ok(change) => change,
         Err(error) => {
-            let page = page(&draft.subject, Some((&texts.draft, &texts)), &error);
+            let shown = (texts.draft.as_str(), &draft.payload, &texts);
+            let page = page(&draft.subject, Some(shown), &error);
             return page.status(StatusCode::BAD_REQUEST).render(&visitor);
         }
     };
@@ -177,20 +188,47 @@ async fn action(
     retrying(visitor, preview, subject, Some(edit), key).await
 }
 
+impl Payload {
+    fn of(payload: Bytes, subject: &Subject) -> Result<Self, Failure> {
+        if items_of(&payload).is_some() {
+            return Ok(Self::Order(payload));
+        }
+        Editable::new(&payload).map(Self::Text).map_err(|text| {
+            let text = match command(subject) {
+                command if command.is_empty() => text,
+                command => format!("{text} The command is: {command}"),
+            };
+            Failure::new(StatusCode::CONFLICT, text)
+                .titled("This message is too large to edit here")
+        })
+    }
+}
+
+/// The command that edits the message with a file; empty if there is none.
+fn command(subject: &Subject) -> String {
+    subject.command("edit --payload FILE", Some("edit --payload FILE"))
+}
+
 type Diffs = Vec<(&'static str, Vec<diff::Line>)>;
 
 impl Draft {
     /// Returns the new contents and how they differ, or a sentence about what is wrong with them.
     fn apply(&self, texts: &Texts) -> Result<(MessageEdit, Diffs), String> {
+        let (payload, text) = match &self.payload {
+            Payload::Text(editable) => (
+                editable.payload(&texts.payload)?.into(),
+                editable::with_line_feeds(&texts.payload),
+            ),
+            Payload::Order(order) => (order.clone(), String::new()),
+        };
         let edit = MessageEdit {
-            payload: self.payload.payload(&texts.payload)?.into(),
+            payload,
             headers: editable::headers(&texts.headers)?,
             from_original: false,
         };
-        let payload = editable::with_line_feeds(&texts.payload);
         let headers = editable::headers_text(&edit.headers);
         let mut diffs = vec![
-            ("Payload", diff::lines(&self.original.payload, &payload)),
+            ("Payload", diff::lines(&self.original.payload, &text)),
             ("Headers", diff::lines(&self.original.headers, &headers)),
             ("Key", diff::lines("", texts.key.trim())),
         ];
@@ -245,15 +283,17 @@ fn editor_link(id: &str) -> String {
     link("/actions/edit", &[("draft", id)])
 }
 
-/// The editor with a draft's id and texts, or without them the question whether to reveal the contents.
-fn page(subject: &Subject, draft: Option<(&str, &Texts)>, error: &str) -> Page {
+/// The editor with a draft's id, payload and texts, or without them the question whether to reveal the contents.
+fn page(subject: &Subject, draft: Option<(&str, &Payload, &Texts)>, error: &str) -> Page {
     let values = json!({
         "preview": subject.preview("Edit"),
         "address": subject.link("edit"),
         "is_delivered": matches!(subject.state, State::Delivered),
         "may_set_key": !matches!(subject.state, State::Head(..)),
-        "draft": draft.map(|(id, _)| id),
-        "texts": draft.map(|(_, texts)| texts),
+        "draft": draft.map(|(id, ..)| id),
+        "texts": draft.map(|(.., texts)| texts),
+        "is_order": matches!(draft, Some((_, Payload::Order(_), _))),
+        "item_command": command(subject).replacen("--payload", "--item KEY --payload", 1),
         "error": error,
     });
     Page::new("decisions/edit.html", values)
@@ -294,7 +334,7 @@ mod tests {
     fn the_line_ends_of_a_browser_are_no_edit() {
         let draft = Draft {
             subject: subject(),
-            payload: Editable::new(b"MSH|1\rPID|2\r").unwrap(),
+            payload: Payload::Text(Editable::new(b"MSH|1\rPID|2\r").unwrap()),
             original: texts("MSH|1\nPID|2\n", "a=1\nb=2"),
             edited: Mutex::default(),
         };
@@ -317,7 +357,27 @@ mod tests {
     fn the_editor_appears_only_with_a_draft_and_keeps_markup_as_text() {
         assert!(!render(page(&subject(), None, "")).contains("<textarea"));
         let texts = texts(&format!("</textarea>{MARKUP}"), MARKUP);
-        let html = render(page(&subject(), Some(("id", &texts)), MARKUP));
+        let payload = Payload::Text(Editable::new(b"").unwrap());
+        let html = render(page(&subject(), Some(("id", &payload, &texts)), MARKUP));
         assert_eq!(html.matches("</textarea>").count(), 2);
+    }
+
+    #[test]
+    fn the_editor_of_a_multipart_order_changes_only_its_headers() {
+        let order = Bytes::from_static(b"\n\x09\n\x01a\x12\x04soup");
+        let Ok(payload) = Payload::of(order.clone(), &subject()) else {
+            panic!("the order was refused");
+        };
+        let draft = Draft {
+            subject: subject(),
+            payload,
+            original: texts("", ""),
+            edited: Mutex::default(),
+        };
+        let shown = ("id", &draft.payload, &draft.original);
+        let html = render(page(&subject(), Some(shown), ""));
+        assert!(!html.contains("name=\"payload\"") && html.contains("--item KEY"));
+        let (edit, _) = draft.apply(&texts("text", "a=1")).unwrap();
+        assert_eq!((edit.payload, edit.headers.len()), (order, 1));
     }
 }
