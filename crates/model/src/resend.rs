@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::{
-    MessageEdit, OutcomeFilter, RepairKind, RepairMessagesRequest, RepairMessagesResponse,
-    RepairReason, RepairSelection,
+    MessageEdit, MessageEventKind, OutcomeFilter, RepairKind, RepairMessagesRequest,
+    RepairMessagesResponse, RepairReason, RepairSelection,
 };
-use ordo_client::{Admin, CallError, Reason, Uuid};
+use ordo_client::{Admin, CallError, MessageSelector, Reason, Uuid};
 use ordo_core::FeatureLevel;
 use ordo_wire::status::Failure;
 
@@ -215,6 +215,35 @@ pub async fn newest_version(
         .iter()
         .any(|finding| finding.reason() == RepairReason::HistoryExpired);
     Ok((!has_expired).then(|| newest.filter(|newest| *newest > 0).unwrap_or(sequence)))
+}
+
+/// The destination, among these or all, for which alone a sequence was last edited; empty if there is none. Reading the
+/// sequence for that destination gives the edit, or fails if the edit is not kept.
+pub async fn last_edited_for(
+    admin: &Admin,
+    interface: &str,
+    sequence: u64,
+    destinations: &[String],
+) -> Result<String, CallError> {
+    let admin = admin.clone().without_contents();
+    let selector = MessageSelector::Sequence(sequence);
+    let mut events = match admin.get_message(interface, selector).await {
+        // A dead letter can outlast its record, and may still be readable.
+        Err(error) if error.refusal().reason == Reason::UnknownMessage => Vec::new(),
+        message => message?.events,
+    };
+    events.retain(|event| {
+        event.kind() == MessageEventKind::Edited
+            && (destinations.is_empty() || destinations.contains(&event.place))
+    });
+    if events.is_empty() {
+        return Ok(String::new());
+    }
+    // The place of an edit may also be a stage, or a destination that has been removed.
+    let existing = admin.get_interface(interface).await?.destinations;
+    let mut places = events.into_iter().map(|event| event.place);
+    let last = places.rfind(|place| existing.iter().any(|state| state.name == *place));
+    Ok(last.unwrap_or_default())
 }
 
 impl RepairPlan {

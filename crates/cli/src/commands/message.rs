@@ -14,6 +14,7 @@ use ordo_client::proto::{
     self, FindMessagesRequest, MessagePart, ReadMessageRequest, SearchMessagesRequest,
 };
 use ordo_client::{Admin, Bytes, MessageSelector, Uuid};
+use ordo_model::resend::{last_edited_for, newest_version};
 use ordo_model::search::MessageContents;
 
 use super::needs_reader;
@@ -84,7 +85,8 @@ pub struct Read {
     #[arg(long)]
     reply: bool,
     /// Print the newest version, which an edit or a repair may have made under another sequence. With --original, print
-    /// what that version entered its first stage with, which may be an edit. Needs the role operator too.
+    /// what that version entered its first stage with, which may be an edit. Needs the role operator too. An edit that was
+    /// made while the message blocked a destination is not kept after its delivery, and the command then fails.
     #[arg(long, conflicts_with = "reply")]
     newest: bool,
 }
@@ -243,7 +245,7 @@ impl Read {
             self.destination = Some(self.only_replier(admin).await?);
         }
         if self.newest {
-            self.sequence = ordo_model::resend::newest_version(
+            self.sequence = newest_version(
                 admin,
                 &self.interface,
                 self.sequence,
@@ -256,6 +258,10 @@ impl Read {
                 )
             })?;
             output::note(&format!("the newest version is #{}", self.sequence));
+            if !self.original && self.destination.is_none() {
+                let edited_for = last_edited_for(admin, &self.interface, self.sequence, &[]);
+                self.destination = Some(edited_for.await?);
+            }
         }
         let part = match (self.original, self.reply) {
             (true, _) if self.newest => MessagePart::BeforeStages,

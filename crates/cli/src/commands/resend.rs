@@ -4,15 +4,16 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use bytes::Bytes;
-use ordo_client::Admin;
 use ordo_client::proto::{
     Header, MessageEdit, MessagePart, ReadMessageRequest, RepairKind, RepairReason,
     ResendMessagesRequest,
 };
+use ordo_client::{Admin, Reason};
 use ordo_model::ORDER_UNKNOWN;
 use ordo_model::browse::Filter;
 use ordo_model::resend::{
-    PlainResend, Repair, RepairPlan, Selected, has_level_8, newest_version, time_range_of,
+    PlainResend, Repair, RepairPlan, Selected, has_level_8, last_edited_for, newest_version,
+    time_range_of,
 };
 use serde_json::json;
 
@@ -211,7 +212,8 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 if args.keeps_payload() {
                     selected.sequences = vec![base];
                 }
-                repair.edit = Some(edited(&admin, &args, interface, base).await?);
+                let edit = edited(&admin, &args, interface, base, &repair.destinations);
+                repair.edit = Some(edit.await?);
             }
             RepairPlan::named(&admin, vec![selected], repair).await?
         }
@@ -250,6 +252,7 @@ async fn edited(
     args: &Args,
     interface: String,
     sequence: u64,
+    destinations: &[String],
 ) -> Result<MessageEdit> {
     let part = if !args.reprocess {
         MessagePart::Unspecified
@@ -258,14 +261,31 @@ async fn edited(
     } else {
         MessagePart::Original
     };
-    let current = admin
-        .read_message(ReadMessageRequest {
-            interface,
-            sequence,
-            part: part.into(),
-            ..Default::default()
-        })
-        .await?;
+    let mut request = ReadMessageRequest {
+        interface,
+        sequence,
+        part: part.into(),
+        ..Default::default()
+    };
+    if !args.reprocess {
+        request.destination =
+            last_edited_for(admin, &request.interface, sequence, destinations).await?;
+    }
+    let current = match admin.read_message(request.clone()).await {
+        Err(error)
+            if error.refusal().reason == Reason::Trimmed
+                && !request.destination.is_empty()
+                && !args.keeps_payload() =>
+        {
+            let destination = std::mem::take(&mut request.destination);
+            let unedited = admin.read_message(request).await?;
+            planned::warn(&[format!(
+                "The edit of #{sequence} for {destination} is not kept, so the headers are those from before that edit."
+            )]);
+            unedited
+        }
+        current => current?,
+    };
     if current.withheld {
         return Err(needs_reader("editing a message"));
     }

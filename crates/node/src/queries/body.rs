@@ -5,8 +5,8 @@ use crate::calls::arguments::sequence_of;
 use crate::leader::LeaderView;
 use bytes::Bytes;
 use ordo_core::{
-    BodyId, DeadLetterKey, DestinationNumber, Details, EditStart, Interface, InterfaceId,
-    MessageKey, Refusal, Sequence,
+    BodyId, DeadLetterKey, DestinationNumber, Details, EditStart, EventKind, EventRow, Interface,
+    InterfaceId, MessageKey, Refusal, Sequence,
 };
 use ordo_storage::{Body, StateStore, StoreError};
 use ordo_wire::convert::{headers_to_proto, key_to_proto};
@@ -32,6 +32,9 @@ fn first_edit(details: Option<&Details>) -> Option<u16> {
 struct Known {
     dead_letter: Option<DeadLetterKey>,
     unfinished: Option<Location>,
+    /// True if the message is the next one of the named destination, or a dead letter there. The state then has the
+    /// version for that destination.
+    is_at_destination: bool,
     keep_payload_hours: u32,
 }
 
@@ -54,6 +57,8 @@ impl Reader {
             Known::of(interface, sequence, destination)
         };
         let known = self.read_interface(name, true, look).await??;
+        let may_lack_edit =
+            part == MessagePart::Unspecified && destination.is_some() && !known.is_at_destination;
         let hours = known.keep_payload_hours;
         let read = move |store: &StateStore| known.read(store, id, sequence);
         let mut read = self.read_store(read).await?;
@@ -75,6 +80,12 @@ impl Reader {
         );
         Failure::new(Reason::Trimmed, text)
     })?;
+        if may_lack_edit {
+            let events = self.read_store(move |store| store.events(id, sequence));
+            if was_edited_as_head(&events.await?, &request.destination) {
+                return Err(edit_not_kept(sequence, &request.destination));
+            }
+        }
         let mut edits = location.body.edits().into();
         if let (MessagePart::BeforeStages, Some(number)) = (part, location.first_edit) {
             let edited = location.body.edited(number);
@@ -168,6 +179,27 @@ impl Reader {
     }
 }
 
+/// True if the last edit for a destination was made while the message blocked it. Only the destination's state refers to
+/// such an edit, until its checkpoint moves. An edited dead letter is instead redriven at once, and its copy has the edit.
+fn was_edited_as_head(events: &[EventRow], destination: &str) -> bool {
+    let is_edit = |event: &EventRow| event.kind == EventKind::Edited && event.place == destination;
+    events.iter().rposition(is_edit).is_some_and(|edit| {
+        let is_its_redrive =
+            |event: &EventRow| event.kind == EventKind::Redriven && event.at == events[edit].at;
+        !events[edit..].iter().any(is_its_redrive)
+    })
+}
+
+fn edit_not_kept(sequence: Sequence, destination: &str) -> Failure {
+    let text = format!(
+        "sequence {sequence} was edited while it blocked destination {}, and the edited version is not kept; \
+         `ordo message read` without --newest and --destination prints the version before the edit, and \
+         `ordo resend --payload` sends a file with all corrections",
+        quoted(destination)
+    );
+    Failure::new(Reason::Trimmed, text)
+}
+
 /// The failure for a message whose payload is kept, but not its original.
 pub(crate) fn no_original(interface: &str, sequence: Sequence) -> Failure {
     let text = format!(
@@ -208,6 +240,8 @@ impl Known {
             }
         });
         Ok(Self {
+            is_at_destination: head_of.is_some()
+                || dead_letter.is_some_and(|at| at.destination == destination),
             dead_letter,
             unfinished,
             keep_payload_hours: interface.config.keep_payload_hours,

@@ -100,3 +100,65 @@ async fn no_edit_breaks_a_multipart_order_and_its_items_can_be_corrected() {
         .await;
     assert_eq!(received("SKIPS").await, "onion soup, toast");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_newest_version_is_never_the_one_that_an_edit_has_replaced() {
+    let shell = Shell::new().await;
+    let newest = ["--newest", "--newest --destination lis"];
+    let has_newest = async |interface: &str, expected: &str| {
+        for options in newest {
+            let read = format!("ordo message read {interface} 1 {options}");
+            assert_eq!(shell.ok(&read).await, expected, "{read}");
+        }
+    };
+    let receive = async |interface: &str, expected: &str| {
+        let consume = format!("ordo consume {interface} --destination lis --count 1");
+        assert_eq!(shell.ok(&consume).await.trim(), expected);
+    };
+    shell
+        .ok("set -e; printf first >first; printf second >second
+        ordo interface create HALTS --destination lis,on_failure=halt --destination log --keep-payload 1h
+        ordo interface create KEYS --safe --destination lis
+        ordo interface create STAGE --stage lis --on-failure halt --destination lis --keep-payload 1h
+        for name in HALTS KEYS STAGE; do echo wrong | ordo produce $name --key P1; done")
+        .await;
+
+    reject(&shell, "HALTS").await;
+    let edit = "ordo resolve HALTS 1 edit --destination lis --payload first";
+    shell.ok(edit).await;
+    has_newest("HALTS", "first").await;
+    receive("HALTS", "first").await;
+    shell.says(edit, 4, "REASON_NOT_HEAD").await;
+    for command in [
+        "message read HALTS 1 --newest",
+        "message read HALTS 1 --newest --destination lis",
+        "message read HALTS 1 --destination lis",
+        "resend HALTS 1 --destination lis --set-header ward=3",
+    ] {
+        let line = format!("ordo {command}");
+        shell.says(&line, 3, "edited version is not kept").await;
+    }
+    for options in ["", "--newest --destination log"] {
+        let read = format!("ordo message read HALTS 1 {options}");
+        assert_eq!(shell.ok(&read).await, "wrong");
+    }
+    let resend = "ordo resend HALTS 1 --destination lis --payload second";
+    shell.says(resend, 0, "from before that edit").await;
+    receive("HALTS", "second").await;
+    has_newest("HALTS", "second").await;
+
+    reject(&shell, "KEYS").await;
+    shell
+        .ok("ordo resolve KEYS edit --key P1 --payload first")
+        .await;
+    receive("KEYS", "first").await;
+    has_newest("KEYS", "first").await;
+    let unedited = "ordo message read KEYS 1 --destination lis";
+    assert_eq!(shell.ok(unedited).await, "wrong");
+
+    let _worker = shell.start("ordo work --stage lis --exec 'grep -q first || exit 65'");
+    shell.until("ordo dlq show STAGE 1").await;
+    shell.ok("ordo resolve STAGE 1 edit --payload first").await;
+    receive("STAGE", "first").await;
+    has_newest("STAGE", "first").await;
+}

@@ -102,10 +102,12 @@ impl Failed {
                 .of_dead_letter(admin, &self.interface, self.sequence, "")
                 .await;
         }
+        // If the message does not wait for the destination, the node refuses the decision and says why.
+        let destination = turn.map(|_| self.destination.clone());
         let request = ReadMessageRequest {
             interface: self.interface.clone(),
             sequence: self.sequence,
-            destination: self.destination.clone(),
+            destination: destination.unwrap_or_default(),
             ..ReadMessageRequest::default()
         };
         let current = admin.read_message(request).await?;
