@@ -99,7 +99,7 @@ end_to_end_tools() {
     python_tools
     s3_server
     browser || true # `can_run` reports the test that needs it
-    if ! { command -v openssl && command -v jq; } >/dev/null; then ordo_install openssl jq; fi
+    if ! { command -v openssl && command -v jq && command -v curl; } >/dev/null; then ordo_install openssl jq curl; fi
     if ((EUID == 0)) && ! command -v ip >/dev/null; then ordo_install iproute2; fi
 }
 

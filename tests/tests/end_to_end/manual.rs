@@ -3,8 +3,8 @@
 mod mirth;
 mod tutorial;
 
-use crate::support::shell::with_ordo;
-use ordo_tests::{Nodes, PATIENCE, ordo};
+use crate::support::shell::{Shell, with_ordo};
+use ordo_tests::{Nodes, PATIENCE, free_addresses, listening, ordo};
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs::{self, File};
@@ -15,6 +15,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const QUICK_START: &str = "docs/quickstart.md";
 const RECIPES: &str = "docs/guides/recipes.md";
 const INTERFACES: &str = "docs/operating/interfaces.md";
+const HTTP_GUIDE: &str = "docs/guides/http-api.md";
 const JMS_GUIDE: &str = "docs/guides/jms-bridge.md";
 const JAVA_EXAMPLES: &str = "sdk/java/examples/src/main/java/io/ordo/examples";
 const JAVA_SNIPPETS: &str = "sdk/java/spring-boot-starter/src/test/java/io/ordo/guide";
@@ -206,6 +207,32 @@ async fn the_examples_of_the_quick_start_run() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_of_the_recipes_run() {
     run_examples(read(&Path::new(ROOT).join(RECIPES))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_order_in_the_http_guide_arrives_once_with_its_items() {
+    let page = read(&Path::new(ROOT).join(HTTP_GUIDE));
+    let blocks = page.code("sh");
+    let order = blocks.iter().find(|code| code.contains("order/finish"));
+    let shell = Shell::new().await;
+    let server = free_addresses(1)[0];
+    let _web = shell.start(&format!("ordo web --listen {server}"));
+    listening(server).await;
+    let setup = blocks[0].replace("127.0.0.1:7480", &server.to_string());
+    let script = format!(
+        "set -e; export no_proxy='*'\n{setup}{}",
+        order.unwrap().repeat(2)
+    );
+    let printed = shell.ok(&script).await;
+    assert_eq!(printed.matches(r#"{"sequence":1}"#).count(), 2, "{printed}");
+    shell
+        .ok("ordo consume lab/orders --count 1 --exec 'ordo order unpack >items'")
+        .await;
+    let items = [
+        r#"{"key":"test","payload":"glucose"}"#,
+        r#"{"key":"label","payload_base64":"AAH/"}"#,
+    ];
+    assert_eq!(shell.read("items").lines().collect::<Vec<_>>(), items);
 }
 
 #[tokio::test(flavor = "multi_thread")]
