@@ -52,6 +52,11 @@ impl<T: Ord + Copy, K: Ord + Clone + Hash> Deadlines<T, K> {
         self.due.first().map(|(at, _)| *at)
     }
 
+    /// The deadline of a key, if it has one.
+    pub(crate) fn get(&self, key: &K) -> Option<T> {
+        self.of.get(key).copied()
+    }
+
     /// Removes and returns one key whose deadline has passed.
     pub(crate) fn pop_due(&mut self, now: T) -> Option<K> {
         self.next().filter(|at| *at <= now)?;

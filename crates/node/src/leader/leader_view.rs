@@ -92,6 +92,21 @@ impl LeaderView<'_> {
         self.now.cluster
     }
 
+    /// The milliseconds until a destination's pause ends, or 0 if it is not suspended or is held. A destination that waits
+    /// in its receiver's line stays suspended after its own pause, at least until that line's next probe.
+    pub(crate) fn suspended_ms(&self, key: DestinationKey, destination: &Destination) -> u64 {
+        let left_ms = |until: ClusterTime| until.0.saturating_sub(self.now.cluster.0);
+        if destination.is_held() {
+            return 0;
+        }
+        self.loops
+            .and_then(|(_, releaser)| releaser.probes.earliest_try(key))
+            .map_or_else(
+                || left_ms(destination.suspended_until),
+                |at| left_ms(at).max(1),
+            )
+    }
+
     /// What decides whether a destination's replies are overdue.
     pub(crate) fn reply_clock(
         &self,

@@ -166,6 +166,14 @@ impl<K: Ord + Copy + Hash> Probes<K> {
         woken
     }
 
+    /// The first time at which a timer can have a waiter tried; `None` if the key does not wait.
+    pub(super) fn earliest_try(&self, key: K) -> Option<ClusterTime> {
+        let waiting = self.waiting.get(&key)?;
+        let probe = self.timers.get(&waiting.waiter.dependency);
+        let at = self.woken.get(&key).or(probe)?;
+        Some(at.max(waiting.not_before))
+    }
+
     /// The waiters in a range of keys.
     pub(super) fn within(&self, keys: RangeInclusive<K>) -> Vec<K> {
         self.waiting.range(keys).map(|(key, _)| *key).collect()

@@ -1,11 +1,13 @@
 //! Consumers and holds of a prefix.
 
+use futures_util::future::{join_all, select_all};
 use ordo_client::proto::{DestinationConfig, InterfaceConfig};
 use ordo_client::{Answer, Consumer, Delivery, Position, PositionStore, SubscribeTo, Uuid};
 use ordo_model::changes::{ChangePlan, Options};
 use ordo_model::controls::{self, Control, ControlSelection};
+use ordo_model::resume::{self, ResumeSelection};
 use ordo_tests::clients::{create, message};
-use ordo_tests::{Nodes, until};
+use ordo_tests::{Nodes, eventually, until};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
@@ -182,4 +184,53 @@ async fn a_hold_and_its_end_cover_interfaces_that_come_after_the_plan_and_name_t
     for interface in admin.all_interfaces("in/").await.unwrap() {
         assert_eq!(interface.destinations.len(), 2, "{}", interface.name);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn resuming_a_prefix_includes_the_destinations_that_wait_for_a_probe() {
+    let nodes = Nodes::three().await.unwrap();
+    let cluster = nodes.cluster().unwrap();
+    let admin = cluster.admin().timeout(ordo_tests::PATIENCE);
+    let producer = cluster.producer().start().unwrap();
+    let consumer = cluster.consumer().start().unwrap();
+    let config = InterfaceConfig {
+        breaker_failures: Some(5),
+        ..InterfaceConfig::default()
+    };
+    // A destination whose probe is under way is not suspended. The line would need over three minutes to wake half of these.
+    let names: Vec<_> = (0..40).map(|number| format!("in/{number}")).collect();
+    let created = names.iter().map(async |name| {
+        admin.create_interface(name, config.clone()).await.unwrap();
+        producer.send(name, message(name, 1)).await.unwrap();
+        let mut subscription = consumer.subscribe(name.as_str());
+        let delivery = subscription.next().await.unwrap().unwrap();
+        (subscription, delivery)
+    });
+    let mut subscriptions = Vec::new();
+    for (subscription, delivery) in join_all(created).await {
+        delivery
+            .unavailable(Duration::from_millis(1), "down")
+            .unwrap();
+        subscriptions.push(subscription);
+    }
+    eventually("every answer to be recorded", async || {
+        let all = admin.all_interfaces("in/").await.unwrap();
+        all.iter()
+            .all(|interface| !interface.destinations[0].tries.is_empty())
+            .then_some(())
+    })
+    .await;
+    let probes = subscriptions
+        .iter_mut()
+        .map(|subscription| Box::pin(subscription.next()));
+    let _probe = select_all(probes).await.0;
+
+    let selection = ResumeSelection {
+        prefix: "in/".to_owned(),
+        ..ResumeSelection::default()
+    };
+    let plan = resume::plan(&admin, &selection).await.unwrap();
+    let outcome = plan.run(&admin).await;
+    assert!(outcome.resumed >= 20, "{outcome:?}");
+    assert_eq!(outcome.resumed, outcome.selected);
 }

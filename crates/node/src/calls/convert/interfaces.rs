@@ -140,14 +140,7 @@ pub(crate) fn destination_to_proto(
             .consumer_of(interface, number)
             .map(|holder| holder.name.clone())
             .unwrap_or_default(),
-        suspended_ms: if destination.is_held() {
-            0
-        } else {
-            destination
-                .suspended_until
-                .0
-                .saturating_sub(view.cluster_time().0)
-        },
+        suspended_ms: view.suspended_ms(key, destination),
         held: destination.is_held(),
         attempts: destination.attempts,
         reason: destination.reason.clone(),
