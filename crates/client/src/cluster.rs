@@ -24,14 +24,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+mod token_file;
+
 /// Time limit for asking a leader for its members, which happens beside its other calls.
 const LEARN_MAX: Duration = Duration::from_secs(2);
 /// Most addresses remembered, given and learned ones together.
 const ADDRESSES_MAX: usize = 64;
-/// Interval at which a followed token file is read.
-const TOKEN_READ_EVERY: Duration = Duration::from_secs(1);
-/// Pause before a token that the cluster has refused is tried again.
-const UNUSABLE_TOKEN_PAUSE: Duration = Duration::from_secs(10);
 /// Shortest time between two warnings about nodes that cannot be used.
 const WARN_EVERY: Duration = Duration::from_secs(30);
 
@@ -101,44 +99,6 @@ impl Cluster {
         Self {
             shared: Arc::clone(&self.shared),
             token: Some(Bearer::of(&secret)),
-        }
-    }
-
-    /// Reads the token file every second, and moves all open streams to a new token, so that revoking the old one
-    /// interrupts nothing. The streams keep their grants and assignments. They stay with the old token while the cluster
-    /// does not know the new one, or has no role for it. Never returns, and does nothing without a token file.
-    pub async fn follow_token_file(&self) {
-        let credentials = &self.shared.dialer.credentials;
-        let Some(path) = &credentials.token_file else {
-            return std::future::pending().await;
-        };
-        let mut in_use = Secret::read(path).ok();
-        loop {
-            tokio::time::sleep(TOKEN_READ_EVERY).await;
-            let secret = match Secret::read(path) {
-                Ok(secret) if Some(&secret) != in_use.as_ref() => secret,
-                _ => continue,
-            };
-            match self.with_token(secret.clone()).admin().caller().await {
-                Ok(caller) if caller.access_mode == "required" && caller.grants.is_empty() => {
-                    let why = match caller.authentication_error.as_str() {
-                        "" => "it has no role",
-                        error => error,
-                    };
-                    tracing::error!(
-                        "open streams do not use the new token in the token file: {why}"
-                    );
-                    tokio::time::sleep(UNUSABLE_TOKEN_PAUSE).await;
-                }
-                Ok(_) => {
-                    credentials.renewals.send_replace(credentials.reload().0);
-                    in_use = Some(secret);
-                }
-                Err(error) => self.warn(
-                    "cannot check the new token in the token file",
-                    error.refusal(),
-                ),
-            }
         }
     }
 

@@ -102,6 +102,7 @@ impl Credentials {
             renewals: watch::Sender::new(0),
             has_token: secret.is_some(),
             has_worked: AtomicBool::new(false),
+            is_followed: AtomicBool::new(false),
             current: Mutex::new(Current {
                 version: 0,
                 bearer: secret.as_ref().map(Bearer::of).unwrap_or_default(),
@@ -152,6 +153,8 @@ pub(crate) struct LoadedCredentials {
     pub(crate) tls: Option<Arc<Tls>>,
     pub(crate) has_token: bool,
     has_worked: AtomicBool,
+    /// True once a task checks each new token of the token file before it is used.
+    pub(crate) is_followed: AtomicBool,
     pub(crate) token_file: Option<PathBuf>,
     /// Streams that began with a lower version of the files than this one end, and are opened again.
     pub(crate) renewals: watch::Sender<u64>,
@@ -179,17 +182,25 @@ impl LoadedCredentials {
         self.current().version
     }
 
-    /// Reads the files again, and returns the version and the token that are in use then. It blocks.
-    pub(crate) fn reload(&self) -> (u64, Bearer) {
+    /// Reads the files again, and returns the version and the token that are in use then. It blocks. A followed
+    /// token file is read only if the token in use `must_go`, since the file's token may not have passed its check.
+    pub(crate) fn reload(&self, must_go: bool) -> (u64, Bearer) {
         // Locked throughout, so that no caller sees new files under the old version.
         let mut current = self.current();
         if self.tls.as_ref().is_some_and(|tls| tls.connector.reload()) {
             current.version += 1;
         }
-        if let Some(path) = &self.token_file {
+        if let Some(path) = &self.token_file
+            && (must_go || !self.is_followed.load(Ordering::Relaxed))
+        {
             current.take_token(Secret::read(path), self.has_worked.load(Ordering::Relaxed));
         }
         (current.version, current.bearer.clone())
+    }
+
+    /// Returns true if new calls carry this token.
+    pub(crate) fn uses(&self, secret: &Secret) -> bool {
+        self.current().bearer.current == Some(authorization(secret))
     }
 
     /// Records that a node has accepted a call.

@@ -147,7 +147,7 @@ impl Dialer {
 
     /// Reads the credential files again, and creates a channel that connects on first use.
     pub(crate) fn dial(&self, address: &str) -> Result<(Fenced, Dialed), ConnectError> {
-        let (version, bearer) = self.credentials.reload();
+        let (version, bearer) = self.credentials.reload(false);
         let channel = match (&self.custom, &self.credentials.tls) {
             (Some(custom), _) => custom.channel(address)?,
             (None, None) if is_unix(address) => self.endpoint(address)?.connect_lazy(),
@@ -234,7 +234,8 @@ impl Dialed {
         }
         // Repeated failures to authenticate are answered with a rate limit.
         if refusal.is_about_credentials() || refusal.reason == Reason::RateLimited {
-            if self.credentials.reload().0 != self.version {
+            let is_invalid = self.sends_own_token && refusal.reason != Reason::PermissionDenied;
+            if self.credentials.reload(is_invalid).0 != self.version {
                 refusal.renewal = Some(Renewal::Done);
             } else if self.sends_own_token && self.credentials.awaits_renewal(&refusal) {
                 refusal.renewal = Some(Renewal::Awaited);

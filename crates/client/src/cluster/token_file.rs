@@ -1,0 +1,83 @@
+//! Moves a client's open streams to a new token in its token file, once that token is known to work.
+
+use super::Cluster;
+use crate::error::CallError;
+use ordo_wire::access::grant_of;
+use ordo_wire::token::Secret;
+use ordo_wire::v1::{GetCallerResponse, RoleGrant};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Interval at which the file is read, and at which a new token is checked until it works.
+const READ_EVERY: Duration = Duration::from_secs(1);
+/// Shortest time between two log lines about a token that is not used.
+const LOG_EVERY: Duration = Duration::from_secs(30);
+
+impl Cluster {
+    /// Reads the token file every second, and moves all open streams to a new token, so that revoking the old one
+    /// interrupts nothing. The streams keep their grants and assignments. While the old token is valid, the client keeps
+    /// using it until the new one has all of its roles. Never returns, and does nothing without a token file.
+    pub async fn follow_token_file(&self) {
+        let credentials = &self.shared.dialer.credentials;
+        let Some(path) = &credentials.token_file else {
+            return std::future::pending().await;
+        };
+        credentials.is_followed.store(true, Ordering::Relaxed);
+        let mut logged_at: Option<Instant> = None;
+        loop {
+            sleep(READ_EVERY).await;
+            let obstacle = match Secret::read(path) {
+                Ok(secret) if credentials.uses(&secret) => continue,
+                Ok(secret) => match self.obstacle_to(secret).await {
+                    Ok(obstacle) => obstacle,
+                    Err(error) => Some(error.to_string()),
+                },
+                Err(error) => Some(error.to_string()),
+            };
+            match obstacle {
+                None => {
+                    credentials
+                        .renewals
+                        .send_replace(credentials.reload(true).0);
+                    logged_at = None;
+                }
+                Some(why) if logged_at.is_none_or(|at| at.elapsed() >= LOG_EVERY) => {
+                    tracing::error!(
+                        "the token file has changed, but the previous token stays in use: {why}"
+                    );
+                    logged_at = Some(Instant::now());
+                }
+                Some(_) => {}
+            }
+        }
+    }
+
+    /// Says why a new token cannot replace the one in use; `None` if it can.
+    async fn obstacle_to(&self, secret: Secret) -> Result<Option<String>, CallError> {
+        let new = self.with_token(secret).admin().caller().await?;
+        if new.access_mode != "required" {
+            return Ok(None);
+        }
+        if !new.authentication_error.is_empty() {
+            return Ok(Some(new.authentication_error));
+        }
+        let old = self.admin().caller().await?;
+        Ok(missing_role(&old, &new))
+    }
+}
+
+/// Describes the first role of `old` that `new` lacks.
+fn missing_role(old: &GetCallerResponse, new: &GetCallerResponse) -> Option<String> {
+    let grants = |caller: &GetCallerResponse| -> Vec<_> {
+        let converted = |grant: &RoleGrant| Some(grant_of(grant.clone()).ok()?.1);
+        caller.grants.iter().filter_map(converted).collect()
+    };
+    let granted = grants(new);
+    let missing = grants(old).into_iter().find(|needed| {
+        !granted
+            .iter()
+            .any(|grant| grant.allows(needed.role, &needed.prefix, &needed.part))
+    })?;
+    Some(format!("{} lacks the role {missing}", new.identity))
+}
