@@ -157,7 +157,7 @@ impl<K: Sink> Inbound<K> {
                 self.metrics.frame(interface);
             }
             let _waiting = self.metrics.waiting(Direction::In, interface);
-            let Some(answer) = self.submit(&read, &target, arrival).await else {
+            let Some(answer) = self.submit(payload, &read, &target, arrival).await else {
                 return HandedOver::new(Outcome::Accepted, Some(interface));
             };
             if is_gone(&answer) && std::mem::take(&mut again) && self.router.forget(interface) {
@@ -199,6 +199,7 @@ impl<K: Sink> Inbound<K> {
     /// nothing to store.
     async fn submit(
         &self,
+        payload: &[u8],
         read: &Read<'_>,
         target: &Arc<Target<K>>,
         arrival: &Arrival,
@@ -220,6 +221,7 @@ impl<K: Sink> Inbound<K> {
             ) = &answer
                 && self.denials.wait_to_retry(refusal).await
             {
+                self.report_denial(payload, arrival.peer, refusal);
                 continue;
             }
             return Some(answer);

@@ -5,6 +5,7 @@
 
 use std::net::SocketAddr;
 
+use ordo_client::Refusal;
 use ordo_hl7::ack::Verdict;
 use ordo_server::tls::TlsPort;
 use ordo_tls::{Cause, Certificate, Io, Session, with_presented_certificate};
@@ -82,6 +83,16 @@ impl<K: Sink> Inbound<K> {
         } else {
             self.troubles.refused_silently(sender, text);
         }
+    }
+
+    /// Reports that a sender waits because the cluster refuses the gateway's credentials or role.
+    pub(super) fn report_denial(&self, payload: &[u8], peer: SocketAddr, denial: &Refusal) {
+        let (sender, who) = self.sending(payload, peer);
+        let text = format!(
+            "{who} waits, because the cluster denies the gateway: {}",
+            denial.text
+        );
+        self.troubles.refused(sender, text);
     }
 
     /// Reports a message that is stored, before any wait for a stage. A stage's first rejection is no refusal, because

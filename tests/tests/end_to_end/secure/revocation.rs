@@ -348,8 +348,14 @@ async fn a_gateway_moves_to_a_new_token_while_its_receiver_has_a_message() {
     let first = next_frame(&mut connection, &mut unread).await.unwrap();
     assert_eq!(field(&first.unwrap(), "MSH", 10), "1");
 
-    shell.token("next", &["producer", "consumer"]).await;
+    shell.token("next", &["producer"]).await;
     shell.ok("mv next.token gateway.token").await;
+    shell
+        .until("grep -q 'token:next lacks the role consumer' gateway.log")
+        .await;
+    shell
+        .ok("ordo access grant token:next consumer --all")
+        .await;
     shell
         .until("ordo clients --consumers | grep token:next")
         .await;
@@ -360,4 +366,18 @@ async fn a_gateway_moves_to_a_new_token_while_its_receiver_has_a_message() {
     connection.write_all(&accepted).await.unwrap();
     let second = next_frame(&mut connection, &mut unread).await.unwrap();
     assert_eq!(field(&second.unwrap(), "MSH", 10), "2");
+
+    // Without its role, the gateway leaves its sender waiting, and the status says so.
+    shell
+        .ok("ordo access revoke token:next producer --all")
+        .await;
+    let report = async {
+        shell
+            .until("ordo status | grep 'sender at.*does not have the role producer'")
+            .await;
+        shell
+            .ok("ordo access grant token:next producer --all")
+            .await;
+    };
+    tokio::join!(order(3), report);
 }
