@@ -156,15 +156,21 @@ impl Repository {
     pub(crate) async fn common_successor(&self, ids: &[Uuid]) -> Result<Option<Uuid>> {
         let mut common = None;
         for id in ids {
-            let last = match self.chain(*id, None).await?.pop() {
-                Some((last, mark)) if mark.is_none_or(|mark| mark.is_removed) => last,
-                _ => return Ok(None),
+            let Some(last) = self.last_successor(*id).await? else {
+                return Ok(None);
             };
             if *common.get_or_insert(last) != last {
                 return Ok(None);
             }
         }
         Ok(common.filter(|id| ids.contains(id)))
+    }
+
+    /// The cluster that serves in place of this one, or this one if it has no mark. `None` if a mark is unreadable.
+    pub(crate) async fn last_successor(&self, id: Uuid) -> Result<Option<Uuid>> {
+        let last = self.chain(id, None).await?.pop();
+        let unmarked = last.filter(|(_, mark)| mark.is_none_or(|mark| mark.is_removed));
+        Ok(unmarked.map(|(id, _)| id))
     }
 
     /// The cluster `old` and its successors before `end`, in order, each with its mark.

@@ -22,8 +22,7 @@ impl ClusterDirectory {
                 0
             };
             for directory in (1..=last).map(|history| cluster.with_history(history)) {
-                let is_own = (id, directory.history()) == (self.id(), self.history());
-                if !is_own && directory.has_contents().await? {
+                if !directory.is_same_as(self) && directory.has_contents().await? {
                     found.push(directory);
                 }
             }
@@ -34,14 +33,23 @@ impl ClusterDirectory {
     /// Deletes all backups and the whole archive of this history. The cluster's mark stays.
     ///
     /// # Errors
-    /// Nothing is deleted unless the cluster is superseded, or has a later history.
+    /// Nothing is deleted unless a successor or a later history has a backup in this repository.
     pub async fn delete_obsolete(&self, dry_run: bool) -> Result<Pruned> {
-        let is_newest = self.find_history(None).await?.history() == self.history();
-        if is_newest && !self.is_superseded().await? {
+        let repository = Repository::of(self.store.clone());
+        let serving = repository.last_successor(self.id()).await?;
+        let serving = repository.cluster(serving.unwrap_or(self.id()));
+        let serving = serving.find_history(None).await?;
+        if serving.is_same_as(self) {
             return Err(Error::Invalid(format!(
                 "cluster {} is not superseded, so its newest backup must stay; if another cluster has replaced it, mark it \
                  with `ordo backup supersede` first",
                 self.id()
+            )));
+        }
+        if serving.backups().await?.readable.is_empty() {
+            return Err(Error::Invalid(format!(
+                "these may be the only backups, since {serving}, which replaces them, has none; take one first. If that \
+                 cluster has another repository, delete {self} with the storage's own tools"
             )));
         }
         let mut deleted = Pruned::default();
@@ -69,6 +77,10 @@ impl ClusterDirectory {
             }
         }
         Ok(deleted)
+    }
+
+    fn is_same_as(&self, other: &Self) -> bool {
+        (self.id(), self.history()) == (other.id(), other.history())
     }
 
     /// Returns true if the cluster's mark names a successor. An unreadable mark may be the record of a removal.

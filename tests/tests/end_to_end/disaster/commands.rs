@@ -171,6 +171,9 @@ async fn a_prune_prints_the_command_that_deletes_the_backups_of_a_superseded_clu
     shell.says(&delete(&old), 2, "is not superseded").await;
     shell.destroy();
     shell.restore("--from backups --supersede").await;
+    shell
+        .says(&delete(&old), 2, "may be the only backups")
+        .await;
     shell.serve(0).await;
     let new = shell.json(CREATE).await["cluster_id"].take();
 
