@@ -146,7 +146,8 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
         }
         ProblemKind::RestoreHold => {
             "Next in the manual's \"Return to service\", once the senders have resent what was lost, is step 7: tell Ordo \
-             what each receiver has, with `ordo delivery received`. Otherwise receivers get messages twice."
+             what each receiver has, with `ordo delivery received`. Otherwise receivers get messages twice. --ahead does not \
+             cover interfaces that were created after the restored point; name their last messages with --control-id."
         }
         ProblemKind::ReceiverAhead => {
             "This is decided in step 7 of the manual's \"Return to service\", once the senders have resent what was lost."
@@ -164,7 +165,8 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
             "These messages may show as delivered. Find them at the receiver, or by the replies in the gateway's refused_interface."
         }
         ProblemKind::ReplyOverdue if !problem.reason.is_empty() => {
-            "These messages show as delivered, but the receiver may have lost them. Ask it, and resend what it lacks."
+            "These messages show as delivered, but the receiver may have lost them. Ask it, and resend what it lacks. \
+             If they are ACKs and it answers none, set answers = [] in the gateway's [[send]]."
         }
         ProblemKind::ReplyOverdue => {
             "These messages show as delivered, but the receiver may have rejected them, or filed later ones first."
@@ -349,7 +351,7 @@ impl Commands<'_> {
                 "paused" | "draining" => vec![self.for_first("Resume it", "interface resume", "")],
                 reason if reason.starts_with(OVERSIZED) => {
                     vec![self.for_first(
-                        "Raise the interface's limit",
+                        "If the gateway's limit is high enough, or you have raised it and restarted the gateway, raise the interface's",
                         "interface update",
                         " --payload-max 16MiB",
                     )]
