@@ -14,12 +14,13 @@ use ordo_wire::status::Failure;
 /// # Errors
 /// If `current` is an order with items, and the new payload is no order.
 pub fn check_edit(field: &str, current: &[u8], edited: &[u8]) -> Result<(), Failure> {
-    let is_order = items_in(current).is_some_and(|items| !items.is_empty());
-    if !is_order || items_in(edited).is_some() {
+    // An empty payload would pass for an order without items.
+    let is_order = |payload| items_in(payload).is_some_and(|items| !items.is_empty());
+    if !is_order(current) || is_order(edited) {
         return Ok(());
     }
     let text = format!(
-        "{field} is not a serialized ordo.v1.Order, but the message is a multipart order, so its receiver could not \
+        "{field} is not a serialized ordo.v1.Order with items, but the message is a multipart order, so its receiver could not \
          parse the edit; to replace one item, give the ordo command --item KEY and that item's file as --payload"
     );
     Err(Failure::field(field, text))

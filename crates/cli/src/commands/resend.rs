@@ -78,7 +78,7 @@ pub struct Args {
     #[arg(long, requires = "payload")]
     raw: bool,
     /// For a multipart order: --payload replaces only the item with this key. The other items are those of the newest
-    /// version.
+    /// version, and with --reprocess those with which that version entered its first stage.
     #[arg(long, value_name = "KEY", requires = "payload", value_parser = args::not_blank)]
     item: Option<String>,
     /// Edit one delivered message: set this header, or remove it with an empty value. The rest is that of the newest

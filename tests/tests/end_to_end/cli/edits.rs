@@ -95,6 +95,10 @@ async fn no_edit_breaks_a_multipart_order_and_its_items_can_be_corrected() {
         .ok("printf toast | ordo resend PARTS 17 --destination lis --item second --payload -")
         .await;
     assert_eq!(received("PARTS").await, "onion soup, toast");
+    shell.ok(read).await;
+    assert_eq!(shell.read("item"), "onion soup, ");
+    let empty = "ordo resend PARTS 17 --destination lis --payload /dev/null";
+    shell.says(empty, 2, "with items").await;
     shell
         .ok("ordo dlq edit SKIPS 17 --destination lis --payload got")
         .await;

@@ -218,7 +218,7 @@ impl Subject {
                 &options,
             ),
             (State::Delivered, _) => about(
-                "resend --payload FILE",
+                "resend --payload FILE --repeat-later",
                 interface,
                 &format!(" {sequence}"),
                 &options,
