@@ -22,13 +22,22 @@ final class Transaction implements AutoCloseable {
   private static final System.Logger LOG = System.getLogger(JdbcReceiver.class.getName());
   private static final int VALIDATION_SECONDS_MAX = 10;
 
+  /** How long an abort waits for a call in progress, which must not run after a pool's reset. */
+  private static final Duration CALL_WAIT_MAX = Duration.ofSeconds(1);
+
+  private final Fence fence = new Fence();
+  private final Connection borrowed;
+
+  /** The borrowed connection behind the fence, for both the receiver and the handler. */
   private final Connection connection;
+
   private final boolean autoCommit;
   private final Database database;
   private final Runnable onStuck;
   private Future<?> deadline;
   private boolean ended;
-  private volatile boolean returned;
+  private boolean released;
+  private boolean breaking;
 
   Transaction(Database database) throws SQLException {
     this(database, () -> {});
@@ -38,7 +47,8 @@ final class Transaction implements AutoCloseable {
   Transaction(Database database, Runnable onStuck) throws SQLException {
     this.database = database;
     this.onStuck = onStuck;
-    connection = database.connect();
+    borrowed = database.connect();
+    connection = fence.around(borrowed);
     limit(database.silenceMax());
     try {
       autoCommit = connection.getAutoCommit();
@@ -117,14 +127,15 @@ final class Transaction implements AutoCloseable {
     }
   }
 
-  /** Breaks the connection from another thread, since JDBC calls ignore interrupts. */
+  /**
+   * Refuses all further calls, and has another thread break the connection, since JDBC calls ignore
+   * interrupts. This method never blocks.
+   */
   synchronized void abort() {
-    try {
-      if (!returned) {
-        connection.abort(Runnable::run);
-      }
-    } catch (SQLException e) {
-      LOG.log(Level.WARNING, "cannot abort a connection: SQLSTATE {0}", e.getSQLState());
+    if (!released && !fence.isShut()) {
+      fence.shut();
+      breaking = true;
+      Watchdog.start(this::breakConnection);
     }
   }
 
@@ -157,13 +168,46 @@ final class Transaction implements AutoCloseable {
             });
   }
 
+  private void breakConnection() {
+    try {
+      fence.awaitCalls(CALL_WAIT_MAX);
+      if (!MariaDbSockets.abort(borrowed)) {
+        borrowed.abort(Runnable::run);
+      }
+    } catch (SQLException e) {
+      LOG.log(Level.WARNING, "cannot abort a connection: SQLSTATE {0}", e.getSQLState());
+    } finally {
+      boolean isLast;
+      synchronized (this) {
+        breaking = false;
+        isLast = released;
+      }
+      if (isLast) {
+        giveBack();
+      }
+    }
+  }
+
   private void release() {
     deadline.cancel(false);
+    boolean isLast;
     synchronized (this) {
-      returned = true;
+      released = true;
+      isLast = !breaking;
     }
-    try {
-      connection.close();
+    if (isLast) {
+      giveBack();
+    }
+  }
+
+  /** Returns the connection to its pool, once both the transaction and any abort have ended. */
+  private void giveBack() {
+    try (borrowed) {
+      if (fence.isShut()) {
+        // The rollback undoes the work if the abort failed, and otherwise tells the pool that the
+        // connection is broken.
+        borrowed.rollback();
+      }
     } catch (SQLException e) {
       LOG.log(Level.DEBUG, "cannot close a connection: SQLSTATE {0}", e.getSQLState());
     }
@@ -175,6 +219,10 @@ final class Transaction implements AutoCloseable {
       return proxy == arguments[0];
     }
     if (name.equals("close")) {
+      return null;
+    }
+    if (name.equals("abort")) {
+      abort();
       return null;
     }
     if (name.equals("commit")

@@ -35,6 +35,11 @@ final class Watchdog {
     return TIMER.schedule(() -> THREADS.execute(action), time.toMillis(), TimeUnit.MILLISECONDS);
   }
 
+  /** Starts an action, which may block, on another thread. */
+  static void start(Runnable action) {
+    THREADS.execute(action);
+  }
+
   /** Gets a connection. One that comes too late is closed. */
   static Connection connect(DataSource source, Duration limit) throws SQLException {
     if (!CONNECTING.tryAcquire()) {

@@ -5,6 +5,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.awaitility.Awaitility.await;
 
 import io.ordo.Admin;
+import io.ordo.Answer;
 import io.ordo.Delivery;
 import io.ordo.Message;
 import io.ordo.OrdoClient;
@@ -128,6 +129,30 @@ class MariaDbTest {
     String thrown = "the handler threw " + SQLTransientConnectionException.class.getName();
     assertThat(admin.listDeadLetters(name).map(DeadLetter::reason))
         .containsExactly(thrown + " (SQLSTATE 45000)", thrown + " (SQLSTATE 01000)");
+  }
+
+  /** The pool's own {@code abort} would turn auto-commit on and lend the connection again. */
+  @Test
+  void anAbortClosesAConnectionOfTheDriversPool() throws Exception {
+    String insert = "INSERT INTO results (name, payload) VALUES ('aborted', 'a')";
+    try (var pool = new MariaDbPoolDataSource(url("&maxPoolSize=1"))) {
+      try (Transaction transaction = TransactionTest.begin(pool)) {
+        transaction.handle(
+            (connection, delivery) -> {
+              Connection unwrapped = connection.unwrap(org.mariadb.jdbc.Connection.class);
+              Postgres.execute(connection, insert);
+              transaction.abort();
+              await().until(() -> unwrapped.isClosed() || unwrapped.getAutoCommit());
+              assertThat(unwrapped.isClosed()).as("the connection is closed").isTrue();
+              return Answer.ack();
+            },
+            null);
+      }
+      try (Connection next = pool.getConnection()) {
+        Postgres.execute(next, insert.replace("'a'", "'b'"));
+      }
+    }
+    assertThat(results("aborted")).containsExactly("b");
   }
 
   /** MariaDB rolls back after a conflict, and the next statement begins a new transaction. */
