@@ -33,7 +33,7 @@ impl ClusterDirectory {
     /// Deletes all backups and the whole archive of this history. The cluster's mark stays.
     ///
     /// # Errors
-    /// Nothing is deleted unless a successor or a later history has a backup in this repository.
+    /// Nothing is deleted unless a successor or a later history has a backup in this repository, and the newest has all its files.
     pub async fn delete_obsolete(&self, dry_run: bool) -> Result<Pruned> {
         let repository = Repository::of(self.store.clone());
         let serving = repository.last_successor(self.id()).await?;
@@ -46,12 +46,13 @@ impl ClusterDirectory {
                 self.id()
             )));
         }
-        if serving.backups().await?.readable.is_empty() {
+        let Some(newest) = serving.backups().await?.readable.pop() else {
             return Err(Error::Invalid(format!(
                 "these may be the only backups, since {serving}, which replaces them, has none; take one first. If that \
                  cluster has another repository, delete {self} with the storage's own tools"
             )));
-        }
+        };
+        serving.check_backup(&newest).await?;
         let mut deleted = Pruned::default();
         // The manifests go first, so that an interrupted run leaves no backup that lacks its files.
         for directory in [BACKUPS, PENDING, FILES, LOG, GAPS] {

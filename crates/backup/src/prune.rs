@@ -85,11 +85,7 @@ impl ClusterDirectory {
         retention.check()?;
         let backups = self.all_manifests().await?;
         // Only objects that are listed here are deleted, so none of a backup that starts later.
-        let listed = self.list(FILES).await?;
-        let mut files: BTreeMap<_, _> = listed
-            .into_iter()
-            .map(|object| (object.name, object.bytes))
-            .collect();
+        let mut files = self.file_lengths().await?;
         if let Some(newest) = backups.last() {
             self.check_files(newest, &files)?;
         }
@@ -149,6 +145,16 @@ impl ClusterDirectory {
             Some(unreadable) => Err(unreadable.error),
             None => Ok(backups.readable),
         }
+    }
+
+    /// Fails if a file of this backup is missing or truncated.
+    pub(crate) async fn check_backup(&self, backup: &Manifest) -> Result<()> {
+        self.check_files(backup, &self.file_lengths().await?)
+    }
+
+    async fn file_lengths(&self) -> Result<BTreeMap<String, u64>> {
+        let listed = self.list(FILES).await?.into_iter();
+        Ok(listed.map(|object| (object.name, object.bytes)).collect())
     }
 
     fn check_files(&self, backup: &Manifest, lengths: &BTreeMap<String, u64>) -> Result<()> {

@@ -188,6 +188,9 @@ async fn a_prune_prints_the_command_that_deletes_the_backups_of_a_superseded_clu
         .await;
     shell.says(&delete(&new), 2, "is not superseded").await;
     assert_eq!(contents(&shell.path("backups")), before);
+    shell.ok(&format!("mv backups/{new}/files away")).await;
+    shell.says(command, 1, "newest backup is damaged").await;
+    shell.ok(&format!("mv away backups/{new}/files")).await;
     shell.says(command, 0, "deleted 1 backup").await;
     let left = format!("find backups/{old} -type f");
     assert_eq!(shell.ok(&left).await, "");
