@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 /// Interval at which the file is read, and at which a new token is checked until it works.
 const READ_EVERY: Duration = Duration::from_secs(1);
-/// Shortest time between two log lines about a token that is not used.
+/// Time after which the reason for not using a token is logged again.
 const LOG_EVERY: Duration = Duration::from_secs(30);
 
 impl Cluster {
@@ -24,7 +24,7 @@ impl Cluster {
             return std::future::pending().await;
         };
         credentials.is_followed.store(true, Ordering::Relaxed);
-        let mut logged_at: Option<Instant> = None;
+        let mut logged: Option<(String, Instant)> = None;
         loop {
             sleep(READ_EVERY).await;
             let obstacle = match Secret::read(path) {
@@ -40,13 +40,17 @@ impl Cluster {
                     credentials
                         .renewals
                         .send_replace(credentials.reload(true).0);
-                    logged_at = None;
+                    logged = None;
                 }
-                Some(why) if logged_at.is_none_or(|at| at.elapsed() >= LOG_EVERY) => {
+                Some(why)
+                    if logged
+                        .as_ref()
+                        .is_none_or(|(last, at)| *last != why || at.elapsed() >= LOG_EVERY) =>
+                {
                     tracing::error!(
                         "the token file has changed, but the previous token stays in use: {why}"
                     );
-                    logged_at = Some(Instant::now());
+                    logged = Some((why, Instant::now()));
                 }
                 Some(_) => {}
             }
