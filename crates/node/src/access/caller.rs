@@ -88,6 +88,8 @@ pub(crate) struct Caller {
     grants: Arc<[RoleGrant]>,
     /// Separates the ids that this identity chooses from those of others.
     namespace: Option<Uuid>,
+    /// The identity of the token with which the caller began, if it has presented that.
+    pub(crate) first_identity: Option<Arc<str>>,
     view: watch::Receiver<View>,
     logged: Arc<AtomicU32>,
 }
@@ -114,6 +116,7 @@ impl Caller {
             identity: None,
             grants: Arc::default(),
             namespace: None,
+            first_identity: None,
             logged: Arc::default(),
         }
     }
@@ -123,7 +126,8 @@ impl Caller {
     pub(crate) fn continue_as(&mut self, first_token: &TokenHash) {
         let access = self.gate.access();
         let first = access.token_with(first_token);
-        self.namespace = first.map(|(identity, _)| namespace_of(identity));
+        self.first_identity = first.map(|(identity, _)| Arc::clone(identity));
+        self.namespace = self.first_identity.as_deref().map(namespace_of);
     }
 
     /// Authenticates the caller, and checks that it may make this RPC for some interface. Nothing is counted yet.

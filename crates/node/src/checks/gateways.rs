@@ -116,6 +116,18 @@ impl GatewayWarnings {
         Ok(response)
     }
 
+    /// Gives the warnings of a gateway's former identity to its current one, so that its reports can end them.
+    pub(crate) fn pass_on(&self, term: Option<u64>, former: &Arc<str>, current: Option<&Arc<str>>) {
+        let by_identity = &mut self.of(term).by_identity;
+        for (key, warning) in by_identity
+            .remove(&Some(Arc::clone(former)))
+            .unwrap_or_default()
+        {
+            let warnings = by_identity.entry(current.cloned()).or_default();
+            warnings.entry(key).or_insert(warning);
+        }
+    }
+
     /// The latest warnings of each kind.
     pub(crate) fn problems(&self, term: Option<u64>) -> Vec<ClusterProblem> {
         let term = self.of(term);

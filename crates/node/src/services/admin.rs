@@ -311,8 +311,13 @@ impl Admin {
         let caller = Caller::of(&request);
         self.reader.confirm().await?;
         let context = &self.reader.context;
-        respond(context.peers.checks.gateways.take(
-            context.cluster.leading_term(),
+        let gateways = &context.peers.checks.gateways;
+        let term = context.cluster.leading_term();
+        if let Some(former) = &caller.first_identity {
+            gateways.pass_on(term, former, caller.identity());
+        }
+        respond(gateways.take(
+            term,
             caller.identity(),
             caller.address(),
             request.into_inner(),

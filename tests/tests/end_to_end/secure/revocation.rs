@@ -366,18 +366,29 @@ async fn a_gateway_moves_to_a_new_token_while_its_receiver_has_a_message() {
     connection.write_all(&accepted).await.unwrap();
     let second = next_frame(&mut connection, &mut unread).await.unwrap();
     assert_eq!(field(&second.unwrap(), "MSH", 10), "2");
+}
 
-    // Without its role, the gateway leaves its sender waiting, and the status says so.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn the_status_warns_of_a_denied_gateway_until_a_new_token_lets_its_sender_through() {
+    let shell = Shell::secure(1).await;
     shell
-        .ok("ordo access revoke token:next producer --all")
+        .ok("ordo interface create HL7 --held && ordo cert server gateway --dir . --host 127.0.0.1")
         .await;
-    let report = async {
+    let gateway = shell.gateway("").await;
+    let mut sender = Sender::connect(gateway.mllp).await.unwrap();
+    shell
+        .ok("ordo access revoke token:gateway producer --all")
+        .await;
+    let mend = async {
         shell
             .until("ordo status | grep 'sender at.*does not have the role producer'")
             .await;
-        shell
-            .ok("ordo access grant token:next producer --all")
-            .await;
+        shell.token("next", &["producer", "consumer"]).await;
+        shell.ok("mv next.token gateway.token").await;
     };
-    tokio::join!(order(3), report);
+    let order = "MSH|^~\\&|HIS|WARD|LIS|LAB|20240101||ORM^O01|1|P|2.5\r".into();
+    let (reply, ()) = tokio::join!(sender.send(&order), mend);
+    assert_eq!(reply.unwrap().0, "AA");
+    shell.until("ordo status --check").await;
 }
