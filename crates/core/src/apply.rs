@@ -1,8 +1,8 @@
 //! Applies commands to the state. One match selects the handler, and each kind of command has its own file.
 //!
-//! Every command passes through that match, so the step budget and the check of invariants are written once and no
-//! handler can omit them. Handlers return a refusal as a value: the entry is already committed, and every replica must
-//! get past it in the same way.
+//! Every command passes through that match, so the step budget (`steps.rs`) and the invariant check are set up in one
+//! place and no handler can omit them. Handlers return a refusal as a value: the entry is already committed, and every
+//! replica must get past it in the same way.
 
 mod access;
 mod answer;
@@ -60,8 +60,10 @@ use crate::reply::Reply;
 use context::{CommandContext, InterfaceContext};
 
 impl CommandContext<'_> {
-    /// Runs a command, and checks what it left behind. Frequent and large commands stay in place, and their handlers take
-    /// out what they keep.
+    /// Dispatches a command to its handler, and then checks the invariants of the command's interface.
+    ///
+    /// Frequent or large commands are passed by mutable reference, so that their handlers can move data out instead of
+    /// cloning it.
     fn run(&mut self, command: &mut Command) -> Reply {
         let id = command.interface();
         self.steps.begin_command(self.level, self.rules);

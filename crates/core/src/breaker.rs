@@ -1,11 +1,12 @@
-//! Circuit breakers: what the outcomes of all interfaces say about a stage or a receiver that they share.
+//! Circuit breakers, which tell an outage from bad messages by pooling the outcomes of all interfaces at a shared stage
+//! or receiver, called a *dependency*.
 //!
-//! A quiet interface cannot tell a bad message from an outage, because it has no second message to compare with. So the
-//! outcomes are pooled for each *dependency*. The pool is replicated, so that an election does not close a breaker, and
-//! so that each report is judged with all earlier ones counted, even those in the same entry.
+//! A quiet interface cannot make this distinction alone, because it has no second message to compare with. The pooled
+//! outcomes are replicated, so that an election does not close a breaker, and so that each report is judged with all
+//! earlier reports counted, even those in the same entry.
 //!
-//! A dependency has no breaker until something fails there, or it sends a reply that it owes.
-//! The leader decides when waiting messages are tried again.
+//! A breaker is created only when a try fails at the dependency, or when a receiver sends an application reply that it
+//! owed. The leader decides when waiting messages are tried again.
 
 mod doubt;
 mod evidence;
@@ -27,32 +28,34 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Breakers that are examined for expiry whenever one is added.
+/// Number of breakers sampled as candidates for eviction whenever a breaker is added.
 const EXAMINED: usize = 8;
 
-/// A message in a stage or at a destination, named by the dead letter that it would become there.
+/// Identifies a message in a stage or at a destination, by its interface and the key of the dead letter that it would
+/// become there.
 pub type TriedMessage = (InterfaceId, DeadLetterKey);
 
-/// Identifies a stage with its workers' prefix, or a receiver. The hash is stored, so its formula is permanent.
+/// Identifies a dependency: a stage together with its workers' interface prefix, or a receiver. The value is a hash
+/// that is persisted, so the formula must never change.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct DependencyId(pub u64);
 
 impl DependencyId {
-    /// A stage, as the workers with this prefix run it.
+    /// Returns the id of a stage as run by the workers that subscribe to the interface prefix `prefix`.
     #[must_use]
     pub fn of_stage(stage: &str, prefix: &str) -> Self {
         Self::hash(1, stage.as_bytes(), prefix)
     }
 
-    /// A receiver that its consumers have named.
+    /// Returns the id of a receiver for which the consumer has given a name.
     #[must_use]
     pub fn of_receiver(name: &str) -> Self {
         Self::hash(2, &[], name)
     }
 
-    /// The receiver of a consumer that has named none.
+    /// Returns the id of an unnamed receiver, which is identified by the consumer's id and the destination's name.
     #[must_use]
     pub fn of_consumer(consumer: ConsumerId, destination: &str) -> Self {
         Self::hash(3, consumer.0.as_bytes(), destination)
@@ -66,39 +69,44 @@ impl DependencyId {
     }
 }
 
-/// The recent outcomes at one dependency.
+/// The circuit breaker of one dependency, with the recent outcomes on which its state and its alarms are based.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Breaker {
     pub(crate) evidence: Evidence,
     pub(crate) failures: Failures,
-    /// The log index of the last report that was a message's first `unavailable`, until a later try has been accepted.
+    /// The log index of the latest report that was some message's first `unavailable`. Reset to `None` when a try that
+    /// began after that report succeeds, which shows that the dependency is up.
     pub(crate) unavailable_index: Option<u64>,
-    /// True once a message has waited for it. Until then the leader need not hear of messages that pass.
+    /// True once any message has waited for this dependency. Until then, the leader need not be notified when messages
+    /// pass.
     pub(crate) has_had_waiters: bool,
-    /// How far a receiver has got with the replies that it owes.
+    /// The receiver's progress, across all its interfaces, in sending the application replies that it owes.
     pub(crate) pace: Pace,
-    /// The time of the last try that failed, or of the last such reply.
+    /// The time of the last failed try, or of the last owed application reply. Used to evict idle breakers, and as the
+    /// time of the last failure.
     troubled_at: ClusterTime,
-    /// Since feature level 9, and stored as the row's extension.
+    /// The state added in feature level 9, which is stored separately as the row's extension.
     #[serde(skip)]
     pub extension: BreakerExtension,
 }
 
-/// What a breaker keeps to tell bad messages from an outage.
+/// The part of a breaker's state that was added in feature level 9, mainly to tell bad messages from an outage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BreakerExtension {
     pub(crate) doubt: Doubt,
     pub(crate) first_tries: FirstTries,
     pub(crate) rejections: RecentRejections,
-    /// The casualties that were listed because the breaker opened, until it is known whether there was an outage.
+    /// The failed messages that were provisionally listed as casualties of an outage when the breaker opened. They are
+    /// tracked here until it is known whether there really was an outage.
     pub(crate) presumed_casualties: Vec<TriedMessage>,
-    /// True if an excused message has failed again with the breaker closed, since the last of those was listed.
+    /// True if a previously excused message has failed again while the breaker was closed, since the last presumed
+    /// casualty was added. That suggests bad messages rather than an outage.
     pub(crate) has_bad_waiter: bool,
 }
 
 impl Breaker {
-    /// True if at least ten of the recent messages, and a quarter of them, have failed for good or were finally
-    /// rejected, unless that is [one interface's burst](Self::is_confined).
+    /// Returns true if at least ten of the recent messages, and at least a quarter of them, have failed permanently or
+    /// were finally rejected, unless that is [one interface's burst](Self::is_confined).
     #[must_use]
     pub fn is_failing(&self, now: ClusterTime) -> bool {
         self.fails_many(now) && !self.is_confined()
@@ -108,41 +116,45 @@ impl Breaker {
         self.failures.are_many(now) && !self.extension.first_tries.mostly_pass(now)
     }
 
-    /// True if the recent failures come from one interface, and another interface has had a message pass since, or at
-    /// most 15 s before the last failure.
+    /// Returns true if the recent failures are confined to one interface. This also requires that a message of another
+    /// interface has passed since the last failure, or at most 15 s before it.
     #[must_use]
     pub fn is_confined(&self) -> bool {
         self.extension.first_tries.are_confined(self.troubled_at)
     }
 
-    /// True if passes have cleared every excused failure, so that its waiters only wait for their next try.
+    /// Returns true if enough other messages have passed to show that the excused failures were no outage. The excused
+    /// messages are then only waiting for their next try.
     #[must_use]
     pub const fn is_cleared(&self) -> bool {
         self.extension.doubt.is_cleared()
     }
 
-    /// True if the breaker has evidence of an outage, or final rejections that an alarm would list.
+    /// Returns true if the breaker has evidence of an outage, or recent final rejections that an alarm would list.
     pub(crate) fn has_failures_on_record(&self) -> bool {
         !self.evidence.is_empty() || self.extension.rejections.has_run()
     }
 
-    /// The last 40 messages that failed for good, newest first.
+    /// Returns the last 40 messages that failed permanently, newest first.
     pub fn recent_failures(&self) -> impl Iterator<Item = TriedMessage> {
         self.failures.recent()
     }
 
-    /// The messages that failed for good in its outages. An operator may have resolved some of them since.
+    /// Returns the *casualties*, the messages that failed permanently during an outage of this dependency. An operator
+    /// may have resolved some of them since.
     pub fn casualties(&self) -> impl Iterator<Item = TriedMessage> {
         self.failures.casualties.iter().copied()
     }
 
-    /// Lists the failures that have led up to this moment as casualties of an outage, and returns them.
+    /// Attributes the recent run of permanent failures to an outage with the given reason. Returns the messages that
+    /// are newly listed as casualties of an outage.
     pub(crate) fn note_outage(&mut self, reason_hash: u64) -> Vec<TriedMessage> {
         self.failures
             .list_casualties(reason_hash, |message| self.evidence.has(message))
     }
 
-    /// Notes that a failure is excused, which may mean that the last messages have failed in an outage.
+    /// Records that a failure has been excused, and provisionally attributes the recent permanent failures to an
+    /// outage, unless they are confined to one interface.
     pub(crate) fn presume_outage(&mut self, reason_hash: u64) {
         self.extension.doubt.note_excuse();
         if self.is_confined() {
@@ -157,14 +169,16 @@ impl Breaker {
             .extend(listed.into_iter().take(room));
     }
 
-    /// Drops the evidence, because its failures have been cleared.
+    /// Closes the breaker by dropping the evidence of an outage, after enough messages have passed to clear the
+    /// failures.
     pub(crate) fn close(&mut self) {
         self.evidence = Evidence::default();
         self.review_casualties();
     }
 
-    /// Takes the presumed casualties off the list if the messages that opened the breaker were bad: other messages have
-    /// cleared their failures, none of them has passed, and one has failed again.
+    /// Withdraws the provisional attribution of failed messages to an outage if the messages that opened the breaker
+    /// turn out to be bad. That is the case if other messages have cleared their failures, none of them has passed, and
+    /// one has failed again.
     pub(crate) fn review_casualties(&mut self) {
         let extension = &mut self.extension;
         if extension.has_bad_waiter
@@ -178,7 +192,8 @@ impl Breaker {
         }
     }
 
-    /// Notes that an excused message has passed, so that the failures before it were an outage's, on whichever interfaces.
+    /// Records that an excused message has passed, which proves that there was an outage. The permanent failures before
+    /// it are attributed to that outage, whichever interfaces they are on.
     pub(crate) fn confirm_outage(&mut self) {
         self.extension.presumed_casualties.clear();
         if let Some(reason_hash) = self.failures.last_reason() {
@@ -187,35 +202,37 @@ impl Breaker {
     }
 }
 
-/// The breakers of all dependencies at which something has failed.
+/// The circuit breakers of all dependencies. A dependency without a failure or an owed reply has no breaker.
 #[derive(Clone, Debug, Default)]
 pub struct Breakers {
     pub(crate) all: BTreeMap<DependencyId, Breaker>,
-    /// Those that have changed since their rows were taken.
+    /// The dependencies whose breakers have changed since they were last saved.
     pub(crate) dirty: BTreeSet<DependencyId>,
-    /// A breaker whose resolved casualties are dropped at the end of the entry, when other interfaces can be read.
+    /// The dependency whose list of outage casualties is to be pruned of resolved messages. This is deferred to the end
+    /// of the log entry, when all interfaces can be read.
     pub(crate) to_tidy: Option<DependencyId>,
-    /// Changes to the final rejections that interfaces list. They are made at the end of the entry, for the same reason.
+    /// Pending changes to the interfaces' lists of final rejections. They are applied at the end of the log entry,
+    /// because a command can change only its own interface.
     pub(crate) listings: Vec<Listing>,
 }
 
-/// A change to the final rejections that are listed for an operator.
+/// A pending change to the final rejections that are listed for an operator.
 #[derive(Clone, Debug)]
 pub(crate) enum Listing {
-    /// The rejections belong to an alarm of a dependency.
+    /// List these rejected messages under the given alarm of the given dependency.
     Add(DependencyId, RejectionAlarm, Vec<TriedMessage>),
-    /// The rejections were ordinary after all.
+    /// Unlist these rejected messages, because the alarm turned out to be false.
     Remove(Vec<TriedMessage>),
 }
 
 impl Breakers {
-    /// The breaker of a dependency.
+    /// Returns the breaker of a dependency, if it has one.
     #[must_use]
     pub fn get(&self, dependency: DependencyId) -> Option<&Breaker> {
         self.all.get(&dependency)
     }
 
-    /// All breakers.
+    /// Returns all breakers with their dependencies.
     pub fn iter(&self) -> impl Iterator<Item = (DependencyId, &Breaker)> {
         self.all.iter().map(|(id, breaker)| (*id, breaker))
     }
@@ -226,7 +243,8 @@ impl Breakers {
         Some(breaker)
     }
 
-    /// The breaker of a dependency at which a try has just failed. It is created if there is none.
+    /// Returns the breaker of a dependency for updating, and creates it if necessary. Marks the breaker as dirty and
+    /// sets its last-activity time to `now`.
     pub(crate) fn troubled(&mut self, dependency: DependencyId, now: ClusterTime) -> &mut Breaker {
         self.dirty.insert(dependency);
         let breaker = self.all.entry(dependency).or_default();
@@ -234,8 +252,11 @@ impl Breakers {
         breaker
     }
 
-    /// Before a breaker is added for `new`, removes one that has expired, or a quiet one if there are too many. Ids are
-    /// hashes, so the neighbors of `new` are a random sample, and the same on every replica.
+    /// Evicts one breaker before a breaker is added for `new`, and returns the evicted dependency.
+    ///
+    /// The candidate is the longest-idle breaker in a small sample, and is evicted only if it has expired or
+    /// `BREAKERS_MAX` is reached. Ids are hashes, so the ids that follow `new` are a random sample that is the same on
+    /// every replica.
     pub(crate) fn make_room(
         &mut self,
         new: DependencyId,
@@ -260,8 +281,8 @@ impl Breakers {
         Some(quietest)
     }
 
-    /// Takes a failed message that an operator has skipped out of its outage, so that sending the casualties does not
-    /// undo that decision.
+    /// Removes a failed message that an operator has skipped from every breaker's lists, so that retrying all
+    /// casualties of an outage does not undo the operator's decision.
     pub(crate) fn forget_failure(&mut self, message: TriedMessage) {
         for (id, breaker) in &mut self.all {
             if breaker.failures.forget(message) {
@@ -270,7 +291,8 @@ impl Breakers {
         }
     }
 
-    /// Drops some casualties of the breaker [`Self::to_tidy`] that have been resolved.
+    /// Removes resolved messages from the outage casualties of the breaker [`Self::to_tidy`]. Each call examines a
+    /// bounded number of casualties.
     pub(crate) fn tidy(&mut self, is_unresolved: impl Fn(TriedMessage) -> bool) {
         if let Some(breaker) = self.to_tidy.take().and_then(|id| self.get_mut(id)) {
             breaker.failures.tidy(is_unresolved);

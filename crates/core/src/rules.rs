@@ -1,8 +1,8 @@
-//! The rules that guarantees depend on, one function each, so that a simulation can break one at a time and test that
-//! its checks notice.
+//! The decisions on which the guarantees depend, as one function each, so that a simulation can break one rule at a
+//! time and verify that its checks detect the bug.
 //!
-//! Apply and the leader's streams get them as a value. Only the simulations' package has others than [`Production`], so
-//! no switch and no cargo feature can bring a broken rule into `ordo`.
+//! Apply and the leader's streams receive the rules as a value. Only simulations and tests have implementations other
+//! than [`Production`], so no runtime switch or cargo feature can bring a broken rule into `ordo`.
 
 use crate::command::RunPosition;
 use crate::ids::{
@@ -12,142 +12,150 @@ use crate::interface::{OrderItem, Slot, Status};
 use crate::limits::{STEPS_PER_COMMAND, STEPS_PER_ENTRY};
 use std::fmt;
 
-/// Rules of apply, and of the checks that a leader makes before proposing. The default methods are how Ordo works; only
-/// simulations override them.
+/// The decisions made by apply, and by the leader before it proposes. The default methods are Ordo's real behavior.
+/// Only simulations and tests override them, mainly to inject bugs.
 pub trait Rules: fmt::Debug + Send + Sync + 'static {
-    /// Steps of long work that the commands of an entry share (guarantee 15). Tests lower it to reach the bound.
+    /// Returns the budget of per-message work steps that all commands of one log entry share (guarantee 15). Tests
+    /// lower the budget so that they can exhaust it.
     #[must_use]
     fn steps_per_entry(&self) -> u64 {
         STEPS_PER_ENTRY
     }
 
-    /// Steps that each command may take beyond those; at least 1.
+    /// Returns the number of work steps that each command may take in addition to the entry's shared budget. Must be at
+    /// least 1.
     #[must_use]
     fn steps_per_command(&self) -> u64 {
         STEPS_PER_COMMAND
     }
 
-    /// The state's time after an entry: it never goes back.
+    /// Returns the state's cluster time after an entry is applied. The time never goes backward.
     #[must_use]
     fn time(&self, state: ClusterTime, entry: ClusterTime) -> ClusterTime {
         state.max(entry)
     }
 
-    /// Returns true if an entry's ingests may be executed: the one before it in its run was applied (guarantee 3).
+    /// Returns true if the entry at position `new` directly follows the `last` applied entry in the same proposer run.
+    /// Only then may the entry's ingests be executed (guarantee 3).
     #[must_use]
     fn follows(&self, last: RunPosition, new: RunPosition) -> bool {
         (new.term, new.run, new.n) == (last.term, last.run, last.n + 1)
     }
 
-    /// The sequence of a message, after the interface's `last` one (guarantee 2).
+    /// Returns the sequence for a new message, given the interface's `last` sequence (guarantee 2).
     #[must_use]
     fn next_sequence(&self, last: Sequence) -> Sequence {
         last.next()
     }
 
-    /// The sequence that a `message_id` is known to have; `None` if the id is new (guarantee 4).
+    /// Returns the sequence of the message that an ingest duplicates, given the result of looking up the ingest's id.
+    /// `None` means that the ingest is treated as new (guarantee 4).
     #[must_use]
     fn known(&self, sequence: Option<Sequence>) -> Option<Sequence> {
         sequence
     }
 
-    /// Returns true if a derived id may be given to a message that the system makes: no other message has it (guarantee
-    /// 10).
+    /// Returns true if a derived id may be given to a copy. `known` is the sequence of the message that already has the
+    /// id, if any (guarantee 10).
     #[must_use]
     fn is_free(&self, known: Option<Sequence>) -> bool {
         known.is_none()
     }
 
-    /// Returns true if a repeated id comes with the same payload (guarantee 4).
+    /// Returns true if an ingest with a known id has the same digest as the original message (guarantee 4).
     #[must_use]
     fn same_payload(&self, known: Option<Digest>, given: Digest) -> bool {
         known == Some(given)
     }
 
-    /// Returns true if messages behind a transient refusal may be taken: their frame names the latest refusal
-    /// (guarantee 13).
+    /// Returns true if ingest may resume after a transient refusal. The producer's frame must name the `latest`
+    /// refusal, which shows that the producer has seen it (guarantee 13).
     #[must_use]
     fn names_refusal(&self, latest: u64, given: u64) -> bool {
         given == latest
     }
 
-    /// Returns true if the oldest finished message is still remembered: `finished` of them are, `kept_max` may be, and
-    /// this one is `young` (guarantee 4).
+    /// Returns true if deduplication keeps its oldest finished message (guarantee 4). `finished` is the number of
+    /// messages remembered, `kept_max` is the limit, and `young` says that the oldest one has not expired.
     #[must_use]
     fn remembers(&self, finished: usize, kept_max: usize, young: bool) -> bool {
         young && finished <= kept_max
     }
 
-    /// Returns true if a producer that has received the answers through `received` may not have received the one to its
-    /// message `finished`, and so may send it again (guarantee 4).
+    /// Returns true if a producer that has confirmed the responses up to the sequence `received` may have missed the
+    /// response for its message `finished`, and so may replay that message (guarantee 4).
     #[must_use]
     fn is_unreceived(&self, received: Sequence, finished: Sequence) -> bool {
         finished > received
     }
 
-    /// Returns true if a message waits in the stage that a report is about (guarantee 11).
+    /// Returns true if a message is pending in the stage that a report names (guarantee 11).
     #[must_use]
     fn in_stage(&self, slot: &Slot, stage: StageNumber) -> bool {
         slot.status == Status::Pending && slot.stage == stage
     }
 
-    /// Returns true if `complete` counts: its turn is not older than the one in which the message `entered` the stage
-    /// (guarantee 11).
+    /// Returns true if a `complete` report from the turn `given` is accepted. That turn must not be older than the turn
+    /// in which the message `entered` the stage (guarantee 11).
     #[must_use]
     fn completes(&self, entered: Turn, given: Turn) -> bool {
         entered <= given
     }
 
-    /// Returns true if the chained outcomes of a report count: its own outcome was `accepted`, so they are based on the
-    /// result that the message has (guarantee 11).
+    /// Returns true if the later outcomes of a chained report are applied. They build on the first outcome, so that one
+    /// must have been `accepted` (guarantee 11).
     #[must_use]
     fn chain_goes_on(&self, accepted: bool) -> bool {
         accepted
     }
 
-    /// Returns true if a payload with this row (0 for the ingest, n for stage n - 1) is the one that entered a stage:
-    /// neither that stage nor a later one wrote it (guarantees 10 and 11).
+    /// Returns true if a stored payload is still the input of an assigned stage, and has not been overwritten by that
+    /// stage or a later one (guarantees 10 and 11). `payload_row` is 0 for the ingested payload, and n for the output
+    /// of the message's nth stage.
     #[must_use]
     fn entered(&self, payload_row: u8, stages_passed: u8) -> bool {
         payload_row <= stages_passed
     }
 
-    /// Returns true if any other report counts: it is from the `current` turn (guarantee 11).
+    /// Returns true if a report other than `complete` is accepted, which requires that it is from the message's
+    /// `current` turn (guarantee 11).
     #[must_use]
     fn is_current(&self, current: Turn, given: Turn) -> bool {
         current == given
     }
 
-    /// Returns true if a worker's `unavailable` suspends its stage: nothing has suspended or resumed the stage since the
-    /// assignment, whose `given` generation is the `current` one.
+    /// Returns true if a worker's `unavailable` may suspend the stage. The stage's generation at the time of the
+    /// assignment (`given`) must still be the `current` one, which means that the stage has not been suspended or
+    /// resumed since.
     #[must_use]
     fn is_current_outage(&self, current: u32, given: u32) -> bool {
         current == given
     }
 
-    /// Returns true if a report ends a suspended stage's pause, or prolongs it where the stage does not go on (`resumes`):
-    /// it is from the turn in which the stage's `probe` was assigned.
+    /// Returns true if a report from the turn `given` is the result of a suspended stage's probe, which was assigned in
+    /// the turn `probe`. Such a report resumes the stage if `resumes` is true, and otherwise lengthens the pause.
     #[must_use]
     fn ends_pause(&self, probe: Option<Turn>, given: Turn, resumes: bool) -> bool {
         let _ = resumes;
         probe == Some(given)
     }
 
-    /// Returns true if a message that has passed disproves a failure: its try began after that failure was applied
-    /// (guarantee 8). Both are log indexes.
+    /// Returns true if a successful try disproves an earlier failure, which requires that the try began after the
+    /// failure was applied (guarantee 8). Both arguments are log indexes.
     #[must_use]
     fn is_acceptance(&self, failed_index: u64, began_index: u64) -> bool {
         failed_index <= began_index
     }
 
-    /// Returns true if a breaker is open because so many first failures are still `listed` (guarantee 8).
+    /// Returns true if a breaker is open because too few messages pass: the number of first failures that successes
+    /// have not canceled out (`listed`) has reached `breaker_failures` (guarantee 8).
     #[must_use]
     fn little_passes(&self, listed: usize, breaker_failures: usize) -> bool {
         listed >= breaker_failures
     }
 
-    /// Returns true if a breaker clears its failures, so that the retries of their messages are no sign of an outage
-    /// (guarantee 8).
+    /// Returns true if a breaker clears its recorded failures, so that further failures of the same messages do not
+    /// count as evidence of an outage (guarantee 8).
     #[must_use]
     fn clears_failures(&self, enough_have_passed: bool) -> bool {
         enough_have_passed
@@ -165,8 +173,8 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         true
     }
 
-    /// The sequence by which the outside knows the work on a message: its origin's, so that nothing is done twice for a
-    /// message that comes again under another one (guarantee 10).
+    /// Returns the sequence from which a worker's idempotency key is derived. This is the origin, so that external
+    /// systems do not act twice for a message that runs again under a new sequence (guarantee 10).
     #[must_use]
     fn known_outside_as(&self, origin: Sequence, sequence: Sequence) -> Sequence {
         let _ = sequence;
@@ -179,146 +187,161 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         count >= max
     }
 
-    /// Returns true if the watermark may pass a message, which `waits` while a stage, an operator or the cap of the
-    /// dead letters keeps it (guarantees 5, 8 and 9).
+    /// Returns true if the watermark may pass a message (guarantees 5, 8 and 9). `waits` is true while the message is
+    /// waiting for a stage, for an operator, or for room under the dead letter cap.
     #[must_use]
     fn releases(&self, status: Status, waits: bool) -> bool {
         let _ = status;
         !waits
     }
 
-    /// Returns true if a decision counts: nobody has decided, and nothing has happened, since the `given` turn was read.
+    /// Returns true if an operator's or the leader's decision is accepted. The turn on which the decision is based
+    /// (`given`) must still be the `current` one, so that nothing has happened in between.
     #[must_use]
     fn decides(&self, current: Turn, given: Turn) -> bool {
         current == given
     }
 
-    /// Returns true if the time for which something is held has passed, by the interface's clock in milliseconds.
+    /// Returns true if a timed hold that lasts until `until_ms` has expired at `time_ms`. Both are read from the
+    /// interface's clock.
     #[must_use]
     fn is_over(&self, until_ms: u64, time_ms: u64) -> bool {
         until_ms <= time_ms
     }
 
-    /// The destination that gets the contents which an operator gave a message for this one.
+    /// Returns the destination that receives an edit which an operator made for `destination`. Correct rules return
+    /// that same destination.
     #[must_use]
     fn gets_edit(&self, destination: DestinationNumber) -> DestinationNumber {
         destination
     }
 
-    /// Returns true if a repeat is dropped, which it is if all redrives that it follows have failed again (guarantee 10).
+    /// Returns true if a message that a repair repeats behind redrives is dropped as unnecessary. `have_failed` says
+    /// that all of those redrives have failed again (guarantee 10).
     #[must_use]
     fn drops_repeat(&self, have_failed: bool) -> bool {
         have_failed
     }
 
-    /// Returns true if later messages move behind the copies of a repair, which they always do (guarantee 10).
+    /// Returns true if later messages move behind the copies that a repair appends. Correct rules always move them
+    /// (guarantee 10).
     #[must_use]
     fn moves_behind_repair(&self) -> bool {
         true
     }
 
-    /// Returns true if a message is parked at its release, which it is while its key is held.
+    /// Returns true if a message is parked instead of being delivered. `is_held` says that the message's key is held.
     #[must_use]
     fn parks(&self, is_held: bool) -> bool {
         is_held
     }
 
-    /// Returns true if a dead letter may be changed by itself: no hold of a key keeps it.
+    /// Returns true if an operator may act on a dead letter individually. `held` is the held key if the dead letter
+    /// belongs to a key hold, which forbids that.
     #[must_use]
     fn is_free_dead_letter(&self, held: Option<&MessageKey>) -> bool {
         held.is_none()
     }
 
-    /// Returns true if an unreleased message belongs to a key.
+    /// Returns true if an unreleased message has the given key.
     #[must_use]
     fn is_of_key(&self, slot: &Slot, key: &MessageKey) -> bool {
         slot.key() == Some(key)
     }
 
-    /// What the messages of a block are ordered by.
+    /// Returns the sort key for messages that re-enter at the tail together: first the origin, and then the old
+    /// sequence.
     #[must_use]
     fn place_in_block(&self, origin: Sequence, sequence: Sequence) -> (Sequence, Sequence) {
         (origin, sequence)
     }
 
-    /// The item that an order has under a key already.
+    /// Returns the existing item of a multipart order that a new item duplicates, given the result of looking up the
+    /// item key. `None` means that the item is treated as new.
     #[must_use]
     fn known_item<'a>(&self, item: Option<&'a OrderItem>) -> Option<&'a OrderItem> {
         item
     }
 
-    /// Returns true if an order has as many items as its producer says.
+    /// Returns true if a multipart order may be finished: its actual `item_count` equals the count `given` in the
+    /// command.
     #[must_use]
     fn is_whole(&self, given: u64, item_count: u64) -> bool {
         given == item_count
     }
 
-    /// Returns true if a decision about a held key counts: it is about the `current` hold.
+    /// Returns true if a decision about a held key is accepted. The hold generation that the decision names (`given`)
+    /// must be the `current` one.
     #[must_use]
     fn is_current_hold(&self, current: u64, given: u64) -> bool {
         current == given
     }
 
-    /// Returns true if an answer belongs to the current grant (guarantee 6).
+    /// Returns true if a consumer's answer carries the destination's current epoch (guarantee 6).
     #[must_use]
     fn holds(&self, current: Epoch, given: Epoch) -> bool {
         current == given
     }
 
-    /// Returns true if an answer is about a released, or sent, sequence: all through `up_to` are (guarantee 6).
+    /// Returns true if the sequence `given` in a consumer's answer is at most `up_to`, the last sequence that was
+    /// released or sent (guarantee 6).
     #[must_use]
     fn is_released(&self, up_to: Sequence, given: Sequence) -> bool {
         given <= up_to
     }
 
-    /// Returns true if an answer that must be about the head is.
+    /// Returns true if the sequence `given` in an answer or a decision is the destination's head.
     #[must_use]
     fn is_head(&self, head: Sequence, given: Sequence) -> bool {
         head == given
     }
 
-    /// The epoch of a new grant, or of an old one whose deliveries are void (guarantee 6).
+    /// Returns a destination's next epoch, for a new grant or to invalidate the current grant's deliveries in flight
+    /// (guarantee 6).
     #[must_use]
     fn next_epoch(&self, last: Epoch) -> Epoch {
         last.next()
     }
 
-    /// The checkpoint after an acknowledgement (guarantee 5).
+    /// Returns the checkpoint after an acknowledgment up to `through`. The checkpoint never moves backward (guarantee
+    /// 5).
     #[must_use]
     fn checkpoint(&self, checkpoint: Sequence, through: Sequence) -> Sequence {
         checkpoint.max(through)
     }
 
-    /// The sequence through which a `position` of an earlier incarnation counts as an acknowledgment: beyond that
-    /// incarnation's `branch_point` its sequences may stand for other messages or outcomes (guarantee 7).
+    /// Returns the sequence up to which a receiver's `position` from an earlier incarnation counts as an
+    /// acknowledgment. Beyond that incarnation's `branch_point`, the same sequences may stand for other messages or
+    /// outcomes (guarantee 7).
     #[must_use]
     fn old_position_counts(&self, branch_point: Sequence, position: Sequence) -> Sequence {
         position.min(branch_point)
     }
 
-    /// The log entry from which a watch goes on at this node: the one that its cursor names, whichever node issued
-    /// that. `behind` is the first one that this node has not applied.
+    /// Returns the log index at which a watch resumes on this node. That is the index in the `cursor`, whichever node
+    /// issued the cursor. `behind` is the first index that this node has not applied, and only faulty rules use it.
     #[must_use]
     fn watch_goes_on_from(&self, cursor: u64, behind: u64) -> u64 {
         let _ = behind;
         cursor
     }
 
-    /// Returns true if a leader that cannot make progress gives way to a node that can.
+    /// Returns true if a leader that cannot make progress steps down in favor of a node that can.
     #[must_use]
     fn gives_way(&self) -> bool {
         true
     }
 
-    /// The first entry that a node archives when it takes over: the one after the archive's end, `archive_next`.
-    /// `committed` is the node's own committed index.
+    /// Returns the first log index that a node archives when it takes over archiving. That is `archive_next`, the index
+    /// after the archive's end. `committed` is the node's own commit index, and only faulty rules use it.
     #[must_use]
     fn archive_goes_on_from(&self, archive_next: u64, committed: u64) -> u64 {
         let _ = committed;
         archive_next
     }
 
-    /// Returns true if an operator's action leaves its audit row; `index` is that of its log entry.
+    /// Returns true if an audit row is written for the operator's action in the log entry `index`. Correct rules always
+    /// write one.
     #[must_use]
     fn keeps_action(&self, index: u64) -> bool {
         let _ = index;
@@ -326,7 +349,7 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
     }
 }
 
-/// The rules as they should be.
+/// The correct rules, which `ordo` always uses.
 #[derive(Clone, Copy, Debug)]
 pub struct Production;
 

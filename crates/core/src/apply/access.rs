@@ -1,7 +1,7 @@
-//! `ChangeAccess`: tokens, grants of roles and denied certificates.
+//! `ChangeAccess`: changes tokens, role grants and the list of denied certificates.
 //!
-//! Nodes keep a clone of the state's `Arc<Access>` and compare it by pointer, so every check comes before the first
-//! change: a command that changes nothing leaves the pointer as it is.
+//! Nodes keep a clone of the state's `Arc<Access>` and detect changes by comparing pointers. Each handler therefore
+//! does all validation before its first mutation, so that a command which changes nothing keeps the same pointer.
 
 use super::CommandContext;
 use crate::access::{Access, Role, RoleGrant, TOKEN_PREFIX, Token, TokenHash};
@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 const ADMIN: RoleGrant = RoleGrant::everywhere(Role::Admin);
-/// Most grants that one text names.
+/// Maximum number of role grants that an audit row or a refusal lists individually.
 const GRANTS_NAMED_MAX: usize = 5;
-/// The last second of the year 9999, after which RFC 3339 has no form.
+/// The last second of the year 9999, in Unix milliseconds. RFC 3339 cannot represent later times.
 const TIME_MS_MAX: u64 = 253_402_300_799_000;
 
 impl CommandContext<'_> {
@@ -54,7 +54,8 @@ impl CommandContext<'_> {
         if old.is_some_and(|old| old.is_valid(now)) {
             return Err(Refusal::TokenExists(identity.to_owned()));
         }
-        // Also that of the token to be replaced: a revoked or expired secret must not become valid again.
+        // This check includes the token that is being replaced: a revoked or expired secret must not become valid
+        // again.
         if access.token_with(&token.hash).is_some() {
             return Err(Refusal::SecretInUse(identity.to_owned()));
         }
@@ -139,7 +140,10 @@ impl CommandContext<'_> {
         Ok(true)
     }
 
-    /// The limits do not apply: a cluster must be able to get an admin.
+    /// Creates the initial admins, each given as an identity with an optional token hash. Does nothing if the cluster
+    /// already has an admin.
+    ///
+    /// The limits on tokens and identities do not apply, because a cluster must always be able to get an admin.
     fn first_admins(
         &mut self,
         admins: &[(String, Option<TokenHash>)],
@@ -170,7 +174,8 @@ impl CommandContext<'_> {
         Ok(!admins.is_empty())
     }
 
-    /// Replaces even a valid token of that identity, whose secret may be the one that was lost.
+    /// Restores admin access by giving `identity` a new token and the admin role. Even a valid token of that identity
+    /// is replaced, because the secret of that token may be the one that was lost.
     fn recover(&mut self, identity: &str, token: Token) -> Result<bool, Refusal> {
         match self.state.access.token_with(&token.hash) {
             Some((owner, _)) if **owner == *identity => Ok(false),
@@ -223,7 +228,8 @@ fn grants_of<'a>(access: &'a Access, identity: &str) -> &'a [RoleGrant] {
     access.grants_of(identity).map_or(&[], |grants| grants)
 }
 
-/// Refuses the identity of a token that does not exist or is revoked. An expired one can be renewed, and keeps its grants.
+/// Refuses a token identity if the token does not exist or is revoked. An expired token is accepted, because it can be
+/// renewed and keeps its role grants.
 fn check_known(access: &Access, identity: &str) -> Result<(), Refusal> {
     match access.token(identity) {
         Some(token) if token.revoked => Err(Refusal::TokenRevoked(identity.to_owned())),
@@ -234,8 +240,8 @@ fn check_known(access: &Access, identity: &str) -> Result<(), Refusal> {
     }
 }
 
-/// Refuses to remove the last admin that can authenticate, or the last one at all: without any, the first admin of the
-/// configuration would be valid again.
+/// Refuses to remove `identity` as an admin if it is the last admin that can authenticate, or the last admin of all.
+/// Without any admin, the initial admin from the configuration would become valid again.
 fn check_admin_remains(access: &Access, identity: &str, now: WallTime) -> Result<(), Refusal> {
     if !access.admins.contains(identity) {
         return Ok(());
@@ -250,7 +256,8 @@ fn check_admin_remains(access: &Access, identity: &str, now: WallTime) -> Result
     }
 }
 
-/// The action and the detail of the audit row of a change that is about to be applied. No hash is part of them.
+/// Returns the action name and the detail text for the audit row of a change that is about to be applied. Neither
+/// contains a token hash.
 pub(super) fn action_of(access: &Access, command: &ChangeAccess) -> (&'static str, String) {
     match &command.change {
         AccessChange::CreateToken {
@@ -305,7 +312,8 @@ fn grants_text(grants: &[RoleGrant]) -> String {
     }
 }
 
-/// RFC 3339 in whole seconds. It is part of replicated audit rows, so it must not change.
+/// Formats a time as RFC 3339 in whole seconds. The text goes into replicated audit rows, so the format must not
+/// change.
 fn expiry_text(time: WallTime) -> String {
     let since_epoch = Duration::from_millis(time.0.min(TIME_MS_MAX));
     humantime::format_rfc3339_seconds(UNIX_EPOCH + since_epoch).to_string()

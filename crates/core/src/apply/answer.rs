@@ -20,22 +20,23 @@ use crate::limits::{HOLD_MS, SCREENED_AHEAD, TRIES_MAX};
 use crate::mutation::{EventKind, EventRow};
 use crate::reply::{Refusal, Reply};
 
-/// Takes the place of a reason that a consumer did not give.
+/// The reason that is stored when a consumer's answer gives none.
 const NO_REASON: &str = "no reason given";
-/// Reason in the dead letter of a message that an operator gave up.
+/// The reason stored in the dead letter when an operator skips a message for one destination.
 pub const GIVEN_UP: &str = "given up for this destination by a person";
-/// The same for a message whose last attempt may have reached the receiver.
+/// The reason stored in the dead letter when an operator skips a message whose last attempt may have reached the
+/// receiver.
 pub const GIVEN_UP_AFTER_SENDING: &str =
     "given up for this destination by a person after it was sent, so the receiver may have it";
 
-/// Who has given up a destination's head.
+/// What caused a destination to give up on its head, the first unacknowledged message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RejectedBy {
-    /// The receiver or the consumer rejected the message, or its delivery failed too often.
+    /// The receiver or the consumer rejected the message, or the delivery failed too often.
     Failure,
-    /// The same for an explicit rejection under `on_reject = final`, which leaves no dead letter.
+    /// The receiver rejected the message under `on_reject = final`, which leaves no dead letter.
     FinalRejection,
-    /// The end of a timed hold.
+    /// A timed failure hold expired without an operator's decision.
     Time,
     Operator,
 }
@@ -133,7 +134,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Applies an answer other than an acknowledgment, and counts its attempt.
+    /// Applies a consumer's answer other than an acknowledgment, and counts the delivery attempt that the answer
+    /// describes.
     fn interrupt(
         &mut self,
         number: DestinationNumber,
@@ -142,7 +144,8 @@ impl InterfaceContext<'_> {
         reply: Option<Box<ReceiverReply>>,
     ) -> Result<(), Refusal> {
         let is_absent = reply.as_ref().is_some_and(|reply| reply.is_absent);
-        // If the answer describes an attempt, this says whether the message was sent and what the receiver replied.
+        // `attempt` holds whether the message was sent and what the receiver replied. It is `None` if the answer
+        // describes no delivery attempt.
         let attempt = match kind {
             AnswerKind::Behind { .. } => None,
             AnswerKind::Unavailable { sent, .. } if is_absent || reply.is_none() => {
@@ -158,8 +161,8 @@ impl InterfaceContext<'_> {
         };
         let before = self.destination(number).extension.replies.head;
         if let Some((sent, kind)) = attempt {
-            // A late reply belongs to the previous send, so it does not count as another one. If no send has been
-            // counted yet, the consumer never reported that send, and it is counted now.
+            // A late reply belongs to the previous send, so it does not count as a new send. The exception is when no
+            // send has been counted yet: the consumer never reported that send, so count it now.
             let is_late = reply.as_ref().is_some_and(|reply| reply.is_late)
                 && before.is_some_and(|attempts| attempts.sent > 0);
             self.count_attempt(number, sent && !is_late, kind);
@@ -230,7 +233,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Moves a checkpoint because the receiver has everything through a sequence, to which it gave `reply`.
+    /// Moves a destination's checkpoint to `through`, because the receiver has all messages up to that sequence. `by`
+    /// is who established this, and `reply` is the receiver's reply to the message `through`, if there is one.
     pub(super) fn acknowledge(
         &mut self,
         number: DestinationNumber,
@@ -240,7 +244,8 @@ impl InterfaceContext<'_> {
     ) {
         self.settle_acknowledged(number, through, by, reply);
         self.note_repeats(number);
-        // Acknowledging only skip markers says nothing about the receiver.
+        // Reset the count of consecutive failures only if a real message was acknowledged. Skip markers say nothing
+        // about the receiver's health.
         if self.destination(number).extension.failures_in_a_row > 0
             && self
                 .last_message_through(number, through, SCREENED_AHEAD)
@@ -258,7 +263,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Adds to the history of an acknowledged head that the receiver may have got it more than once.
+    /// If the head that is being acknowledged was sent repeatedly, adds an event to the message's history saying that
+    /// the receiver may have got it more than once.
     fn note_repeats(&mut self, number: DestinationNumber) {
         let destination = self.destination(number);
         if destination.repeats == 0 {
@@ -273,7 +279,8 @@ impl InterfaceContext<'_> {
         self.event(head, EventKind::DeliveryRepeated, place, reason);
     }
 
-    /// Writes the head's unanswered delivery attempts to its history, just before the checkpoint passes it.
+    /// Writes the unanswered delivery attempts of a destination's head to the message's history. Called just before the
+    /// checkpoint passes the message.
     ///
     /// An outage can cause any number of such attempts, so they are not written as they happen. The destination
     /// remembers its last `TRIES_MAX` attempts, and only the unanswered ones among those are written.
@@ -342,8 +349,8 @@ impl InterfaceContext<'_> {
 
     /// Suspends a destination for `after_ms`, and invalidates the deliveries in flight.
     ///
-    /// The stored reason is never empty, because its presence tells a later leader that checkpoint + 1 was already
-    /// tried and must be sent alone.
+    /// The stored reason is never empty, because a non-empty reason tells a later leader that the head (checkpoint + 1)
+    /// was already tried and must be sent alone.
     pub(super) fn postpone(
         &mut self,
         number: DestinationNumber,
@@ -379,8 +386,8 @@ impl InterfaceContext<'_> {
         self.destination_changed(number);
     }
 
-    /// Handles a receiver's refusal as the destination's `on_failure` says: the message becomes a dead letter, or the
-    /// destination is held until an operator decides or the time is up.
+    /// Applies the destination's `on_failure` policy to a head whose delivery has failed. Either the message becomes a
+    /// dead letter, or the destination is held until an operator decides or the hold expires.
     pub(super) fn refuse_delivery(
         &mut self,
         number: DestinationNumber,
@@ -406,7 +413,8 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Gives up the head as an operator has decided.
+    /// Skips a destination's head at an operator's request, which makes the message a dead letter for that destination.
+    /// `is_in_flight` means that the message is being sent right now, so the receiver may have it.
     pub(super) fn skip_head(
         &mut self,
         number: DestinationNumber,
@@ -425,7 +433,8 @@ impl InterfaceContext<'_> {
         } else {
             GIVEN_UP
         };
-        // With full dead letters the skip is refused, and the message stays in flight.
+        // If the dead letter cap is reached, the skip is refused below and the message stays in flight, so the attempt
+        // must not be counted yet.
         if is_in_flight && !self.interface.dead_letters_full() {
             self.count_attempt(number, true, ReplyKind::None);
         }
@@ -438,10 +447,11 @@ impl InterfaceContext<'_> {
         )
     }
 
-    /// Moves the checkpoint past the head, which becomes a dead letter for this destination unless the rejection is final.
+    /// Gives up on a destination's head, and moves the checkpoint past it. The message becomes a dead letter for this
+    /// destination, unless the rejection is final.
     ///
-    /// If the dead letters are over their cap, the command is refused and nothing changes, not even the count of
-    /// attempts.
+    /// If a dead letter is needed but the dead letter cap is reached, the command is refused and nothing changes, not
+    /// even the attempt count.
     pub(super) fn reject_delivery(
         &mut self,
         number: DestinationNumber,
@@ -487,8 +497,8 @@ impl InterfaceContext<'_> {
             RejectedBy::Operator => {
                 self.set_failures_in_a_row(number, 0);
                 self.breakers.forget_failure((self.interface.id, key));
-                // As in a stage, skipping a message that has not failed only makes it fail. Whether the later
-                // messages of its key may pass is a second decision.
+                // As in a stage, skipping a message that has not failed yet only makes it fail, which can start a key
+                // hold. Letting later messages with the same key through takes a second decision by the operator.
                 if self.interface.has_breaker() && self.destination(number).refused.is_none() {
                     self.hold_refused_key(number, sequence);
                 }

@@ -1,7 +1,8 @@
 //! `Operate` and `RecordAction`: writes an audit row for what an operator does.
 //!
-//! `Operate` wraps the command itself, so the change and its row are in one log entry and neither can be committed
-//! without the other. The row is described before the command runs, because the command may delete what the row names.
+//! `Operate` wraps the command itself, so the change and the audit row are in one log entry and neither can be
+//! committed without the other. The row is described before the command runs, because the command may delete what the
+//! row names.
 
 use super::CommandContext;
 use crate::audit::AuditRow;
@@ -17,12 +18,14 @@ use crate::mutation::{Key, Mutation, Row};
 use crate::reply::{Refusal, Reply};
 use crate::state::State;
 
-/// Most changes of a configuration that are named one by one.
+/// Maximum number of configuration changes that an audit row lists individually.
 const CHANGES_MAX: usize = 20;
 
 impl CommandContext<'_> {
-    /// Applies an operator's command. One that is refused leaves no row, unless it has broken an invariant first;
-    /// nor does one whose reply says that it changed nothing.
+    /// Applies an operator's command, and writes an audit row for it.
+    ///
+    /// No row is written if the reply says that nothing changed, or if the command is refused. The exception is a
+    /// refused command that broke an invariant and so quarantined its interface.
     pub(super) fn operate(&mut self, operated: &mut Operate) -> Reply {
         let id = operated.command.interface();
         let is_quarantined = |state: &State| {
@@ -82,7 +85,8 @@ impl CommandContext<'_> {
         Reply::Done
     }
 
-    /// A shorter retention takes effect at once, by one deletion of a range.
+    /// Sets how many days audit rows are kept. A shorter retention takes effect immediately, through one range
+    /// deletion.
     pub(super) fn set_audit_retention(&mut self, days: u32) -> Result<Reply, Refusal> {
         if !(1..=AUDIT_DAYS_MAX).contains(&days) {
             return Err(Refusal::AuditRetention(days));
@@ -104,14 +108,15 @@ impl CommandContext<'_> {
         self.state.mutations.push(put);
     }
 
-    /// Removes the rows that are past the retention. Below feature level 7, only another row does that.
+    /// Removes the audit rows that have outlived the retention period. Does nothing below feature level 7, where rows
+    /// expire only when a new row is written.
     pub(super) fn expire_audit_rows(&mut self) {
         if self.level >= FeatureLevel::V7 && self.forget_audit_rows() {
             self.save_audit_chain(true);
         }
     }
 
-    /// Returns true if any rows were past the retention.
+    /// Deletes expired audit rows, and returns true if there were any. The caller must then save the audit chain.
     fn forget_audit_rows(&mut self) -> bool {
         let state = &mut *self.state;
         let has_forgotten = state.audit.forget(state.clock.cluster_time, self.level);
@@ -123,11 +128,13 @@ impl CommandContext<'_> {
         has_forgotten
     }
 
-    /// Removes the rows that are past the retention, and writes what has changed of the chain.
+    /// Deletes expired audit rows, and stores the changed parts of the audit log's hash chain. `days_changed` is true
+    /// if the chain's list of days has changed, in which case the whole `AuditChain` row must be rewritten.
     fn save_audit_chain(&mut self, days_changed: bool) {
         let has_forgotten = self.forget_audit_rows();
         let state = &mut *self.state;
-        // The state's level, not the entry's: a head that was written once would override every later chain.
+        // Use the state's feature level, not the entry's. On load, an `AuditHead` row overrides the head in the
+        // `AuditChain` row, so once written it must always be kept up to date.
         let has_head = state.level >= FeatureLevel::V3;
         if days_changed || has_forgotten || !has_head {
             let chain = Row::AuditChain(Box::new(state.audit.clone()));
@@ -139,7 +146,8 @@ impl CommandContext<'_> {
         }
     }
 
-    /// What a command is about to do, and to what. Keys of messages may say who a patient is, and stay out of it.
+    /// Builds the audit row for a command that is about to run: the action, the interface and the details. Message keys
+    /// are left out, because they may identify a patient.
     fn action_of(&self, command: &Command) -> AuditRow {
         let interface = self.state.interfaces.get(&command.interface());
         let name = |number: DestinationNumber| {
@@ -303,7 +311,8 @@ impl CommandContext<'_> {
     }
 }
 
-/// The first of several changes, in front of what came of them.
+/// Joins up to `CHANGES_MAX` changes into the first part of an audit row's detail. Unless empty, the text ends with a
+/// separator, so that the command's result can be appended.
 fn listed(mut changes: Vec<String>) -> String {
     let more = changes.len().saturating_sub(CHANGES_MAX);
     changes.truncate(CHANGES_MAX);
@@ -317,7 +326,7 @@ fn listed(mut changes: Vec<String>) -> String {
     }
 }
 
-/// How a new interface's start differs from the default.
+/// Lists the start options of a new interface that differ from the defaults, for the audit row.
 fn start(start: InterfaceStart) -> Vec<String> {
     let held = start.held.then(|| "held".to_owned());
     let first = start.first_sequence;
@@ -328,7 +337,7 @@ fn start(start: InterfaceStart) -> Vec<String> {
     held.into_iter().chain(first).chain(pending).collect()
 }
 
-/// What an update does, in a word.
+/// Returns the audit action for a configuration update: `pause`, `drain`, `resume`, or otherwise `update`.
 fn update(interface: Option<&Interface>, command: &UpdateInterface) -> &'static str {
     let Some(interface) = interface else {
         return "update";
@@ -373,7 +382,8 @@ fn accepted_differences(state: &State, id: crate::InterfaceId) -> String {
     )
 }
 
-/// The action and detail of one part of a repair.
+/// Returns the action name and the detail text for the audit row of one `RepairMessages` command. `name` gives the name
+/// of a destination.
 fn repair_action<N: ToString>(
     command: &RepairMessages,
     name: impl Fn(DestinationNumber) -> N,
@@ -417,7 +427,8 @@ fn repair_action<N: ToString>(
     (command.action(), detail)
 }
 
-/// What came of a command, where its reply says more than that it was done.
+/// Returns the text that describes a command's result at the end of its audit row. The text is empty if the reply only
+/// says that the command succeeded.
 fn came_of(reply: &Reply) -> String {
     match reply {
         Reply::Configured { config_version, .. } => {

@@ -1,4 +1,5 @@
-//! `TrackReplies` and `DismissOverdue`: keep the list of the messages to which a receiver may still reply.
+//! `TrackReplies` and `DismissOverdue`: maintain each destination's list of delivered messages whose application reply
+//! is still outstanding.
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{DismissOverdue, ReplyChanges, TrackReplies};
@@ -16,7 +17,8 @@ impl CommandContext<'_> {
         let destination = context.known_destination(command.destination)?;
         let checkpoint = destination.checkpoint;
         let dependency = destination.dependency;
-        // After a restore, a sequence may be another message's.
+        // Refuse an epoch from an earlier incarnation: after a restore, the same sequence may belong to a different
+        // message.
         if !(context.interface.incarnation.first_epoch()..=destination.epoch)
             .contains(&command.epoch)
         {
@@ -52,7 +54,8 @@ impl CommandContext<'_> {
             }
             awaited.change(changes);
             awaited.abandoned_through = awaited.abandoned_through.min(checkpoint);
-            // The acknowledgment may have been refused.
+            // Await the reply only if the checkpoint covers the message. The message's acknowledgment, earlier in this
+            // entry, may have been refused.
             if let Some((sequence, key, due_after_ms)) = command.awaited
                 && sequence <= checkpoint
             {
@@ -118,10 +121,13 @@ impl AwaitedReplies {
         self.replies_later = changes.replies_later.unwrap_or(self.replies_later);
     }
 
-    /// Changes the habits in such a way that each reply stays owed or not, as it was at its commit.
+    /// Updates the receiver's *habits*, which is what is known about how it replies. For example, a receiver that
+    /// commits first and replies later *owes* a reply to each message that asks for one.
     ///
-    /// The exception is a backlog behind the first reply. If 1 to 60 are committed and the reply to 51 shows the habit,
-    /// then 52 to 60 are owed, and 1 to 50 are not: the receiver may have been replaced before 51.
+    /// In general, a new habit does not change whether a reply to an already committed message is owed. The exception
+    /// is the backlog behind the reply that reveals the habit. If 1 to 60 are committed and the reply to 51 shows that
+    /// the receiver replies later, then replies to 52 to 60 are owed. Replies to 1 to 50 are not, because the receiver
+    /// may have been replaced before 51.
     fn change_habits(&mut self, changes: &ReplyChanges) {
         let moved_through = self.extension.moved_through;
         let answered = changes.closed.iter().max().copied();

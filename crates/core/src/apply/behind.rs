@@ -1,8 +1,10 @@
-//! A receiver that has lost messages which it had acknowledged, as in a failover of its database.
+//! Handles a receiver that is *behind*: it has lost messages that it had acknowledged, for example in a database
+//! failover.
 //!
-//! Say that 10 is the last acknowledged message, and the receiver finds position 5 when it is given 11. Its answer holds
-//! the destination, and records that 6 to 10 are missing. A repair appends their copies, and the next delivery names 5.
-//! If the receiver is at 3 by then, it is held again. If it is at 8, the copies of 6 to 8 count as acknowledged.
+//! Suppose that 10 is the last acknowledged message, and that the receiver finds position 5 in its database when it is
+//! given 11. The consumer's answer puts the destination on hold, and records 6 to 10 as a *gap* of missing messages. A
+//! repair appends copies of them, and the next delivery names 5 as its predecessor. If the receiver has fallen back to
+//! 3 by then, the destination is held again. If it has recovered up to 8, the copies of 6 to 8 count as acknowledged.
 
 use super::InterfaceContext;
 use crate::ids::{DestinationNumber, Incarnation, Sequence};
@@ -10,11 +12,14 @@ use crate::interface::{Decider, Gap, GapPhase, Slot, TryKind};
 use crate::level::FeatureLevel;
 use crate::limits::{HOLD_MS, PASSED_AT_ONCE, SCREENED_AHEAD};
 
-/// Pause before a delivery is repeated whose receiver turns out to lack nothing.
+/// Pause before a delivery is retried when the receiver reported that it is behind, but turns out not to be missing any
+/// message.
 const COMPARE_AGAIN_MS: u64 = 1_000;
 
 impl InterfaceContext<'_> {
-    /// The last message that an acknowledgment through a sequence covers, among the last `examined_max` sequences.
+    /// Returns the last sequence after the checkpoint and up to `through` that is a real message for this destination,
+    /// as opposed to a skip marker or a message routed elsewhere. Examines at most `examined_max` sequences, backward
+    /// from `through`.
     pub(super) fn last_message_through(
         &mut self,
         number: DestinationNumber,
@@ -33,7 +38,8 @@ impl InterfaceContext<'_> {
             })
     }
 
-    /// Notes the last message of a consumer's acknowledgment, before the checkpoint moves.
+    /// Records the last real message up to `through` as the destination's `last_acknowledged`, against which a
+    /// receiver's position is compared to detect lost messages. Must be called before the checkpoint moves.
     pub(super) fn note_acknowledged(&mut self, number: DestinationNumber, through: Sequence) {
         if self.level >= FeatureLevel::V7
             && let Some(last) = self.last_message_through(number, through, 2 * PASSED_AT_ONCE)
@@ -44,7 +50,10 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Holds a destination whose receiver has stored a position below the last acknowledged message.
+    /// Handles a receiver's report that its stored position (`incarnation`, `stored`) is below the last acknowledged
+    /// message. Normally this holds the destination and records the missing messages as a gap.
+    ///
+    /// No hold begins if nothing is actually missing, or if the position lies within a gap that was already resent.
     pub(super) fn hold_behind(
         &mut self,
         number: DestinationNumber,
@@ -63,7 +72,7 @@ impl InterfaceContext<'_> {
         let reason = format!("the receiver has stored only position {stored}");
         let last = self.destination(number).last_acknowledged;
         if stored >= last {
-            // The delivery named a message that was canceled while it was in flight.
+            // Nothing is missing. The delivery named as its predecessor a message that was canceled while in flight.
             return self.postpone(number, COMPARE_AGAIN_MS, TryKind::Unavailable, reason);
         }
         self.postpone(number, HOLD_MS, TryKind::Unavailable, reason);
@@ -74,7 +83,8 @@ impl InterfaceContext<'_> {
                 .then_some(from)
         });
         let checkpoint = self.destination(number).checkpoint;
-        // The leader can compare an earlier incarnation's position, if it can query the receiver's store.
+        // A position from an earlier incarnation stays comparable if the leader can query the receiver's position
+        // store.
         let is_queried = !is_current && self.destination(number).stores_positions;
         self.destination(number).is_acknowledged_before_restore |= is_queried;
         let gap = Gap {
@@ -93,8 +103,11 @@ impl InterfaceContext<'_> {
         self.tell_held(checkpoint.next(), Some(number));
     }
 
-    /// Acknowledges the head for a receiver that has `from` to `stored` again, if it is a copy of one of those or a skip
-    /// marker. Any other message ends the gap, and the needless copies behind it are canceled.
+    /// Handles a receiver that has recovered the lost messages `from..=stored` by itself after a repair appended copies
+    /// of them.
+    ///
+    /// If the head is one of these copies or a skip marker, it is acknowledged without being sent. Any other head
+    /// closes the gap, and the unneeded copies behind it are canceled.
     fn pass_regained(&mut self, number: DestinationNumber, from: Sequence, stored: Sequence) {
         let head = self.destination(number).checkpoint.next();
         let is_regained = |slot: &Slot| {
@@ -111,7 +124,8 @@ impl InterfaceContext<'_> {
         if is_needless {
             return self.acknowledge(number, head, Decider::StoredPosition, None);
         }
-        // A redrive or an edit of an earlier origin comes before the copies.
+        // The head may be a redrive or an edit of an earlier origin, which a repair places before the copies. Cancel
+        // the unneeded copies behind the head.
         let last = self.interface.watermark.0.min(head.0 + SCREENED_AHEAD);
         for sequence in (head.0..=last).map(Sequence) {
             if self.interface.slot(sequence).is_some_and(is_regained) {
@@ -133,8 +147,11 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Keeps only what still holds after a restore: a gap that awaits its repair, and for a position store the last
-    /// acknowledged message, if both histories have it.
+    /// Resets what a destination knows about the receiver's position after a restore whose branch point is
+    /// `shared_through`.
+    ///
+    /// Two things stay valid: a gap of missing messages that has not been resent yet, and, for a receiver with a
+    /// position store, the last acknowledged message if it is not beyond the branch point.
     pub(super) fn forget_positions(&mut self, number: DestinationNumber, shared_through: Sequence) {
         let gap = self
             .destination(number)
@@ -157,7 +174,8 @@ impl InterfaceContext<'_> {
         );
     }
 
-    /// Ends the hold after a repair has appended all that is missing.
+    /// Marks a destination's gap as resent and resumes delivery, after a repair has appended copies of all messages
+    /// that the receiver had lost.
     pub(super) fn note_resent(&mut self, number: DestinationNumber) {
         if let Some(gap) = self.destination(number).extension.gap {
             self.destination(number).last_acknowledged = gap.stored;
@@ -172,11 +190,13 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Takes an operator's word that the receiver has everything through a sequence. What it lacks beyond stays missing.
+    /// Applies an operator's statement that the receiver has all messages up to `through`. If that covers the whole gap
+    /// of lost messages, the hold ends. Otherwise the rest of the gap stays missing.
     pub(super) fn narrow_missing(&mut self, number: DestinationNumber, through: Sequence) {
         let destination = self.destination(number);
         match destination.extension.gap {
-            // A decision about what a restore has lost says nothing about what the backup knows.
+            // Keep `last_acknowledged`, which comes from the backup. An operator's decision about the messages lost in
+            // the restore does not invalidate it.
             None if destination.is_acknowledged_before_restore => {}
             None
             | Some(Gap {
@@ -191,8 +211,10 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Ends the hold of a receiver that is behind. Any other keeps its last acknowledged message: an operator who cuts
-    /// an outage's pause short must not erase the evidence of what the outage lost.
+    /// Ends the hold of a destination whose receiver has lost messages, and gives up on those messages.
+    ///
+    /// Does nothing for any other destination. In particular, `last_acknowledged` is kept when an operator merely cuts
+    /// an outage's pause short, because it is needed to detect messages lost in that outage.
     pub(super) fn end_behind_hold(&mut self, number: DestinationNumber) {
         if self.destination(number).missing().is_some() {
             self.forget_acknowledged(number);
@@ -202,7 +224,7 @@ impl InterfaceContext<'_> {
 
     fn deliver_after_gap(&mut self, number: DestinationNumber) {
         if self.level >= FeatureLevel::V8 {
-            // The status would take the gap's report for an outage that goes on.
+            // Remove the try that reported the gap, or the status would mistake it for an ongoing outage.
             self.destination(number)
                 .change_details(|details| drop(details.tries.pop()));
         }

@@ -1,6 +1,6 @@
-//! Payloads and headers in the store, which dead letters and messages made from others may share.
+//! Stores and deletes message *bodies* (payload and headers), which dead letters and copies share with their origin.
 //!
-//! All bodies of one origin go together: the ingested one, and those that edits put in its place.
+//! An origin has the ingested body and one more body for each edit. All bodies of an origin are deleted together.
 
 use super::InterfaceContext;
 use crate::command::Edit;
@@ -13,14 +13,15 @@ use crate::mutation::{Key, Mutation, PayloadRow, Row};
 use crate::reply::Refusal;
 use bytes::Bytes;
 
-/// Bit set of all header rows that a body can have.
+/// A `header_rows` bit mask with every possible row set: one row for the ingested headers, and one for each stage.
 const ALL_ROWS: u64 = (1 << (STAGES_MAX + 1)) - 1;
 
 impl InterfaceContext<'_> {
-    /// Stores other contents for a message, beside those that its origin has.
+    /// Stores an edit's payload and headers as an additional body of `origin`, and returns the description of the new
+    /// contents.
     ///
     /// # Errors
-    /// If the origin was edited too often.
+    /// If the origin already has `EDITS_MAX` edits.
     pub(super) fn store_edit(
         &mut self,
         sequence: Sequence,
@@ -37,7 +38,8 @@ impl InterfaceContext<'_> {
         let body = BodyId::of(origin).edited(edits);
         let incarnation = self.interface.incarnation;
         if self.interface.incarnation_of(body) != incarnation {
-            // A lost history may have used this number for other contents.
+            // Record the incarnation of this edit, because a history lost in a restore may have used the same edit
+            // number for different contents.
             let later = self.interface.rare.later_edits.entry(origin).or_default();
             later.push((edits, incarnation));
             let row = Row::LaterEdits(later.clone());
@@ -64,7 +66,8 @@ impl InterfaceContext<'_> {
         Ok(contents)
     }
 
-    /// Keeps the payload of an edit where the stages do not replace it, so that it can be reprocessed.
+    /// Stores a second copy of an edit's payload, which stages never overwrite, so that the message can be reprocessed
+    /// from the edit. Does nothing unless the interface has `keep_original`.
     pub(super) fn keep_original_of_edit(&mut self, body: BodyId, payload: Bytes) {
         if self.interface.config.keep_original {
             let key = Key::Payload(self.interface.id, body.original());
@@ -72,7 +75,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Releases one reference to the bodies of an origin.
+    /// Decrements the reference count of an origin's bodies. At zero, the bodies are deleted unless something else
+    /// still needs them.
     pub(super) fn release_body(&mut self, origin: Sequence, header_rows: u64) {
         let bodies = &mut self.interface.rare.bodies;
         let Some(count) = bodies.get_mut(&origin) else {
@@ -85,13 +89,14 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Deletes the bodies of an origin and forgets its id, as far as nothing needs them any more.
+    /// Deletes an origin's bodies and its deduplication entry (`Variant`), each only if nothing needs it any more.
     pub(super) fn forget_unused_origin(&mut self, origin: Sequence, header_rows: u64) {
         self.delete_unused_body(origin, header_rows);
         self.forget_variant(origin);
     }
 
-    /// Keeps the bodies of a finished message that was made from another one for as long as if they were its own.
+    /// Retains the bodies that a finished copy shares with its origin, so that payload retention counts from the copy's
+    /// `sequence` instead of from the origin.
     pub(super) fn keep_body(&mut self, sequence: Sequence, slot: &Slot) {
         if self.level < FeatureLevel::V3 {
             return;
@@ -109,8 +114,9 @@ impl InterfaceContext<'_> {
         );
     }
 
-    /// Deletes the bodies of an origin, unless a dead letter, a message made from it or its own unfinished message needs
-    /// them, or the interface keeps the payloads of finished messages for longer.
+    /// Deletes the bodies of an origin, unless they are still needed by a dead letter, a copy or the unfinished origin
+    /// itself, or are still within the interface's payload retention. `header_rows` is the bit mask of the header rows
+    /// to delete.
     pub(super) fn delete_unused_body(&mut self, origin: Sequence, header_rows: u64) {
         let interface = &*self.interface;
         if interface.has_body(BodyId::of(origin)) {
@@ -132,7 +138,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// The same without knowing their header rows, by a range.
+    /// Deletes the bodies of an origin if nothing needs them. Unlike `delete_unused_body`, this function uses a range
+    /// deletion, so the caller need not know which header rows exist.
     pub(super) fn forget_unused_body(&mut self, origin: Sequence) {
         if self.interface.has_body(BodyId::of(origin)) {
             return;
@@ -165,7 +172,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Forgets the payloads of finished messages that an interface still has from when it kept them.
+    /// If the interface no longer keeps payloads, deletes those left over from when it did. Requests a `Continue` if
+    /// one command cannot delete them all.
     pub(super) fn forget_unkept_bodies(&mut self) {
         if self.interface.config.keep_payload_hours == 0 {
             let through = self.interface.finished_through();
@@ -176,7 +184,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// The last sequence up to `through` that one command reaches, if it has to look at each of these on the way.
+    /// Lowers `through` so that at most `FORGOTTEN_AT_ONCE` of the sequences in `ascending` are at or below it. This
+    /// bounds the work of a command that must visit each of those sequences. There is no bound below feature level 3.
     pub(super) fn within_reach(
         &self,
         through: Sequence,
@@ -193,8 +202,9 @@ impl InterfaceContext<'_> {
             .map_or(through, |beyond| Sequence(beyond.0 - 1))
     }
 
-    /// Stops keeping the payloads of finished messages up to `through`, or of as many as one command reaches. Those that
-    /// something still needs go later.
+    /// Deletes the retained bodies of finished messages up to `through`, or up to a lower sequence if that is too much
+    /// work for one command. Bodies that are still in use, for example by a dead letter or a copy, are skipped and
+    /// deleted later.
     pub(super) fn forget_bodies(&mut self, mut through: Sequence) {
         let interface = &*self.interface;
         let mut from = interface.bodies_forgotten_through.next();

@@ -1,7 +1,7 @@
 //! Feeds outcomes to the circuit breakers, and decides whether a `retry` or `reject` is excused (guarantee 8).
 //!
-//! Every interface feeds them from feature level 8 on, but only those with `breaker_failures` are protected. This file
-//! has what stages and destinations share.
+//! From feature level 8 on, every interface feeds the breakers, but only interfaces that set `breaker_failures` have
+//! failures excused. This file has the logic common to stages and destinations.
 
 mod destination;
 mod stage;
@@ -15,7 +15,7 @@ use crate::level::FeatureLevel;
 use crate::mutation::Key;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A try that has ended with `retry` or `reject`.
+/// A try in a stage or at a destination that ended with `retry` or `reject`, as input to the circuit breaker.
 struct FailedTry {
     dependency: DependencyId,
     message: DeadLetterKey,
@@ -24,17 +24,18 @@ struct FailedTry {
     max_attempts: u32,
 }
 
-/// Messages that a dependency has accepted.
+/// One or more successful tries at a dependency, as input to the circuit breaker.
 struct PassedTries {
     dependency: DependencyId,
     messages: u64,
-    /// The log was applied through this index when the tries began.
+    /// The last log index that had been applied when the tries began.
     began_index: u64,
-    /// The time at which a failure of one of the messages was last excused.
+    /// When the breaker last excused a failure of one of these messages, or `None` if it never did.
     excused_at: Option<ClusterTime>,
 }
 
-/// Classifies a message's earlier tries by its used attempts and the time at which it was last excused.
+/// Classifies a message's earlier tries, given the number of attempts counted against the message and the time of its
+/// last excused failure, if any.
 const fn earlier_tries(attempts: u32, excused_at: Option<ClusterTime>) -> EarlierTries {
     match excused_at {
         _ if attempts > 0 => EarlierTries::Counted,
@@ -52,6 +53,8 @@ impl InterfaceContext<'_> {
         self.level >= FeatureLevel::CLEARED_FAILURES
     }
 
+    /// Returns a dependency's breaker for updating, and refreshes its last-activity time. If the breaker has to be
+    /// created, an idle one may be evicted.
     pub(super) fn troubled(&mut self, dependency: DependencyId) -> &mut Breaker {
         let now = self.clock.cluster_time;
         if let Some(removed) = self.breakers.make_room(dependency, now) {
@@ -60,14 +63,16 @@ impl InterfaceContext<'_> {
         self.breakers.troubled(dependency, now)
     }
 
-    /// A redrive has failed before, so its failure says nothing about the dependency.
+    /// Returns true if the message is a redrive. A redrive has failed before, so another failure says nothing about the
+    /// dependency's health.
     fn is_redrive(&self, sequence: Sequence) -> bool {
         self.interface
             .slot(sequence)
             .is_some_and(|slot| slot.redrive_of().is_some())
     }
 
-    /// Counts a failed try, and returns true if it is excused.
+    /// Records a failed try in the dependency's breaker. Returns true if the failure is excused, which means that the
+    /// breaker is open and the message waits without using up an attempt.
     fn is_excused(&mut self, failed: &FailedTry, reason: &str) -> bool {
         let message = (self.interface.id, failed.message);
         let is_first = failed.earlier == EarlierTries::None;
@@ -112,13 +117,15 @@ impl InterfaceContext<'_> {
         } else if clears_failures && matches!(failed.earlier, EarlierTries::Excused(_)) {
             breaker.extension.has_bad_waiter = true;
             breaker.review_casualties();
-            // The breaker is closed, and no valid message may be left whose pass would wake the other waiters.
+            // The breaker is closed, so wake the other waiting messages now. A successful message would normally wake
+            // them, but there may be no valid message left.
             self.wake_waiters(failed.dependency);
         }
         is_excused
     }
 
-    /// Counts the first failed try of a message in the alarm for a failing dependency.
+    /// Counts a message's first failed try toward the alarm that reports a failing dependency. Redrives are not
+    /// counted.
     fn count_first_failure(
         &mut self,
         dependency: DependencyId,
@@ -136,7 +143,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Counts a final rejection, which is no evidence for the breaker, in the alarm for a failing dependency.
+    /// Counts a final rejection toward the alarm that reports a failing dependency, and queues any rejections that must
+    /// now be listed for an operator. A final rejection never helps to open the breaker.
     fn count_final_rejection(
         &mut self,
         dependency: DependencyId,
@@ -158,7 +166,8 @@ impl InterfaceContext<'_> {
         breaker.failures.count(message, now);
         let fails_many = breaker.fails_many(now);
         let rejections = &mut breaker.extension.rejections;
-        // Slow rejections come together, after the valid messages of their batch.
+        // An overtaken rejection must not start a listing. Slow rejections arrive together after the valid messages of
+        // their batch, and would look like a run of failures.
         let mut listed = if is_overtaken && !rejections.is_listing() {
             rejections.count_others(1);
             Vec::new()
@@ -176,8 +185,11 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Counts a message that is about to fail for good. A redrive or a repair's copy counts only during an outage, so that
-    /// it stays listed with that if it was sent too early. If it fails afterward, the fault is its own.
+    /// Counts a message that is about to fail permanently, and lists it as a casualty of an outage if the dependency is
+    /// failing.
+    ///
+    /// A redrive or a repair's copy counts only while the outage lasts, so that a message resent too early stays listed
+    /// with that outage. If it fails after the dependency has recovered, the message itself is at fault.
     fn count_failure(&mut self, dependency: DependencyId, key: DeadLetterKey, reason: &str) {
         let clears_failures = self.clears_failures();
         let slot = self.interface.slot(key.sequence);
@@ -234,7 +246,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Counts messages as successes in the alarm for a failing dependency, whether or not they are acceptances.
+    /// Counts messages as successes for the alarm that reports a failing dependency. This includes outcomes that cannot
+    /// close the breaker, such as deferrals.
     fn count_successes(&mut self, dependency: DependencyId, messages: u64, began_index: u64) {
         let clears_failures = self.clears_failures();
         let now = self.clock.cluster_time;
@@ -260,10 +273,12 @@ impl InterfaceContext<'_> {
         });
     }
 
-    /// Records in `standing` that a message was reported `unavailable`, and whether others have passed.
+    /// Records in `standing` that the message `sequence` was reported `unavailable`, and whether the dependency is
+    /// accepting other messages. If it is, the message itself is the likely cause.
     ///
-    /// For example, 7 is reported, a message of another interface passes, and 7 is reported again: others pass. If a
-    /// third message had its first such report in between, the dependency may be down again, and 7 is not blamed.
+    /// For example, 7 is reported `unavailable`, a message of another interface passes, and 7 is reported again. This
+    /// sets `others_pass`. If a third message had its first `unavailable` in between, the dependency may be down again,
+    /// and 7 is not blamed.
     fn count_unavailable(
         &mut self,
         standing: &mut Standing,
@@ -291,6 +306,8 @@ impl InterfaceContext<'_> {
         standing.unavailable = Some(self.trouble(earlier.as_ref(), dependency, sequence, reason));
     }
 
+    /// Describes a failure that used up no attempt, for the status. The start time is taken from `earlier` if there is
+    /// one.
     fn trouble(
         &self,
         earlier: Option<&Trouble>,
@@ -306,7 +323,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Takes this interface's failures out of the evidence, because an operator has said that its messages are bad.
+    /// Removes this interface's failures from the breaker's evidence of an outage, because an operator has declared
+    /// that the messages themselves are bad.
     fn dismiss_evidence(&mut self, dependency: DependencyId) {
         if let Some(breaker) = self.breakers.get_mut(dependency) {
             breaker.evidence.dismiss(self.interface.id);
@@ -314,7 +332,7 @@ impl InterfaceContext<'_> {
     }
 }
 
-/// Equal for reasons that differ only in numbers and ids.
+/// Hashes a failure reason. Reasons that differ only in numbers and ids get the same hash.
 fn hash_of(reason: &str) -> u64 {
     let mut normalized = Vec::new();
     normalize_reason(reason, |part| normalized.extend_from_slice(part));

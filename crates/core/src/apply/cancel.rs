@@ -1,8 +1,7 @@
 //! `Cancel`: stops a message from being delivered, to all destinations or to one.
 //!
 //! Sequences have no gaps, so the message stays and becomes a skip marker. A released outcome is final (guarantee 5),
-//! so after its release a message can only be cancelled for one destination, or while it waits for a decision about its
-//! key.
+//! so a released message can be canceled only for a single destination, or while it is part of a key hold.
 
 use super::report::Assigned;
 use super::{CommandContext, InterfaceContext};
@@ -32,13 +31,15 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// True if a released message is kept because of its key: it failed, or is parked.
+    /// Returns true if `at` is a dead letter that belongs to a key hold, either as the failed message or as a parked
+    /// one.
     fn waits_for_its_key(&mut self, at: DeadLetterKey) -> bool {
         let dead_letter = self.dead_letter(at);
         dead_letter.is_ok_and(|dead_letter| self.interface.held_key_of(at, &dead_letter).is_some())
     }
 
-    /// Resolves the dead letter in which a message waits for its key.
+    /// Cancels a message that belongs to a key hold, and removes the message's dead letter. Ends the hold if no other
+    /// message is left in the hold.
     fn cancel_kept(&mut self, at: DeadLetterKey) {
         let sequence = at.sequence;
         let scope = at.destination;
@@ -49,7 +50,8 @@ impl InterfaceContext<'_> {
         self.retain_id(dead_letter.body.origin());
         let mut event = self.dead_letter_event(sequence, &dead_letter, WatchKind::Cancelled);
         self.remove_dead_letter(at);
-        // Another destination may have refused the message from which it was made.
+        // The message may still be delivered through another dead letter or copy of the same origin, for example one
+        // that another destination rejected.
         event.may_come = self.has_others(sequence, event.origin);
         self.tell(scope, &[event]);
         if let Some(key) = dead_letter.key() {
@@ -71,7 +73,8 @@ impl InterfaceContext<'_> {
         );
     }
 
-    /// Makes a message a skip marker, whatever a worker is doing with it. Cancelling it once more changes nothing.
+    /// Turns an unreleased message into a skip marker, even if a worker is processing it. Canceling the same message
+    /// again changes nothing.
     fn cancel_unreleased(&mut self, sequence: Sequence) -> Result<(), Refusal> {
         self.check_unreleased(sequence)?;
         let Some(slot) = self.interface.slot_mut(sequence) else {
@@ -93,7 +96,7 @@ impl InterfaceContext<'_> {
         slot.turn = turn.next();
         let details = slot.details.as_deref();
         if details.is_some_and(|details| details.deadline_ms.is_some()) {
-            // Its deadline is not waited for any more.
+            // Tell the leader that this message's deadline no longer needs a timer.
             self.stage_changed(stage);
         }
         self.interface.touch_slot(sequence);
@@ -111,7 +114,8 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Makes a released message a skip marker for one destination that has not acknowledged it. What was sent is void.
+    /// Turns a released message into a skip marker for one destination that has not acknowledged it. This starts a new
+    /// epoch, which invalidates the deliveries in flight.
     fn cancel_delivery(
         &mut self,
         number: DestinationNumber,
@@ -145,14 +149,16 @@ impl InterfaceContext<'_> {
             sequence,
             destination: Some(number),
         });
-        // Screening may have stopped before it.
+        // Screening for held keys (`destination_keys.rs`) may have been blocked at the canceled message, and can now
+        // continue.
         if self.interface.screens(number) {
             self.release();
         }
         Ok(())
     }
 
-    /// Adds a destination to one of the sets for which an unacknowledged message is a skip marker.
+    /// Turns an unacknowledged message into a skip marker for one destination, and starts a new epoch. `set` selects
+    /// the set in the message's details to which the destination is added: `cancelled_for` or `parked_for`.
     pub(super) fn withdraw_delivery(
         &mut self,
         number: DestinationNumber,
@@ -162,7 +168,8 @@ impl InterfaceContext<'_> {
         if sequence == self.destination(number).checkpoint.next() {
             self.note_attempts(number);
             self.settle_head(number, Decider::Operator);
-            // The skip marker in its place has not been tried yet.
+            // Reset the head's pause and attempts, because the skip marker that replaces the message has not been tried
+            // yet.
             let now = self.clock.cluster_time;
             let destination = self.destination(number);
             destination.end_suspension(now);

@@ -1,7 +1,8 @@
-//! Chains: the outcomes of several stages in one report, and the loss of such an assignment.
+//! Applies a report that carries the outcomes of several chained stages, and the loss of a chained assignment.
 //!
-//! Each outcome is applied as a report of its own would be. They share one command because each is based on the one
-//! before it: apart, a later one could be accepted on top of another run of the earlier stage (guarantee 11).
+//! Each outcome is applied as if it had been reported alone. The outcomes share one command because each builds on the
+//! previous one. As separate commands, a later outcome could be accepted on top of a different run of the earlier stage
+//! (guarantee 11).
 
 use super::InterfaceContext;
 use super::report::Assigned;
@@ -11,17 +12,18 @@ use crate::interface::Status;
 use crate::mutation::{EventKind, Key, Mutation, Row};
 use crate::reply::{Refusal, Reply};
 
-/// What an outcome needs to know of the chain that it is part of.
+/// Extra context for applying a stage's outcome that was reported as part of a chain.
 #[derive(Clone, Copy)]
 pub(super) struct InChain {
-    /// When its stage ended.
+    /// When the stage that produced this outcome finished.
     pub(super) ended: WallTime,
-    /// Position of the chain's first mutation.
+    /// Index in `InterfaceContext::mutations` of the first mutation that the chain wrote.
     first_mutation: usize,
 }
 
 impl InterfaceContext<'_> {
-    /// Applies a report's own outcome, and then those of its chain for as long as each is the message's next step.
+    /// Applies the first outcome of a chained report, and then the outcomes in `chain`. Stops when an outcome is
+    /// refused or is not `complete`, or when the next outcome is not for the message's next chained stage.
     pub(super) fn report_chain(
         &mut self,
         mut assigned: Assigned,
@@ -66,7 +68,8 @@ impl InterfaceContext<'_> {
         first.map(|()| Reply::Chained { recorded })
     }
 
-    /// Stores a stage's payload, in place of one that an earlier stage of its chain was about to store.
+    /// Stores the payload that a stage produced. If an earlier stage of the same chain has queued a write of this
+    /// payload, that write is replaced, so that only the last payload is stored.
     pub(super) fn put_payload(&mut self, key: Key, row: Row, in_chain: Option<InChain>) {
         if let Some(in_chain) = in_chain {
             for mutation in &mut self.mutations[in_chain.first_mutation..] {
@@ -81,7 +84,8 @@ impl InterfaceContext<'_> {
         self.put(key, row);
     }
 
-    /// Ends the turn of a lost chain. Nobody knows which stage was the cause, so nothing is counted.
+    /// Handles the loss of a chained assignment: the message is assigned again, and runs one stage at a time from now
+    /// on. No loss is counted, because any stage of the chain may have been the cause.
     pub(super) fn lose_chain(
         &mut self,
         assigned: Assigned,

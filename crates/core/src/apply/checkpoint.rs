@@ -16,8 +16,8 @@ use smallvec::SmallVec;
 use std::collections::BTreeSet;
 
 impl InterfaceContext<'_> {
-    /// Marks all sequences up to `through`, which is released, as done for a destination. The checkpoint moves at once,
-    /// however far that is; what follows from it may take further entries.
+    /// Moves a destination's checkpoint to the released sequence `through`. The checkpoint moves immediately, however
+    /// far. Reporting and finishing the messages that it passes may continue in later log entries.
     pub(super) fn advance(&mut self, number: DestinationNumber, through: Sequence, by: Decider) {
         if !self.report_outcomes(number, through, Some(by)) {
             return;
@@ -38,8 +38,8 @@ impl InterfaceContext<'_> {
     /// Counts a destination's unreported outcomes up to `checkpoint`, and reports them to watchers. If the step budget
     /// runs out first, `reported_through` records where to continue.
     ///
-    /// `by` is the decider if the caller is about to move the checkpoint to `checkpoint`, and `None` if the caller only
-    /// continues earlier work. Returns false if a slot is missing, which is a broken invariant.
+    /// `by` says who settled the messages if the caller is about to move the checkpoint to `checkpoint`, and `None` if
+    /// the caller only continues earlier work. Returns false if a slot is missing, which is a broken invariant.
     pub(super) fn report_outcomes(
         &mut self,
         number: DestinationNumber,
@@ -122,7 +122,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Moves a checkpoint over released sequences that are meant only for other destinations.
+    /// Moves a destination's checkpoint past released messages that are routed only to other destinations, as far as
+    /// the step budget allows.
     pub(super) fn pass_over(&mut self, number: DestinationNumber) {
         if self.destination(number).is_removed() {
             self.destination(number).checkpoint = self.interface.watermark;
@@ -136,8 +137,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Like `pass_over`, but passes at most `most` sequences and does not use the step budget. Returns how many it
-    /// passed.
+    /// Moves a destination's checkpoint past at most `most` released messages that are routed only to other
+    /// destinations, without using the step budget. Returns the number of messages passed.
     fn pass_over_up_to(&mut self, number: DestinationNumber, most: u64) -> u64 {
         let interface = &mut *self.interface;
         let before = interface.destinations[usize::from(number.0)].checkpoint;
@@ -162,7 +163,8 @@ impl InterfaceContext<'_> {
         checkpoint.0 - before.0
     }
 
-    /// Drops the messages that every destination is done with.
+    /// Finishes the messages that every destination has passed, as far as the step budget allows: removes their slots
+    /// from memory and writes their records.
     pub(super) fn finish(&mut self) {
         let through = self.interface.slowest_reported();
         let count = through
@@ -170,8 +172,8 @@ impl InterfaceContext<'_> {
             .saturating_sub(self.interface.finished_through().0);
         for _ in 0..self.take_steps(count) {
             let sequence = self.interface.finished_through().next();
-            // The repair of a quarantined interface calls this on a state that may have a surplus slot. `sequence` then
-            // does not follow the last remembered message.
+            // Lifting a quarantine calls this function on a possibly corrupt state that may have a surplus slot. In
+            // that case `sequence` does not directly follow the last message remembered for deduplication.
             if !self.interface.remembered.precedes(sequence) {
                 return self.broken(UNFINISHED);
             }
@@ -180,7 +182,7 @@ impl InterfaceContext<'_> {
             };
             self.finish_one(sequence, slot);
         }
-        // Free spare memory now, because most interfaces are idle most of the time and would keep it unused.
+        // Free spare capacity now, because most interfaces are idle most of the time and would otherwise hold on to it.
         self.interface.slots.release_memory();
         self.interface.release_ids();
     }
@@ -190,7 +192,7 @@ impl InterfaceContext<'_> {
         let corrects = self.interface.corrects(&slot);
         self.remember(sequence, &slot);
         if let Some(redriven) = slot.redrive_of() {
-            // Remove the dead letter only if it still points to this message. If the redrive failed too, a new dead
+            // Remove the dead letter only if this message is still its redrive. If the redrive failed too, a new dead
             // letter has already replaced the old one, possibly under the same `DeadLetterKey`.
             if self.interface.dead_letters.redriven_as(*redriven) == Some(sequence) {
                 self.remove_dead_letter(*redriven);
@@ -198,8 +200,8 @@ impl InterfaceContext<'_> {
         }
         let derived = slot.origin() != sequence;
         if self.interface.config.keep_payload_hours > 0 {
-            // A copy that a repair appended keeps its body even if it was not delivered. The operator may have to
-            // repeat the repair, and the dead letter that kept the original contents is gone.
+            // Keep the body of a copy that a repair appended, even if the copy was not delivered. The operator may have
+            // to repeat the repair, and the dead letter that kept the original contents is gone.
             let is_of_repair = || {
                 slot.details
                     .as_ref()

@@ -1,8 +1,8 @@
-//! What a command can access while it is applied, and how it writes rows, effects and events.
+//! The contexts through which command handlers access the state and emit rows, effects and history events.
 //!
 //! `InterfaceContext` borrows one interface separately from the rest of the state, so a handler can change both without
-//! looking the interface up again. Obtaining it also marks the interface as changed and refuses a quarantined one, so
-//! handlers need not do either.
+//! looking the interface up again. Creating the context also marks the interface as dirty and refuses a quarantined
+//! interface, so handlers need not do either.
 
 use super::steps::Steps;
 use crate::breaker::Breakers;
@@ -19,39 +19,43 @@ use crate::timings::Timings;
 use crate::watch::WatchGroup;
 use std::collections::BTreeSet;
 
-/// Context in which a command is applied.
+/// The state, the outputs and the per-entry data that a command handler works with.
 pub(super) struct CommandContext<'a> {
     pub(super) state: &'a mut State,
     pub(super) effects: &'a mut Vec<Effect>,
-    /// The entry's log index; with the number of events that the entry has written so far, it identifies an event.
+    /// The log index of the entry being applied. Together with `event_count`, the number of history events that the
+    /// entry has written so far, it forms a unique key for the next event.
     pub(super) index: u64,
     pub(super) events: &'a mut u32,
-    /// True if the entry's ingests may be executed.
+    /// True if this entry directly follows the last applied entry of its proposer run. Otherwise a proposal was lost,
+    /// and the entry's ingests are refused so that they cannot overtake it.
     pub(super) follows: bool,
     /// The feature level at which the command is applied.
     pub(super) level: FeatureLevel,
     pub(super) rules: &'a dyn Rules,
-    /// An invariant that the current command found broken.
+    /// The name of the first invariant that the current command found violated, if any. The interface is quarantined
+    /// after the command.
     pub(super) broken: Option<&'static str>,
     pub(super) store: &'a dyn DeadLetterStore,
     pub(super) steps: Steps,
-    /// The interfaces whose repair checks have changed. Their rows are large, so each is written once for the entry.
+    /// The interfaces whose repair check this entry has invalidated. The rows are large, so each is written only once,
+    /// at the end of the entry.
     pub(super) outdated_checks: BTreeSet<InterfaceId>,
-    /// Why an operator gave the current command; empty for other commands.
+    /// The operator's stated reason for the current command. Empty if the command is not from an operator.
     pub(super) why: String,
 }
 
-/// One interface, with everything else that a command needs.
+/// One interface, borrowed together with the other parts of the state and of `CommandContext` that a handler needs.
 pub(super) struct InterfaceContext<'a> {
     pub(super) interface: &'a mut Interface,
     pub(super) clock: &'a ClockRow,
     pub(super) totals: &'a mut Totals,
     pub(super) breakers: &'a mut Breakers,
     pub(super) timings: &'a mut Timings,
-    /// Number of interfaces that there are.
+    /// The number of interfaces in the cluster.
     pub(super) interfaces: usize,
     pub(super) mutations: &'a mut Vec<Mutation>,
-    /// What the entry decided about messages.
+    /// The watch events that this log entry has produced so far. They are stored together at the end of the entry.
     pub(super) watched: &'a mut Vec<WatchGroup>,
     pub(super) effects: &'a mut Vec<Effect>,
     /// The feature level at which the command is applied.
@@ -64,18 +68,20 @@ pub(super) struct InterfaceContext<'a> {
     pub(super) dead_letter_cache: &'a mut DeadLetterCache,
     pub(super) steps: &'a mut Steps,
     pub(super) outdated_checks: &'a mut BTreeSet<InterfaceId>,
-    /// True while appending a message releases nothing, because a release follows or is under way.
+    /// True while calls to `release` do nothing, because a release is already running or the caller will run one
+    /// afterward.
     pub(super) defers_release: bool,
 }
 
 impl CommandContext<'_> {
-    /// The context of an interface that accepts commands. Inlined, so that it is built in place and not copied.
+    /// Returns the context of an interface, or a refusal if the interface is unknown or quarantined. Always inlined, so
+    /// that the large context is built in place instead of being copied.
     #[inline(always)]
     pub(super) fn interface(&mut self, id: InterfaceId) -> Result<InterfaceContext<'_>, Refusal> {
         self.context_of(id, false)
     }
 
-    /// The context of an interface, even if it is quarantined.
+    /// Returns the context of an interface, even if the interface is quarantined.
     pub(super) fn any_interface(
         &mut self,
         id: InterfaceId,
@@ -135,7 +141,8 @@ impl InterfaceContext<'_> {
         self.mutations.push(Mutation::Delete(key));
     }
 
-    /// Notes that something the command relies on is missing: the command stops, and the interface is quarantined.
+    /// Records that the command has found `invariant` violated. The caller should then return early, and the interface
+    /// is quarantined after the command.
     pub(super) fn broken(&mut self, invariant: &'static str) {
         self.broken.get_or_insert(invariant);
     }
@@ -144,6 +151,7 @@ impl InterfaceContext<'_> {
         self.effects.push(effect);
     }
 
+    /// Tells the leader that a message may need to be assigned to a worker.
     pub(super) fn work(&mut self, sequence: Sequence) {
         let interface = self.interface.id;
         self.effect(Effect::Work {
@@ -161,7 +169,8 @@ impl InterfaceContext<'_> {
         });
     }
 
-    /// Records an unusual event.
+    /// Adds an event with the current time to a message's history. `place` is the name of the stage or destination, or
+    /// empty. Ordinary progress writes no events.
     pub(super) fn event(
         &mut self,
         sequence: Sequence,
@@ -173,7 +182,8 @@ impl InterfaceContext<'_> {
         self.put_event(sequence, row);
     }
 
-    /// Records that a message goes on as `copy`.
+    /// Adds an event to the history of the message `sequence`, saying that the message continues under the sequence
+    /// `copy`.
     pub(super) fn copied(
         &mut self,
         sequence: Sequence,
@@ -193,7 +203,7 @@ impl InterfaceContext<'_> {
         self.put_event(sequence, row);
     }
 
-    /// Records an event that may have happened earlier.
+    /// Adds an event to a message's history. The caller supplies the whole row, so the event's time may be in the past.
     pub(super) fn put_event(&mut self, sequence: Sequence, row: EventRow) {
         self.note_event(&row);
         let key = Key::Event(self.interface.id, sequence, self.index, *self.events);
@@ -201,7 +211,7 @@ impl InterfaceContext<'_> {
         self.put(key, Row::Event(row));
     }
 
-    /// The stage's current name.
+    /// Returns the current name of a stage.
     pub(super) fn stage_name(&self, stage: StageNumber) -> String {
         self.interface.stage_name(stage).to_owned()
     }

@@ -1,8 +1,9 @@
-//! Corrections: a producer sends another payload under an id whose dead letter was discarded (guarantee 4).
+//! Corrections: a producer sends a different payload under the id of a message whose dead letter was discarded
+//! (guarantee 4).
 //!
-//! The rest of the state machine relies on each message having its own id. A correction therefore gets a derived id,
-//! and a variant (`variants.rs`) links it to the id that the producer sent, so that repeats of either payload are
-//! recognized.
+//! The rest of the state machine relies on each message having a unique id. A correction therefore gets a derived id. A
+//! `Variant` (`variants.rs`) links the derived id to the id that the producer sent, so that duplicates of either
+//! payload are recognized.
 
 use super::InterfaceContext;
 use crate::command::Ingest;
@@ -13,9 +14,11 @@ use crate::reply::Reply;
 use crate::variants::Variant;
 
 impl InterfaceContext<'_> {
-    /// Lets another payload under its id correct a message that was discarded or finally rejected, as long as the id is
-    /// known. `sequence` is the origin, because a redrive has the body of what a producer sent.
-    /// A message that has been corrected already, after another destination's refusal, is not corrected again.
+    /// Allows the producer to correct a discarded or finally rejected message by sending a different payload under the
+    /// same id, for as long as deduplication knows that id.
+    ///
+    /// `sequence` must be the message's origin, because the producer's id belongs to the origin and not to a redrive.
+    /// Does nothing if the message was already corrected, for example after another destination rejected it.
     pub(super) fn let_correct(&mut self, sequence: Sequence) {
         let interface = &*self.interface;
         let Some(mut variant) = interface.variant_of(sequence) else {
@@ -31,8 +34,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Keeps the id of an origin known for as long as anything made from it can be delivered: the message itself and its
-    /// dead letter may go before.
+    /// Keeps an origin's id known to deduplication for as long as any copy of the origin can still be delivered. A copy
+    /// can outlive both the origin and the origin's dead letter.
     pub(super) fn keep_known(&mut self, origin: Sequence) {
         if self.interface.variants.get(origin).is_none()
             && let Some(variant) = self.interface.variant_of(origin)
@@ -41,7 +44,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Accepts a message that was sent under `sent_as` and corrects `old`. It has a derived id of its own.
+    /// Accepts a correction of the message `old`. `sent_as` is the id that the producer sent, and `command.message_id`
+    /// must already be the correction's derived id.
     pub(super) fn accept_correction(
         &mut self,
         command: &mut Ingest,
@@ -57,7 +61,7 @@ impl InterfaceContext<'_> {
         })
     }
 
-    /// Notes that the message accepted last was sent under `sent_as` and corrects `old`.
+    /// Records that the most recently accepted message was sent under the id `sent_as` and corrects the message `old`.
     fn corrected(&mut self, sent_as: MessageId, old: Sequence) {
         let sequence = self.interface.last_sequence;
         let Some((message_id, digest)) = self.interface.identity_of(sequence) else {
@@ -88,7 +92,8 @@ impl InterfaceContext<'_> {
         self.put(key, Row::Variant(Box::new(variant)));
     }
 
-    /// Forgets a variant that is no longer known. Called wherever something goes that kept a message known.
+    /// Removes the `Variant` that links the message `sequence` to the producer's id, unless the link is still needed.
+    /// Call this after removing anything that may have kept the id known.
     pub(super) fn forget_variant(&mut self, sequence: Sequence) {
         let interface = &mut *self.interface;
         if let Some(variant) = interface.variants.get(sequence).copied()
@@ -101,8 +106,11 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Lets the last number of a producer keep its answer where its message was a correction that is forgotten now: from
-    /// here on the number goes by the id that was sent, which does not lead to the correction's own any more.
+    /// Updates the numbered producers whose last message was `correction`, which deduplication has just forgotten, to
+    /// store the id that they sent instead of the correction's derived id.
+    ///
+    /// The sent id no longer resolves to the derived id, so a replay of the producer's last number would otherwise not
+    /// get its original response.
     fn keep_numbered(&mut self, correction: Variant) {
         if correction.message_id == correction.sent_as || self.level == FeatureLevel::V1 {
             return;

@@ -1,8 +1,9 @@
 //! Turns a failed message into a dead letter, and redrives a single one (`RedriveDeadLetter`).
 //!
-//! Every failure goes through `dead_letter`, so none is lost silently (guarantee 9). A redrive keeps its sequence only
-//! while the message is unreleased. After that its skip marker is final, so it becomes a new message at the tail
-//! (guarantee 10). The dead letter stays until the redrive finishes, or fails and replaces it.
+//! Every dead letter is created by `keep_dead_letter`, so no failed message is lost silently (guarantee 9). A redrive
+//! keeps its sequence only while the message is unreleased. After the release, the skip marker is final, so the redrive
+//! becomes a new message at the tail (guarantee 10). The dead letter stays until the redrive finishes, or fails and
+//! replaces it.
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::RedriveDeadLetter;
@@ -14,7 +15,7 @@ use crate::limits::DERIVED_IDS_TRIED;
 use crate::mutation::{EventKind, Key, Row};
 use crate::reply::{Refusal, Reply};
 
-/// Cause and reason of a message's failure.
+/// The cause and the human-readable reason of a message's failure, as stored in the dead letter.
 pub(super) struct Failure {
     pub(super) cause: FailCause,
     pub(super) reason: String,
@@ -55,14 +56,16 @@ impl CommandContext<'_> {
         context.redrives(key, sequence);
         context.index(sequence, terms);
         context.append(Slot::from_dead_letter(key, dead_letter, message_id));
-        // A smaller payload may have freed capacity among the dead letters.
+        // An edit with a smaller payload may have brought the dead letters below their size cap, which can unblock
+        // releases.
         context.release();
         Ok(Reply::Redriven { in_place, sequence })
     }
 }
 
 impl DeadLetter {
-    /// Makes its redrive begin at the first of the current stages. That of a destination stays meant for that one alone.
+    /// Resets this dead letter so that a redrive begins at the first of the interface's current stages. If the dead
+    /// letter `at` belongs to one destination, the redrive stays restricted to that destination.
     pub(super) fn restart_stages(&mut self, at: DeadLetterKey, interface: &Interface) {
         let details = self.details.get_or_insert_default();
         details.stage_list = interface.stage_lists.current_version();
@@ -80,7 +83,8 @@ impl DeadLetter {
 }
 
 impl InterfaceContext<'_> {
-    /// The whole of a dead letter. It is read from the store once, if it is not in memory.
+    /// Returns a full dead letter, from the cache or else from the store. A dead letter read from the store is added to
+    /// the cache.
     pub(super) fn dead_letter(&mut self, key: DeadLetterKey) -> Result<DeadLetter, Refusal> {
         let id = self.interface.id;
         let unknown = Refusal::UnknownDeadLetter(key);
@@ -121,7 +125,8 @@ impl InterfaceContext<'_> {
         replaced
     }
 
-    /// A dead letter that may be changed: it is neither being redriven, nor does it wait for a decision about its key.
+    /// Returns a dead letter that an operator may act on. Refuses if the dead letter is being redriven or belongs to a
+    /// key hold.
     pub(super) fn idle_dead_letter(&mut self, key: DeadLetterKey) -> Result<DeadLetter, Refusal> {
         let dead_letter = self.dead_letter(key)?;
         let held = self.interface.held_key_of(key, &dead_letter);
@@ -134,12 +139,12 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// An unused id for a message that the system makes from another one: derived from the old id and a count, skipping
-    /// ids that are known. The number of attempts is limited, so that a client which has sent thousands of these ids in
-    /// advance can't hold everybody up.
+    /// Derives an unused message id for a copy or a correction from the `old` id and a counter, skipping ids that are
+    /// already known. The number of tries is limited, so that a client which has used thousands of these ids in advance
+    /// cannot stall apply.
     ///
     /// # Errors
-    /// If all ids tried are known. The count has moved on all the same.
+    /// If all ids tried are in use. The counter has still advanced, so the next call tries different ids.
     pub(super) fn derived_id(&mut self, old: MessageId) -> Result<MessageId, Refusal> {
         for _ in 0..DERIVED_IDS_TRIED {
             self.interface.rare.redrives += 1;
@@ -168,7 +173,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Notes in a message's history, and in its dead letter, which sequence redrives it.
+    /// Records that the dead letter `key` is being redriven as `sequence`, both in the message's history and in the
+    /// dead letter.
     pub(super) fn redrives(&mut self, key: DeadLetterKey, sequence: Sequence) {
         let place = self.place_of(key);
         self.copied(key.sequence, EventKind::Redriven, place, sequence);
@@ -185,8 +191,11 @@ impl InterfaceContext<'_> {
         self.put_dead_letter(key, dead_letter);
     }
 
-    /// Puts the message back under its own sequence, with the contents that its dead letter has: nothing behind it was
-    /// released yet. It is an operator's decision, so failures in a row are counted from zero again.
+    /// Redrives an unreleased failed message under the same sequence, with the dead letter's contents. Order is
+    /// preserved, because no later message has been released yet.
+    ///
+    /// The redrive counts as an operator's decision, which resets the count of consecutive failures if the message is
+    /// the head.
     pub(super) fn redrive_in_place(&mut self, key: DeadLetterKey) {
         self.redrives(key, key.sequence);
         let dead_letter = self.dead_letter(key).ok();
@@ -202,8 +211,8 @@ impl InterfaceContext<'_> {
             .details
             .as_ref()
             .map_or(0, |details| details.stage_list);
-        // It may start from its original on an interface that no longer has stages, or have failed after its last stage
-        // because its destinations were removed.
+        // The message may have no stage left to run: either it restarts from its original on an interface that no
+        // longer has stages, or it failed after the last stage because its destinations were removed.
         let is_ready = (stage_list > 0 || self.level >= FeatureLevel::V8)
             && dead_letter.stage == self.interface.end_of_stages();
         let outages = self.interface.outages_over(dead_letter.stage);
@@ -224,7 +233,7 @@ impl InterfaceContext<'_> {
                 slot.details_mut().key.clone_from(&edited.key);
                 slot.details_mut().lineage.clone_from(&edited.lineage);
             }
-            // A redrive from the original has none.
+            // Take the defer state from the dead letter, where a redrive from the original has cleared it.
             if let Some((own, kept)) = slot.details.as_mut().zip(dead_letter.details)
                 && is_level_5
             {
@@ -245,7 +254,8 @@ impl InterfaceContext<'_> {
         self.decided_by_an_operator(key.sequence);
     }
 
-    /// Fails an unreleased message for good: it becomes a dead letter, and a skip marker once it is released.
+    /// Fails an unreleased message permanently. The message becomes a dead letter now, and a skip marker when it is
+    /// released.
     pub(super) fn fail(&mut self, sequence: Sequence, failure: Failure) {
         let time_ms = self.interface.time_ms(self.clock.cluster_time);
         let level = self.level;
@@ -267,14 +277,15 @@ impl InterfaceContext<'_> {
         self.release();
         if sequence == self.interface.watermark.next() {
             self.head_changed();
-            // Where the watermark has moved, the release has reported it.
+            // If the watermark moved, `release` has already emitted the watch event for the hold.
             if self.interface.watermark == before {
                 self.tell_if_held();
             }
         }
     }
 
-    /// Keeps an unfinished message that failed as a dead letter, in place of the one that it redrove.
+    /// Creates the dead letter `key` from the slot of an unfinished message. If the message was itself a redrive, the
+    /// new dead letter replaces the one that was redriven.
     pub(super) fn keep_dead_letter(
         &mut self,
         key: DeadLetterKey,
@@ -335,7 +346,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Inserts a dead letter. One under the same key, which this message redrove, is replaced.
+    /// Inserts a dead letter and updates the counts and indexes. An existing dead letter with the same key, whose
+    /// redrive has now failed too, is replaced.
     fn insert_dead_letter(&mut self, key: DeadLetterKey, dead_letter: DeadLetter) {
         let interface = &mut *self.interface;
         interface.count_dead_letter(key.sequence, dead_letter.body, dead_letter.payload_bytes);
@@ -346,7 +358,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Removes a dead letter that is resolved or replaced, and its body if nobody else needs it.
+    /// Removes a dead letter that has been resolved or replaced. Also deletes the message's body and expired history if
+    /// nothing else needs them.
     pub(super) fn remove_dead_letter(&mut self, key: DeadLetterKey) {
         let is_parked = self
             .interface
@@ -362,14 +375,14 @@ impl InterfaceContext<'_> {
         };
         let id = self.interface.id;
         self.dead_letter_cache.0.remove(&(id, key));
-        // The leader counts dead letters against the cluster's cap.
+        // Notify the leader, which counts dead letters against the cluster-wide cap.
         self.head_changed();
         self.delete(Key::DeadLetter(id, key));
         self.uncount_dead_letter(&dead_letter);
         self.forget_unused_history(key.sequence);
     }
 
-    /// Stops counting a dead letter, and releases its body.
+    /// Subtracts a removed dead letter from the counts and byte totals, and drops its reference to the message body.
     fn uncount_dead_letter(&mut self, dead_letter: &DeadLetterSummary) {
         let bytes = u64::from(dead_letter.payload_bytes);
         self.totals.dead_letters -= 1;

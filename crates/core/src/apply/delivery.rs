@@ -1,5 +1,6 @@
 //! `SkipDelivery` and `ResumeDelivery` are an operator's decisions about a destination's head. `NoteDelivery` records a
-//! receiver's late reply about a message that is already settled, and `CountUnmatched` a rejection that names none.
+//! receiver's late reply to a message that was already acknowledged. `CountUnmatched` counts a rejection that could not
+//! be matched to any message.
 //!
 //! A decision names the turn that the operator saw, so it changes nothing if an answer or another decision came first.
 
@@ -27,7 +28,8 @@ impl CommandContext<'_> {
         Ok(Reply::Decided { turn })
     }
 
-    /// Ends a destination's pause. One that is not paused stays as it is, and so do the deliveries sent to it.
+    /// Ends a destination's pause, or its failure, consumer or position hold. A destination that is not stopped is left
+    /// unchanged, and deliveries in flight to it stay valid.
     pub(super) fn resume_delivery(&mut self, command: &ResumeDelivery) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let number = command.destination;
@@ -45,7 +47,10 @@ impl CommandContext<'_> {
         Ok(Reply::Decided { turn })
     }
 
-    /// Adds a note. Only the store knows how many a message has, and the leader looks there before it proposes.
+    /// Adds a *note*, a receiver's late reply to an acknowledged message, to the message's history.
+    ///
+    /// The limit on notes per message is not checked here. Only the store has that count, so the leader checks it
+    /// before proposing.
     pub(super) fn note_delivery(&mut self, command: NoteDelivery) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let number = command.destination;
@@ -137,7 +142,7 @@ impl CommandContext<'_> {
     }
 }
 
-/// Text of a note in a message's history.
+/// Formats the code and the text of a receiver's late reply for the message's history.
 #[must_use]
 pub fn note_text(code: &str, text: &str) -> String {
     if text.is_empty() {
@@ -147,7 +152,8 @@ pub fn note_text(code: &str, text: &str) -> String {
     }
 }
 
-/// The code and the text in what [`note_text`] has written. `code` is empty in older rows, and from older nodes.
+/// Splits a `note` written by [`note_text`] into the reply's code and text. If `code` is empty, as it is in older rows
+/// and in responses from older nodes, the note is split at the first `": "`.
 #[must_use]
 pub fn split_note<'a>(code: &'a str, note: &'a str) -> (&'a str, &'a str) {
     if let Some(rest) = note.strip_prefix(code)
@@ -160,7 +166,8 @@ pub fn split_note<'a>(code: &'a str, note: &'a str) -> (&'a str, &'a str) {
 }
 
 impl InterfaceContext<'_> {
-    /// Refuses a decision that was based on an older turn: of two decisions only the first counts.
+    /// Refuses an operator's decision about a destination if `given` is not the current turn, so that only the first of
+    /// two concurrent decisions takes effect. `None` skips the check.
     pub(super) fn check_turn(
         &self,
         number: DestinationNumber,

@@ -1,4 +1,4 @@
-//! Keys that are held for one destination, whose `on_failure` is `hold key`.
+//! Key holds that apply to a single destination, under the policy `on_failure = hold key`.
 //!
 //! When the receiver rejects a message, later messages with its key may already be released, and the backlog may be too
 //! long to search in one command. The backlog is therefore *screened* as the destination advances: each message is
@@ -21,19 +21,21 @@ use crate::invariants::UNFINISHED;
 use crate::limits::SCREENED_AHEAD;
 use crate::mutation::EventKind;
 
-/// What screening does with a message.
+/// The result of checking one released message against a destination's key holds.
 enum Screened {
     Passes,
     SetAside,
-    /// The message must be parked or moved, but a cap is reached or no id is free. Delivery stops before it.
+    /// The message must be parked or moved to the tail, but a cap is reached or no unused id could be derived. Delivery
+    /// stops before this message.
     Blocks,
 }
 
 impl InterfaceContext<'_> {
-    /// Holds the key of a rejected head, if the message has a key and the destination holds keys.
+    /// Starts a key hold for one destination after the receiver has rejected the head `sequence`. Does nothing if the
+    /// message has no key or the destination's policy does not hold keys.
     ///
-    /// Screening restarts behind the head. That includes messages that were already sent, because the rejection starts
-    /// a new epoch, which invalidates those deliveries.
+    /// Screening for the held key restarts right after the head. That includes messages already sent, because the
+    /// rejection starts a new epoch, which invalidates those deliveries.
     pub(super) fn hold_refused_key(&mut self, number: DestinationNumber, sequence: Sequence) {
         let slot = self.interface.slot(sequence);
         let Some(key) = slot.and_then(|slot| slot.key()).cloned() else {
@@ -41,8 +43,8 @@ impl InterfaceContext<'_> {
         };
         let scope = Some(number);
         if self.interface.holds(scope).contains_key(&key) {
-            // The key is already held. Screening let this message through because its origin is earlier than those of
-            // all held messages. It now joins the existing hold.
+            // The key is already held. Screening let this message through because its origin is earlier than that of
+            // every held message. Add the message to the existing hold.
             self.park_failed(DeadLetterKey {
                 sequence,
                 destination: scope,
@@ -55,7 +57,8 @@ impl InterfaceContext<'_> {
         self.interface.set_screened(number, sequence);
     }
 
-    /// Screens what is shortly ahead of each destination. Returns true if a message was set aside.
+    /// Checks the released messages just ahead of each destination against that destination's key holds. Returns true
+    /// if any message was parked or moved to the tail.
     #[inline]
     pub(super) fn screen_destinations(&mut self) -> bool {
         let interface = &*self.interface;
@@ -116,8 +119,9 @@ impl InterfaceContext<'_> {
             }
             self.park_for(number, at);
         } else if interface.overtakes_for(number, sequence, slot) {
-            // The move creates a dead letter, but ignores their cap. The cap may be filled by dead letters whose
-            // redrives are queued behind this message, so waiting for capacity could deadlock.
+            // Moving the message to the tail creates a dead letter, but ignores the dead letter cap. The cap may be
+            // filled by dead letters whose redrives are queued behind this message, so waiting for capacity could
+            // deadlock.
             let Ok(block) = self.block_of_dead_letters(std::iter::once(at)) else {
                 self.leave_work();
                 return Screened::Blocks;

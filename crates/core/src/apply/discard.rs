@@ -1,7 +1,7 @@
 //! `DiscardDeadLetter` and `DiscardDeadLetters`: resolve dead letters without delivering them.
 //!
-//! All of them are checked before the first is removed, because a refused command must change nothing. The id of a
-//! discarded message stays known for a day, so that a producer's replay does not bring it back.
+//! All named dead letters are validated before the first is removed, because a refused command must change nothing. The
+//! id of a discarded message stays known for a day, so that a producer's replay does not bring the message back.
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{DiscardDeadLetter, DiscardDeadLetters};
@@ -39,7 +39,8 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Resolves all of these dead letters or none. What is not released is released only once all of them are gone.
+    /// Discards all the given dead letters, or none if any of them is refused. The watermark moves only after all of
+    /// them have been removed.
     fn discard(&mut self, keys: &[DeadLetterKey]) -> Result<Reply, Refusal> {
         for key in keys {
             self.idle_dead_letter(*key)?;
@@ -68,7 +69,8 @@ impl InterfaceContext<'_> {
         let mut event = self.dead_letter_event(key.sequence, dead_letter, WatchKind::Discarded);
         self.retain_id(dead_letter.body.origin());
         self.remove_dead_letter(key);
-        // A copy for one destination can fail in a stage while a copy for another destination is on its way.
+        // The message may still be delivered: a copy for one destination can fail in a stage while a copy for another
+        // destination is still queued.
         event.may_come = self.level >= FeatureLevel::COPIES_OUTLIVE_DISCARDS
             && key.destination.is_none()
             && self.has_others(key.sequence, event.origin);
@@ -76,8 +78,8 @@ impl InterfaceContext<'_> {
         self.let_correct(dead_letter.body.origin());
     }
 
-    /// Keeps the id of a message known for a day after an operator has given it up, however long ago it finished: its
-    /// producer must not bring it back by sending it again.
+    /// Keeps a message's id known to deduplication for a day after the message was discarded, canceled or finally
+    /// rejected, however long ago it finished. Otherwise a producer's replay could bring the message back.
     pub(super) fn retain_id(&mut self, origin: Sequence) {
         if self.level < FeatureLevel::V3 {
             return;
@@ -98,7 +100,8 @@ impl InterfaceContext<'_> {
         self.put_variant(origin, variant);
     }
 
-    /// Stops keeping the ids that were given up too long ago; some at a time.
+    /// Stops retaining the ids of discarded messages whose day of retention has passed, at most `FORGOTTEN_AT_ONCE` per
+    /// call.
     pub(super) fn release_old_ids(&mut self) {
         let now = self.interface.dedup_time(self.clock.cluster_time);
         for _ in 0..FORGOTTEN_AT_ONCE {

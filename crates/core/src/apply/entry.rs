@@ -1,8 +1,10 @@
-//! Applies one log entry: advances the time and the run, then applies the commands in order.
+//! Applies one log entry: advances the clocks and the position in the proposer's run, and then applies the commands in
+//! order.
 //!
-//! Time comes from the entry, because replicas would disagree if they read a clock. Ingests are executed only if the
-//! previous entry of their run was applied, so that a lost proposal cannot be overtaken (guarantee 3). Other commands
-//! always run, because they are conditional on a turn, an epoch or a version.
+//! Time comes from the entry, because replicas would disagree if they read a clock. A *run* is a consecutively numbered
+//! series of one leader's proposals. Ingests are executed only if the previous entry of their run was applied, so that
+//! they cannot overtake a lost proposal (guarantee 3). Other commands are always executed, because they are conditional
+//! on a turn, an epoch or a version.
 
 use super::context::CommandContext;
 use super::steps::Steps;
@@ -15,14 +17,16 @@ use crate::reply::Reply;
 use crate::rules::Rules;
 use crate::state::State;
 
-/// Commands for which memory is read ahead at once: it has to stay in the processor's caches until they are applied.
+/// Number of commands whose data is prefetched together. Small enough that the data stays in the CPU caches until the
+/// commands are applied.
 const READ_AHEAD: usize = 128;
 
 impl State {
-    /// Applies one entry by these rules: one reply per command, in order; effects are appended to `effects`.
+    /// Applies the log entry with the given `index`. Returns one reply per command, in order, and appends the effects
+    /// to `effects`.
     ///
-    /// `index` is the entry's log index. Everything but simulations uses the rules of
-    /// [`Production`](crate::Production). A state that has evicted dead letters needs [`State::apply_with`].
+    /// `rules` is always [`Production`](crate::Production) outside simulations and tests. If the state has evicted dead
+    /// letters from memory, use [`State::apply_with`] instead.
     pub fn apply(
         &mut self,
         rules: &dyn Rules,
@@ -33,7 +37,7 @@ impl State {
         self.apply_with(&NoStore, rules, index, entry, effects)
     }
 
-    /// The same, with the store from which evicted dead letters are read.
+    /// Applies a log entry like [`State::apply`], and reads evicted dead letters from `store`.
     pub fn apply_with(
         &mut self,
         store: &dyn DeadLetterStore,
@@ -52,8 +56,9 @@ impl State {
             FeatureLevel::V1 => FeatureLevel::V1,
             _ => self.level,
         };
-        // Recorded times follow a clock that was set back, or one fast clock would falsify them until its time has
-        // come. Between entries the state has the latest time of all, on which a restore to a time relies.
+        // If the leader's clock was set back by more than the tolerance, timestamps follow it. Otherwise one clock that
+        // ran ahead would falsify all timestamps until real time caught up. After the entry, the state returns to the
+        // latest time ever seen, because point-in-time restore relies on that value.
         let latest = self.clock.wall_time;
         if level >= FeatureLevel::V4 && latest.0 - entry.wall_time.0 > CLOCK_TOLERANCE_MS {
             self.clock.wall_time = entry.wall_time;
@@ -89,14 +94,15 @@ impl State {
         replies
     }
 
-    /// Advances time and run. Returns true if the entry's ingests may be executed: see [`RunPosition`].
+    /// Advances the state's clocks and run position to those of `entry`. Returns true if the entry's ingests may be
+    /// executed; see [`RunPosition`].
     fn step(&mut self, rules: &dyn Rules, entry: &Entry) -> bool {
         self.clock.cluster_time = rules.time(self.clock.cluster_time, entry.cluster_time);
         self.clock.wall_time = self.clock.wall_time.max(entry.wall_time);
         let new = entry.position;
         let last = &mut self.clock.position;
         if (new.term, new.run) > (last.term, last.run) {
-            // Voids the lower runs even if its own first proposals were lost.
+            // A newer run fences all older runs, even if the first proposals of the newer run were lost.
             *last = RunPosition { n: 0, ..new };
         }
         let follows = rules.follows(*last, new);

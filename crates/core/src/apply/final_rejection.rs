@@ -1,8 +1,8 @@
 //! Final rejections under `on_reject = final`, and `DismissFinalRejections`.
 //!
-//! Such a rejection acts as if the message had been rejected, skipped and discarded in one step: it leaves no dead
-//! letter and begins no hold (guarantee 8). The message's record and kept payload remain, and the rejections of an alarm
-//! are listed for an operator (guarantee 9). `breaker/rejections.rs` decides which those are.
+//! A final rejection acts as if the message had been rejected, skipped and discarded in one step: it leaves no dead
+//! letter and begins no hold (guarantee 8). The message's record and kept payload remain. Rejections that are frequent
+//! enough to raise an alarm are *listed* for an operator (guarantee 9), as decided by `breaker/rejections.rs`.
 
 use super::report::Assigned;
 use super::{CommandContext, InterfaceContext};
@@ -37,7 +37,8 @@ impl CommandContext<'_> {
                 destination: command.destination,
             };
             if let Some(place) = context.unlist_rejection(key) {
-                // Several destinations can share a receiver, and so an alarm.
+                // Prefer the name of the message's own destination. Several destinations can share a receiver, so the
+                // alarm may name a different one.
                 let place = key
                     .destination
                     .map_or(place.name(), |number| {
@@ -52,7 +53,8 @@ impl CommandContext<'_> {
         Ok(Reply::Dismissed { dismissed, left })
     }
 
-    /// Makes the changes that the entry's commands have asked for. They concern interfaces other than the commands' own.
+    /// Applies the queued changes to the lists of final rejections. This runs at the end of the entry, because the
+    /// changes can affect any interface, while a command can change only its own.
     pub(super) fn update_listings(&mut self) {
         for listing in std::mem::take(&mut self.state.breakers.listings) {
             let (Listing::Add(.., messages) | Listing::Remove(messages)) = &listing;
@@ -77,7 +79,8 @@ impl InterfaceContext<'_> {
         stage.is_some_and(|stage| self.is_final(stage.on_reject, assigned.sequence))
     }
 
-    /// A consumer that refuses to send a message does not speak for the receiver, so its rejection is not final.
+    /// Returns true if a rejection at this destination is final. The rejection is not final if the consumer itself
+    /// refused to send the message, because the consumer does not speak for the receiver.
     pub(super) fn is_final_at(
         &self,
         number: DestinationNumber,
@@ -88,16 +91,19 @@ impl InterfaceContext<'_> {
         self.is_final(config.on_reject, sequence) && reply.is_none_or(|reply| !reply.is_absent)
     }
 
-    /// An operator who has sent a message again needs to see it fail, so the rejection of a redrive or a copy is never final.
+    /// Returns true if a rejection of the message `sequence` is final under the setting `on_reject`. The rejection of a
+    /// redrive or a copy is never final, because the operator who sent the message again needs to see it fail.
     fn is_final(&self, on_reject: OnReject, sequence: Sequence) -> bool {
         on_reject == OnReject::Final
-            // A stage that a live change has removed keeps its settings, whatever the retention has become.
+            // A final rejection requires kept payloads. Check again here, because a stage removed by a live change
+            // keeps its `on_reject` even if payload retention is turned off later.
             && self.interface.config.keep_payload_hours > 0
             && self.totals.listed_rejections < LISTED_REJECTIONS_MAX
             && self.interface.slot(sequence).is_some_and(|slot| !slot.is_sent_again())
     }
 
-    /// Makes a message that its stage has just rejected a skip marker, and lets its sender correct it.
+    /// Applies a stage's final rejection: turns the message into a skip marker without a dead letter, and allows the
+    /// producer to send a correction.
     pub(super) fn reject_finally_in_stage(&mut self, assigned: Assigned, reason: &str) {
         let sequence = assigned.sequence;
         let Some(slot) = self.interface.slot_mut(sequence) else {
@@ -116,8 +122,8 @@ impl InterfaceContext<'_> {
         self.release();
     }
 
-    /// Records that the rejection of a destination's head is final. The other destinations have the message, so its sender
-    /// cannot correct it.
+    /// Records a final rejection of a destination's head. The producer may not send a correction, because the other
+    /// destinations already have the message.
     pub(super) fn note_final_rejection_at(
         &mut self,
         number: DestinationNumber,
@@ -129,7 +135,8 @@ impl InterfaceContext<'_> {
         self.count_final_rejection_at(number, sequence, alarm);
     }
 
-    /// Writes the event and the counts. Returns the description of an alarm that the rejection would begin.
+    /// Writes a final rejection to the message's history and to the counters. Returns the alarm to use if this
+    /// rejection turns out to start one.
     fn record_final_rejection(
         &mut self,
         sequence: Sequence,
@@ -150,14 +157,16 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Adds a rejection to the last ones of this interface, and returns those that are to be listed for their number.
+    /// Adds a final rejection to this interface's recent rejections at `place`. If these are now frequent enough for an
+    /// alarm, returns those that have not been listed for an operator yet.
     pub(super) fn clustered_rejections(
         &mut self,
         key: DeadLetterKey,
         place: &RejectionPlace,
     ) -> Vec<TriedMessage> {
         let interface = &mut *self.interface;
-        // Messages that are routed to other destinations leave gaps in a destination's sequences.
+        // At a destination, number the messages by its own count instead of by sequence, because messages routed
+        // elsewhere leave gaps in the sequences.
         let destination = key
             .destination
             .and_then(|number| interface.destination(number));
@@ -171,7 +180,8 @@ impl InterfaceContext<'_> {
             .collect()
     }
 
-    /// Lists a rejection, unless its message has been corrected or its record has expired since.
+    /// Lists a final rejection for an operator, unless it is already listed, the message has been corrected, or the
+    /// message's record has expired.
     fn list_rejection(
         &mut self,
         key: DeadLetterKey,
@@ -187,7 +197,8 @@ impl InterfaceContext<'_> {
         }
         let mut alarm = alarm.clone();
         if let Some(number) = key.destination {
-            // The destinations of one receiver need not have the same name.
+            // Use the name of this interface's destination. The alarm may come from another interface, whose
+            // destination for the same receiver has a different name.
             let destination = interface.config.destinations.get(usize::from(number.0));
             let Some(destination) = destination.filter(|destination| !destination.is_removed())
             else {
@@ -215,7 +226,8 @@ impl InterfaceContext<'_> {
         self.put(Key::ListedRejection(self.interface.id, key), row);
     }
 
-    /// Takes a rejection off the list. Returns the place of its alarm, or `None` if it was not listed.
+    /// Removes a final rejection from the operator's list. Returns the stage or destination named by the rejection's
+    /// alarm, or `None` if the rejection was not listed.
     pub(super) fn unlist_rejection(&mut self, key: DeadLetterKey) -> Option<RejectionPlace> {
         let dependency = self.interface.listed_rejections.get(&key)?.dependency;
         let extras = &mut *self.interface.rare;
@@ -234,10 +246,11 @@ impl InterfaceContext<'_> {
         Some(place)
     }
 
-    /// Takes the rejections of a message off the list for which a copy is being appended. If the copy fails, it
-    /// becomes a dead letter.
+    /// Unlists the final rejections of the message `sequence`, because a copy for `destinations` is being appended. If
+    /// the copy fails too, it becomes a dead letter.
     ///
-    /// No destination has a message that a stage has rejected, so that rejection stays listed until each has a copy.
+    /// A message that a stage rejected has reached no destination, so that rejection stays listed until every
+    /// destination has a copy.
     pub(super) fn unlist_copied(&mut self, sequence: Sequence, destinations: DestinationSet) {
         if self.interface.listed_rejections.is_empty() {
             return;
@@ -261,8 +274,9 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Ends the right to correct a message that an operator reprocesses, because the receiver would get both versions.
-    /// Interfaces without final rejections keep that right after a discard, as before feature level 9.
+    /// Withdraws the producer's right to correct a message that an operator reprocesses, because the receiver would
+    /// otherwise get both versions. On an interface without a stage that rejects finally, the right survives, as it did
+    /// before feature level 9.
     pub(super) fn end_correction(&mut self, origin: Sequence) {
         let stages = &self.interface.config.stages;
         if stages
@@ -276,7 +290,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Drops the counts of stages and destinations that an update has removed.
+    /// Drops the final rejection counts of the stages and destinations that a configuration update has removed.
     pub(super) fn forget_rejections_of_removed_places(&mut self) {
         let config = &self.interface.config;
         let is_removed = |place: &&RejectionPlace| match place {

@@ -1,8 +1,8 @@
 //! `ForgetFinished` and `ForgetIds`: drop old finished messages from deduplication, with their records and payloads.
 //!
-//! The leader proposes them, also for idle interfaces, so that all replicas forget the same messages at the same log
-//! index. Records are removed by ranges, which are split around dead letters and open late rejections because those
-//! keep their history.
+//! The leader proposes these commands, even for idle interfaces, so that all replicas forget the same messages at the
+//! same log index. Records are removed by ranges, which are split around dead letters and open late rejections because
+//! those keep their history.
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{ForgetFinished, ForgetIds};
@@ -19,8 +19,9 @@ impl CommandContext<'_> {
         Ok(Reply::Done)
     }
 
-    /// Keeps everything that deduplication still needs, and the history of every dead letter. Large amounts are
-    /// forgotten by several commands: see [`State::forgettable`](crate::State::forgettable).
+    /// Deletes the expired deduplication entries, payloads and records of finished messages. Everything that
+    /// deduplication still needs is kept, as is the history of every dead letter. A large amount takes several
+    /// commands; see [`State::forgettable`](crate::State::forgettable).
     pub(super) fn forget_finished(&mut self, command: &ForgetFinished) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         if context.interface.is_held() {
@@ -52,7 +53,8 @@ impl CommandContext<'_> {
         let mut through = context.within_reach(through, dead_letters());
         through = context.within_reach(through, rejected());
         if interface.config.keep_payload_hours > 0 && interface.bodies_forgotten_through < old {
-            // The hours of these messages say when the rest of their payloads go.
+            // Do not forget messages whose payloads are still stored. Their entries in `hours` determine when those
+            // payloads expire.
             through = through.min(interface.bodies_forgotten_through);
         }
         if through < from {
@@ -93,7 +95,8 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Removes a message's record and events, if they have expired and nothing keeps them any more.
+    /// Deletes a message's record and events if they have expired and no dead letter or late rejection still needs
+    /// them.
     pub(super) fn forget_unused_history(&mut self, sequence: Sequence) {
         if !self.interface.has_history(sequence) {
             self.mutations.push(Mutation::Forget {

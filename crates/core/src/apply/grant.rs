@@ -1,10 +1,10 @@
-//! `Grant` and `GrantEnd`: give one consumer the exclusive right to receive a destination's messages, and end it.
+//! `Grant` and `GrantEnd`: begin and end one consumer's exclusive right to receive a destination's messages.
 //!
 //! Each grant raises the epoch that answers must name, which fences the previous holder (guarantee 6). The position
 //! that a receiver has stored counts as an acknowledgment, since the acknowledgment itself may have been lost
 //! (guarantee 7).
 //!
-//! `GrantPrefix` only records to whom the leader gives the next grants under a prefix. It fences nothing itself.
+//! `GrantPrefix` only records which consumer gets future grants under a prefix, and does not fence anyone.
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Grant, GrantEnd, GrantPrefix, PresentPosition};
@@ -35,7 +35,8 @@ impl CommandContext<'_> {
         context.set_dependency(number, command.consumer, &command.receiver);
         let destination = &mut context.interface.destinations[usize::from(number.0)];
         if command.stores_positions && !destination.stores_positions && command.position.is_none() {
-            // A receiver that begins to store positions has none for the messages before, and has not lost those.
+            // A receiver that has only just begun to store positions has none for earlier messages. Reset
+            // `last_acknowledged`, so that this is not mistaken for data loss.
             destination.last_acknowledged = Sequence::ZERO;
         }
         destination.stores_positions = command.stores_positions;
@@ -55,7 +56,8 @@ impl CommandContext<'_> {
         Ok(reply)
     }
 
-    /// Holds the destination if the position shows that its receiver is behind, or ahead after a restore.
+    /// Compares a position that a receiver has stored with the destination's state. Holds the destination if the
+    /// receiver has lost acknowledged messages, or is ahead of the cluster after a restore.
     pub(super) fn present_position(&mut self, command: PresentPosition) -> Result<Reply, Refusal> {
         self.check_level(FeatureLevel::V8, "presenting a position")?;
         let PresentPosition {
@@ -73,7 +75,8 @@ impl CommandContext<'_> {
         {
             context.hold_behind(number, incarnation, sequence);
         } else if context.is_earlier(incarnation)
-            // After two restores, a standby's older position must not replace the one that an operator has decided about.
+            // After two restores, a standby may present a position from an older incarnation. That position must not
+            // replace a newer one that an operator has already decided about.
             && destination.extension.receiver.ahead.is_none_or(|ahead| ahead.incarnation <= incarnation)
         {
             let before = (
@@ -86,7 +89,7 @@ impl CommandContext<'_> {
             if after.holder.is_some()
                 && (after.checkpoint, after.received_through(), after.turn) != before
             {
-                // The holder drops the deliveries that it has not begun.
+                // The new epoch makes the current consumer drop the deliveries that it has not started yet.
                 context.begin_epoch(number);
             }
         }
@@ -140,8 +143,11 @@ impl InterfaceContext<'_> {
             .ok_or(Refusal::UnknownDestination(number.0))
     }
 
-    /// Counts that a consumer vanished while a message may have been in flight. The next one gets that message alone, so
-    /// that it is not blamed for what a later one does to consumers. An excused loss only marks the possible repeat.
+    /// Counts a loss: the consumer `holder` disappeared while the message `head` may have been in flight. The next
+    /// consumer gets that message alone, so that the message is not blamed for a crash caused by a later one.
+    ///
+    /// An `excused` loss, where the consumer's access ended, only records the possible repeat and does not count toward
+    /// `max_losses`.
     fn lose_consumer(
         &mut self,
         number: DestinationNumber,
@@ -149,7 +155,7 @@ impl InterfaceContext<'_> {
         holder: &Holder,
         excused: bool,
     ) {
-        // An answer may have come first.
+        // The message may no longer be the head, because an answer may have been applied before this command.
         if self.check_released(head).is_err() || self.check_message_at_head(number, head).is_err() {
             return;
         }
@@ -177,12 +183,14 @@ impl InterfaceContext<'_> {
         if max_losses > 0 && losses >= max_losses {
             let failure = (FailCause::DeliveryLosses, reason);
             let attempts = destination.attempts;
-            // At the dead letters' cap it stays the head, and the next loss tries again.
+            // This fails if the dead letter cap is reached. The message then stays the head, and the next loss tries
+            // again.
             let _ = self.refuse_delivery(number, head, failure, attempts);
         }
     }
 
-    /// True if the interface can have had this incarnation before its current one.
+    /// Returns true if `incarnation` lies in the interface's past: not before its first incarnation, and before the
+    /// current one.
     fn is_earlier(&self, incarnation: Incarnation) -> bool {
         let first = self.interface.branches().first();
         first.is_some_and(|first| first.incarnation <= incarnation)

@@ -1,9 +1,11 @@
 //! `Ingest`: appends a message to an interface. Sequences are assigned only here, which keeps them gapless (guarantee
 //! 2).
 //!
-//! A producer resends whatever got no response. The id is therefore looked up before anything else is decided, so that
-//! a repeat gets its first response (guarantee 4). `RefuseIngest` uses up the producer's number of a message that is
-//! permanently refused, because the next number would otherwise leave a gap.
+//! A producer resends every message that got no response. The id is therefore looked up before anything else is
+//! decided, so that a duplicate gets the original response (guarantee 4).
+//!
+//! A producer may also number its messages consecutively. `RefuseIngest` consumes the number of a permanently refused
+//! message, because the producer's next number would otherwise look like a gap.
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Ingest, RefuseIngest};
@@ -19,11 +21,11 @@ use crate::stored_ids::{Lookup, StoredId};
 use crate::terms::IndexKey;
 use std::mem;
 
-/// Meaning of a producer's own number for a message.
+/// The result of checking the number that a producer gave a message against that producer's last number.
 enum Numbered {
-    /// The next number.
+    /// The number is the next one expected from this producer.
     Next,
-    /// The last number again, which gets the same answer.
+    /// The producer has replayed its last message, which gets the original reply again.
     Again(Reply),
 }
 
@@ -40,7 +42,8 @@ impl CommandContext<'_> {
             sent = context.sent_below_level_5(command).unwrap_or(sent);
         }
         if let Lookup::Found(sequence) = command.lookup {
-            // A correction has an id of its own, by which a numbered producer's last message is known.
+            // Use the stored message's own id, which for a correction differs from the id sent. A numbered producer's
+            // last message is recorded under that id.
             let variant = context.interface.variants.get(sequence);
             command.message_id = variant.map_or(sent_as, |variant| variant.message_id);
             if context.rules.known(Some(sequence)).is_some() {
@@ -101,7 +104,8 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Recognizes the repeat of a message whose digest depends on the order of its headers, and gives it that digest.
+    /// Detects a duplicate of a message accepted below feature level 5, when digests still depended on the order of the
+    /// headers. On a match, replaces the command's digest with the old-style digest and returns the lookup result.
     fn sent_below_level_5(&self, command: &mut Ingest) -> Option<Sent> {
         if command.headers.is_sorted_by_key(|header| &header.name) {
             return None;
@@ -117,8 +121,11 @@ impl InterfaceContext<'_> {
         })
     }
 
-    /// Gives a known id its first answer. A number that came with it is used up all the same, and must not have been
-    /// used for another message.
+    /// Answers an ingest whose id is already known as `sequence`, with the digest `original`. The same payload gets the
+    /// original response, and a different payload is refused.
+    ///
+    /// If the ingest carries a producer number, that number is still consumed, and must not have been used for another
+    /// message.
     fn known(
         &mut self,
         command: &Ingest,
@@ -133,7 +140,8 @@ impl InterfaceContext<'_> {
             if given > expected {
                 return Err(Refusal::ProducerGap { given, expected });
             }
-            // Only the last number's message is remembered; an earlier number may belong to a replay.
+            // Only the message of the producer's last number is remembered. An earlier number cannot be checked, and
+            // may be a legitimate replay.
             if known
                 .is_some_and(|known| known.last == given && known.message_id != command.message_id)
             {
@@ -193,7 +201,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Refuses other contents under a producer's last number, even when the message itself is forgotten.
+    /// Refuses a replay of a producer's last number with different contents. This works even after deduplication has
+    /// forgotten the message.
     fn check_last_digest(&self, producer: &str, given: Digest) -> Result<(), Refusal> {
         let last = self.interface.producers.get(producer);
         match last.and_then(|last| last.sequence.zip(last.digest)) {
@@ -204,7 +213,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Writes the row by which the leader will find the message that is accepted next.
+    /// Writes the on-disk deduplication row that maps `sent_as` and the digest to the next sequence, if the leader
+    /// looked for such a row and found none. Call this just before accepting the message.
     pub(super) fn store_id(&mut self, sent_as: MessageId, command: &Ingest) {
         if command.lookup == Lookup::Absent {
             let id = StoredId::new(sent_as, command.digest);
@@ -222,6 +232,8 @@ impl InterfaceContext<'_> {
         }
     }
 
+    /// Records `number` as the last number of the producer `name`. `accepted` is the message's sequence and digest, or
+    /// `None` if the message was refused.
     fn consume(
         &mut self,
         name: String,
@@ -253,7 +265,8 @@ impl InterfaceContext<'_> {
         self.interface.rare.producers.insert(name, producer);
     }
 
-    /// Accepts a message. `is_new` says that its id was looked for, and that no other message has it.
+    /// Assigns the next sequence to an ingested message, stores the body and appends the message. `is_new` means that
+    /// the caller has already verified that no other message has the id.
     pub(super) fn accept(&mut self, command: &mut Ingest, is_new: bool) -> Reply {
         let sequence = self.rules.next_sequence(self.interface.last_sequence);
         let id = self.interface.id;
@@ -273,7 +286,8 @@ impl InterfaceContext<'_> {
             row: 0,
             payload: mem::take(&mut command.payload),
         };
-        // Only a stage replaces a payload. The ingested headers are never replaced.
+        // Without stages nothing overwrites the payload, so no separate original is needed. Headers never need one,
+        // because the ingested header row is not overwritten.
         if self.interface.config.keep_original && !self.interface.config.stages.is_empty() {
             self.interface.originals_through = sequence;
             let original = Key::Payload(id, BodyId::of(sequence).original());
@@ -335,7 +349,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Appends a new message, whose id must not be another one's.
+    /// Appends a message at the tail. If another message already has the same id, the interface is quarantined.
     pub(super) fn append(&mut self, slot: Slot) {
         if self.interface.sequence_of(slot.message_id).is_some() {
             self.broken(KNOWN);
@@ -343,7 +357,8 @@ impl InterfaceContext<'_> {
         self.append_new(slot);
     }
 
-    /// The same where that is certain. Without a stage ahead of it, the message is READY.
+    /// Appends a message whose id the caller knows to be unused. The message becomes READY if it has no stage left to
+    /// run, and PENDING otherwise.
     fn append_new(&mut self, mut slot: Slot) {
         let interface = &mut *self.interface;
         let sequence = self.rules.next_sequence(interface.last_sequence);

@@ -1,8 +1,8 @@
 //! `CreateInterface`, `UpdateInterface` and `DeleteInterface`.
 //!
-//! The conditions for an update or a deletion are in `interface/changes.rs`, where dry runs share them. This module
-//! brings the rest of the state into line with the change. A large deleted interface is handed to the caller, because
-//! freeing its memory here would delay all other interfaces.
+//! The preconditions of an update or a deletion are in `interface/changes.rs`, so that dry runs can share them. This
+//! module updates the rest of the state to match the change. A large deleted interface is handed to the caller to drop,
+//! because freeing the memory here would delay all other interfaces.
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{CreateInterface, DeleteInterface, UpdateInterface};
@@ -17,7 +17,9 @@ use crate::reply::{Refusal, Reply};
 use std::sync::Arc;
 
 impl CommandContext<'_> {
-    /// The settings of level 3 are checked only by the leader.
+    /// Refuses settings that need a higher feature level than the cluster has. Each item of `needed` is a required
+    /// level and the name of the setting. Settings of level 3 or below are checked only by the leader, before it
+    /// proposes.
     fn check_settings(
         &self,
         needed: impl Iterator<Item = (FeatureLevel, &'static str)>,
@@ -38,7 +40,7 @@ impl CommandContext<'_> {
             return Err(Refusal::InterfaceExists(command.name));
         }
         let id = command.interface;
-        // Replacing the interface would lose its messages.
+        // The id is already in use. Overwriting the existing interface would lose its messages.
         if let Some(existing) = self.state.interfaces.get(&id) {
             return Err(Refusal::InterfaceExists(existing.name.to_string()));
         }
@@ -131,8 +133,8 @@ impl CommandContext<'_> {
         let ends_keeping =
             keeps_payloads(&context.interface.config) && !keeps_payloads(&command.config);
         let renumbers = !context.interface.keeps_destinations(&command.config);
-        // Records name destinations by number, and below level 3 nothing says which one had a number before: what is
-        // sent once more must not go to another one.
+        // Records refer to destinations by number, and below level 3 renumbering is not tracked. Delete the kept
+        // payloads, so that a resend cannot go to the wrong destination.
         if context.level < FeatureLevel::V3 && (ends_keeping || renumbers) {
             context.forget_bodies(context.interface.finished_through());
         }
@@ -153,7 +155,7 @@ impl CommandContext<'_> {
         context.interface.configure(command.config, context.level);
         context.forget_rejections_of_removed_places();
         if drops_numbers {
-            // The late rejections of a removed destination go with it.
+            // A removed destination's late rejections are gone, so stop retaining messages for them.
             let rejected = context
                 .interface
                 .rejected_messages
@@ -166,12 +168,13 @@ impl CommandContext<'_> {
             context.interface.screen_from_watermark(number);
         }
         if context.level >= FeatureLevel::V3 {
-            // Messages may have waited only for a destination that is gone.
+            // Some messages may have been waiting only for a destination that is now removed, and can finish.
             context.finish();
             context.forget_unkept_bodies();
         }
         if context.level == FeatureLevel::V1 {
-            // It kept no such thing, and another node may have applied this entry with it.
+            // Level 1 did not record `since`. Reset it to match any node that applied this entry with a level 1
+            // version.
             for destination in &mut context.interface.destinations {
                 destination.change_details(|details| details.since = Sequence::ZERO);
             }
@@ -182,10 +185,11 @@ impl CommandContext<'_> {
         context.effect(Effect::Interface {
             interface: command.interface,
         });
-        // A higher cap may allow a failed message to be released.
+        // The update may have raised the dead letter cap, which can allow a failed message to be released.
         let before = context.interface.watermark;
         context.release();
-        // Releasing tells of the next one. Another policy may hold the same one.
+        // If the watermark moved, `release` has emitted the watch event for a held head. Otherwise the new failure
+        // policy may have started a hold on the same head.
         if context.interface.watermark == before && held_before.is_none() {
             context.tell_if_held();
         }
@@ -198,7 +202,8 @@ impl CommandContext<'_> {
 }
 
 impl CommandContext<'_> {
-    /// Removes an interface with everything that it has. Its id never comes back, since leaders draw them at random.
+    /// Deletes an interface with all its messages and dead letters. The id is never reused, because leaders choose
+    /// interface ids at random.
     pub(super) fn delete_interface(&mut self, command: &DeleteInterface) -> Result<Reply, Refusal> {
         let id = command.interface;
         let interface = self.any_interface(id)?.interface;
@@ -219,7 +224,7 @@ impl CommandContext<'_> {
                 .dead_letter_cache
                 .0
                 .retain(|(of, _), _| *of != id);
-            // The leader waits for the ends of those that are open.
+            // Notify the leader about each multipart order, so that it stops waiting for the order to expire.
             let orders = interface.orders.keys().copied();
             self.effects.extend(orders.map(|order| Effect::Order {
                 interface: id,
@@ -236,7 +241,8 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Forgets the outages of stages that lose their numbers: nothing is in those.
+    /// Drops the stored state, such as an outage, of each stage number that names a different stage under the new
+    /// `config`. No message is in such a stage.
     fn configure_stages(&mut self, config: &InterfaceConfig) {
         let id = self.interface.id;
         let before = Arc::clone(&self.interface.config);
@@ -254,7 +260,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Stops the interface's clock while it is paused or its delivery is held.
+    /// Stops or starts the interface's clock, by which deadlines and timed holds are measured. The clock is stopped
+    /// while the interface is paused or a restore holds its delivery.
     pub(super) fn set_paused(&mut self, paused: bool) {
         let now = self.clock.cluster_time.0;
         if paused || self.interface.is_delivery_held() {
@@ -267,7 +274,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Starts the silence alarm's time if the interface has just begun to expect messages.
+    /// Starts the silence alarm's timer if the interface now expects messages and previously did not.
     pub(super) fn start_silence_alarm(&mut self, was_expecting: bool) {
         if !was_expecting && self.interface.expects_messages() && self.level >= FeatureLevel::V3 {
             self.interface.activity.expecting_since = self.clock.wall_time;

@@ -1,6 +1,8 @@
-//! Writes the values of an interface's `kept_headers`, which outlive the payloads and go with the records.
+//! Stores the values of the headers named in an interface's `kept_headers`. These values outlive the payload, and are
+//! deleted with the message's record.
 //!
-//! Apply never reads them back, so each ingest, stage or edit that sets one adds a row, and a query merges the rows.
+//! Apply never reads the values back. Each ingest, stage or edit that sets such a header adds a row, and queries merge
+//! the rows.
 
 use super::InterfaceContext;
 use crate::command::Header;
@@ -9,7 +11,8 @@ use crate::limits::KEPT_VALUE_BYTES_MAX;
 use crate::mutation::{KeptHeadersRow, Key, Row};
 
 impl InterfaceContext<'_> {
-    /// Stores a header row of the body of a message, and keeps what the interface keeps of it.
+    /// Stores one row of headers for a message's body. Headers named in the interface's `kept_headers` are also stored
+    /// separately, so that they outlive the body.
     pub(super) fn put_headers(
         &mut self,
         sequence: Sequence,
@@ -44,7 +47,8 @@ impl InterfaceContext<'_> {
             row,
             headers,
         };
-        // A later copy reads the rows of its origin, and not those of the copies in between.
+        // Also write the row under the origin, because a later copy reads only its origin's rows and not those of
+        // intermediate copies.
         let origin = body.origin();
         if origin != sequence && self.interface.has_history(origin) {
             self.put_kept_headers(origin, kept.clone());

@@ -1,16 +1,16 @@
 //! Key holds: when a message fails, later messages with its key are parked until an operator decides (`ResolveKey`).
 //!
-//! If these messages waited in place, they would block all other keys too. Instead, each becomes a dead letter when the
-//! watermark passes it, and leaves a skip marker. The operator's decision makes them *re-enter*: one command appends
-//! them at the tail as a *block* of consecutive new sequences. The block is sorted by origin, which preserves the order
+//! If these messages waited in place, they would block all other keys too. Instead, each becomes a dead letter as the
+//! watermark passes, and leaves a skip marker. The operator's decision makes them *re-enter*: one command appends them
+//! at the tail as a *block* of consecutive new sequences. The block is sorted by origin, which preserves the order
 //! within the key.
 //!
 //! For example, messages 7, 9 and 10 have key A, 8 has key B, and 10 is the last sequence.
 //!
-//! 1. Message 7 fails. Its release starts the hold of A.
+//! 1. Message 7 fails, and releasing 7 starts the hold of A.
 //! 2. Message 8 is released normally and 9 is parked, while 10 is still in a stage.
 //! 3. The operator retries. Messages 7, 9 and 10 re-enter as 11, 12 and 13, and sequence 10 becomes a skip marker.
-//!    Message 10 has to move although it was never parked, because it would otherwise be delivered before 7 and 9.
+//!    Message 10 was never parked, but has to move so that it is not delivered before 7 and 9.
 //!
 //! If the operator skips instead, 7 remains a dead letter, and 9 and 10 re-enter as 11 and 12.
 //!
@@ -29,16 +29,16 @@ use crate::limits::{PARKED_MAX, STEPS_PER_ENTRY};
 use crate::mutation::{EventKind, Key, Row};
 use crate::reply::{Refusal, Reply};
 
-/// A message that is to enter again at the tail.
+/// A message that is about to re-enter the queue at the tail, under a new sequence and id.
 pub(super) struct Reentry {
-    /// Its origin, by which a block is ordered.
+    /// The message's origin. Messages that re-enter together are sorted by origin.
     pub(super) origin: Sequence,
-    /// Its sequence until now.
+    /// The message's old sequence, before it re-enters.
     pub(super) sequence: Sequence,
-    /// The destination for which the message is a dead letter. It is `None` for an unreleased message, and for a dead
-    /// letter of the whole interface.
+    /// The destination for which the message is a dead letter. `None` for an unreleased message, and for a dead letter
+    /// of the whole interface.
     pub(super) destination: Option<DestinationNumber>,
-    /// Its new id.
+    /// The derived id under which the message re-enters.
     message_id: MessageId,
 }
 
@@ -65,9 +65,9 @@ impl CommandContext<'_> {
             Decision::Retry | Decision::Edit(_) if is_there => members.push(held.failed),
             _ => {}
         }
-        // A destination's hold neither adds the unreleased messages to the block nor checks the capacity. Screening
-        // moves the key's other messages when the destination gets near them. A capacity check could refuse the
-        // decision forever, because the hold itself may be why the backlog is full.
+        // For a hold on a single destination, do not add the unreleased messages and do not check the capacity.
+        // Screening (`destination_keys.rs`) moves the key's other messages when the destination gets near them. A
+        // capacity check could refuse the decision forever, because the hold itself may be why the backlog is full.
         if scope.is_none() {
             members.extend(context.unreleased_of(&command.key));
             context.check_capacity(members.len())?;
@@ -88,8 +88,8 @@ impl CommandContext<'_> {
                 context.end_hold(None, command.key);
                 context.reenter(block);
             }
-            // The block must re-enter before the hold ends. Otherwise screening would stop in between and restart at
-            // the watermark, and unscreened messages in the backlog could overtake the block.
+            // Append the messages before ending the hold. Otherwise screening for this key would stop in between and
+            // restart at the watermark, and unscreened messages in the backlog could overtake the appended ones.
             Some(_) => context.as_one_block(|context| {
                 context.reenter(block);
                 context.end_hold(scope, command.key);
@@ -104,7 +104,8 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Prepares the release of a message with a key. Returns false if it can't be released yet.
+    /// Prepares a message with a key for release, which may park the message, move it to the tail or start a key hold.
+    /// Returns false if the message cannot be released yet.
     pub(super) fn release_keyed(&mut self, sequence: Sequence) -> bool {
         if self.keep_order_of_key(sequence).is_err() {
             // The message must move to the tail, but every id tried for its copy was in use. A `Continue` command will
@@ -152,7 +153,8 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Holds a key for one destination, or for all.
+    /// Starts a hold on `key`, caused by the message `failed`. `scope` is the destination that the hold applies to, or
+    /// `None` for the whole interface.
     pub(super) fn hold_key(
         &mut self,
         scope: Option<DestinationNumber>,
@@ -173,7 +175,7 @@ impl InterfaceContext<'_> {
         self.interface.insert_hold(scope, key, held);
     }
 
-    /// Takes the failed message `at` out of its key hold, so that a repair can redrive it.
+    /// Detaches the failed message `at` from the hold on `key`, so that a repair can redrive the message.
     ///
     /// Parked messages whose origin is not later than that of `at` re-enter now, so that they come before the redrive.
     /// The key stays held for the other parked messages, as if the failed message had been canceled.
@@ -217,7 +219,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Ends the hold of a key if neither its failed message nor a parked one is left. An operator would have nothing to
+    /// Ends the hold on a key if the hold has no failed or parked message left. An operator would have nothing to
     /// decide, so later messages have no reason to wait.
     pub(super) fn end_empty_hold(&mut self, scope: Option<DestinationNumber>, key: MessageKey) {
         if self.interface.first_held_origin(scope, &key).is_none() {
@@ -225,7 +227,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Makes the dead letter of a message that failed wait for the decision about its key.
+    /// Marks the existing dead letter of a failed message as parked, so that it waits for the operator's decision about
+    /// the held key.
     pub(super) fn park_failed(&mut self, at: DeadLetterKey) {
         let Ok(mut dead_letter) = self.dead_letter(at) else {
             return self.broken(COUNTED);
@@ -235,7 +238,8 @@ impl InterfaceContext<'_> {
         self.put_dead_letter(at, dead_letter);
     }
 
-    /// Keeps a message that has not failed in a dead letter, which waits for the decision about its key.
+    /// Parks a message that has not failed, by storing it as a dead letter that waits for the operator's decision about
+    /// the held key.
     pub(super) fn park_ready(&mut self, at: DeadLetterKey) {
         let failure = Failure {
             cause: FailCause::HeldKey,
@@ -244,7 +248,8 @@ impl InterfaceContext<'_> {
         self.keep_dead_letter(at, failure, 0, 0);
     }
 
-    /// Keeps a message of a held key as it is, in a dead letter. A skip marker is released in its place.
+    /// Parks a message whose key is held. The message is stored unchanged as a dead letter, and a skip marker is
+    /// released in its place.
     fn park(&mut self, sequence: Sequence) {
         let at = DeadLetterKey::of(sequence);
         let Some(slot) = self.interface.slot_mut(sequence) else {
@@ -265,7 +270,7 @@ impl InterfaceContext<'_> {
     /// Returns the unreleased messages with this key that may still be delivered.
     ///
     /// From feature level 3 on, both the search and the result are limited in length. `keep_order_of_key` moves any
-    /// message that is left out to the tail when the watermark reaches it.
+    /// message that is left out to the tail when the watermark reaches that message.
     fn unreleased_of(&self, key: &MessageKey) -> Vec<Sequence> {
         let rules = self.rules;
         let (looked_at, most) = if self.level >= FeatureLevel::V3 {
@@ -295,8 +300,8 @@ impl InterfaceContext<'_> {
         if self.level >= FeatureLevel::V3 || !interface.config.hold_key || slot.key() == Some(key) {
             return Ok(Vec::new());
         }
-        // Only a copy, such as a redrive, can have an earlier origin than a message ahead of it in the queue. It is
-        // therefore enough to search the index of copies.
+        // Only a copy, such as a redrive, can have an earlier origin than a message ahead of it in the queue. Searching
+        // the index of copies is therefore enough.
         let earlier = |class| interface.made_before(class, key, slot.origin());
         let overtaken = |(at, other): (Sequence, &Slot)| at >= assigned.sequence && goes_on(other);
         if !earlier(false).chain(earlier(true)).any(overtaken) {
@@ -312,7 +317,8 @@ impl InterfaceContext<'_> {
         self.block(None, members)
     }
 
-    /// Orders messages by their origins, and gives each the id under which it enters again.
+    /// Prepares the messages in `members` to re-enter at the tail as one block: derives a new id for each, and sorts
+    /// them by origin.
     fn block(
         &mut self,
         destination: Option<DestinationNumber>,
@@ -328,10 +334,11 @@ impl InterfaceContext<'_> {
         Ok(block)
     }
 
-    /// Gives each message the id under which it enters again.
+    /// Prepares the given dead letters or unfinished messages to re-enter at the tail, by deriving a new id for each.
+    /// The order is unchanged.
     ///
     /// # Errors
-    /// If no id is free.
+    /// If no unused id can be derived.
     pub(super) fn block_of_dead_letters(
         &mut self,
         keys: impl Iterator<Item = DeadLetterKey>,
@@ -351,7 +358,8 @@ impl InterfaceContext<'_> {
         Ok(block)
     }
 
-    /// The origin and id of a dead letter, or else of the unfinished message with its sequence.
+    /// Returns the origin and the id of the dead letter `key`. If there is no such dead letter, returns those of the
+    /// unfinished message with the same sequence.
     pub(super) fn origin_and_id(&self, key: DeadLetterKey) -> Option<(Sequence, MessageId)> {
         let dead_letter = self.interface.dead_letters.get(key);
         let slot = self.interface.slot(key.sequence);
@@ -371,7 +379,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Appends messages at the tail, one after the other. Those that are not released leave a skip marker behind.
+    /// Appends the messages of `block` at the tail, under consecutive sequences. Each message that was still unreleased
+    /// leaves a skip marker at its old sequence.
     pub(super) fn reenter(&mut self, block: Vec<Reentry>) {
         self.as_one_block(|context| context.append_block(block));
     }
@@ -389,7 +398,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Appends a dead letter, or else the unreleased message with its sequence.
+    /// Appends the dead letter `at` at the tail under the id `message_id`. If there is no such dead letter, or it is
+    /// already being redriven, moves the unreleased message with that sequence instead.
     pub(super) fn append_again(&mut self, at: DeadLetterKey, message_id: MessageId) {
         let next = self.interface.last_sequence.next();
         match self.dead_letter(at) {
@@ -415,7 +425,8 @@ impl InterfaceContext<'_> {
         let turn = slot.turn;
         slot.status = Status::Parked;
         slot.turn = turn.next();
-        // It is about to follow another message, which needs it too.
+        // If this message is a repair's repeat, it must no longer be dropped as unneeded: it is about to move behind
+        // another message that needs the repeat too.
         slot.set_repeats_for(&[]);
         self.interface.touch_slot(sequence);
         self.end_probe(Assigned {
@@ -426,7 +437,8 @@ impl InterfaceContext<'_> {
         });
     }
 
-    /// Appends an unreleased message once more, in the stage that it is in.
+    /// Appends a copy of an unreleased message at the tail under the id `message_id`. The copy continues in the
+    /// message's current stage.
     fn move_slot(&mut self, sequence: Sequence, message_id: MessageId) {
         let next = self.interface.last_sequence.next();
         let Some(old) = self.interface.slot(sequence) else {
@@ -456,7 +468,7 @@ impl InterfaceContext<'_> {
     }
 }
 
-/// True if an unreleased message may still be delivered.
+/// Returns true if an unreleased message may still be delivered.
 fn goes_on(slot: &Slot) -> bool {
     match slot.status {
         Status::Pending | Status::Ready => true,

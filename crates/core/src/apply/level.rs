@@ -1,6 +1,6 @@
 //! `RaiseLevel`: moves the cluster to a higher feature level.
 //!
-//! It is a command in the log, so that all replicas change their behavior at the same point.
+//! The raise goes through the log, so that all replicas change their behavior at the same point.
 
 use super::CommandContext;
 use crate::command::RaiseLevel;
@@ -9,7 +9,8 @@ use crate::mutation::{Key, Mutation, Row};
 use crate::reply::{Refusal, Reply};
 
 impl CommandContext<'_> {
-    /// The commands after this one are applied at the new level. A level never decreases.
+    /// Raises the cluster's feature level, starting with the next command. A request for the same or a lower level is
+    /// ignored.
     pub(super) fn raise_level(&mut self, command: RaiseLevel) -> Reply {
         if command.level > self.state.level {
             if self.state.level < FeatureLevel::V4 && command.level >= FeatureLevel::V4 {
@@ -32,7 +33,8 @@ impl CommandContext<'_> {
         Reply::Done
     }
 
-    /// Refuses a feature below the level that it needs.
+    /// Refuses the command if the cluster's feature level is below `needed`. `feature` names the feature in the
+    /// refusal.
     pub(super) fn check_level(&self, needed: FeatureLevel, feature: &str) -> Result<(), Refusal> {
         if self.level >= needed {
             Ok(())

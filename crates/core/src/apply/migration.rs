@@ -1,7 +1,7 @@
-//! `SetFirstSequence` and `SetForwarding`: an interface takes over from another system, or is handed back to it.
+//! `SetFirstSequence` and `SetForwarding`: migrate an interface from another system, or switch it back to that system.
 //!
-//! The numbers before the first sequence count as finished and forgotten. Code that walks an interface starts after
-//! those counters, and so needs no special case.
+//! Sequences before the first sequence count as finished and forgotten. Code that iterates over an interface's messages
+//! starts after the finished and forgotten ones anyway, so it needs no special case.
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{InterfaceStart, SetFirstSequence, SetForwarding};
@@ -54,7 +54,7 @@ impl CommandContext<'_> {
             Arc::make_mut(&mut context.interface.config).draining = false;
         }
         context.interface.forwarding = command.forwarding;
-        // An update that was prepared before the switch is refused.
+        // Raise the version, so that a configuration update prepared before the switch is refused.
         context.interface.config_version += 1;
         context.interface.touch_config();
         context.start_silence_alarm(false);
@@ -65,7 +65,8 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Gives a new interface its first sequence and its holds.
+    /// Applies a new interface's start options: the first sequence, and an operator hold on every destination if
+    /// requested.
     pub(super) fn start(
         &mut self,
         start: InterfaceStart,
@@ -81,7 +82,8 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Moves all counters of an interface that has never had a message to just before `first`.
+    /// Sets the last sequence, the watermark and all checkpoints to `first - 1`. The interface must never have had a
+    /// message.
     fn start_at(&mut self, first: Sequence) {
         let interface = &mut *self.interface;
         let before = first.previous();
@@ -98,7 +100,7 @@ impl InterfaceContext<'_> {
                 destination.change_details(|details| details.since = Sequence::ZERO);
             }
             if destination.holder.is_some() {
-                // The consumer learns the checkpoint with the new epoch.
+                // A new epoch tells the connected consumer about the new checkpoint.
                 self.begin_epoch(number)
             } else {
                 self.destination_changed(number)

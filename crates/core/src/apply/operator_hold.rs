@@ -1,8 +1,8 @@
-//! `HoldDelivery` and `EndDeliveryHold`: an operator stops a destination's deliveries, and lets them go on.
+//! `HoldDelivery` and `EndDeliveryHold`: an operator stops and resumes the deliveries to a destination.
 //!
-//! A destination has one hold for each reason, so that the end of a receiver's downtime does not end a migration's hold.
-//! Holds are separate from the destination's pause, so no answer or other decision ends them. They leave the epoch
-//! alone: deliveries in flight can still be answered, and none is repeated.
+//! A destination has one operator hold per reason, so that the end of a receiver's downtime does not also end a
+//! migration's hold. Operator holds are separate from the destination's pause, so no answer or other decision ends
+//! them. They do not change the epoch, so deliveries in flight can still be answered and none is repeated.
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{EndDeliveryHold, HoldDelivery};
@@ -45,7 +45,8 @@ impl CommandContext<'_> {
         Ok(context.end_operator_holds(command.destination, reason))
     }
 
-    /// The reason of a hold that a command sets on its own: the operator's, or else `default`.
+    /// Returns the reason for an operator hold that a command sets as a side effect: the operator's stated reason for
+    /// the command, or else `default`.
     pub(super) fn hold_reason(&self, default: &str) -> String {
         if self.why.is_empty() || self.level < FeatureLevel::V5 {
             default.to_owned()
@@ -56,10 +57,11 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Holds one destination or all for a reason. Returns the names of those that got a hold.
+    /// Adds an operator hold with `reason` to the destination `only`, or to all destinations if that is `None`. Returns
+    /// the names of the destinations that got a new hold.
     ///
     /// # Errors
-    /// If one has too many. Nothing has changed then.
+    /// If a destination already has `OPERATOR_HOLDS_MAX` holds. Nothing is changed in that case.
     pub(super) fn add_operator_holds(
         &mut self,
         only: Option<DestinationNumber>,
@@ -90,7 +92,8 @@ impl InterfaceContext<'_> {
             .collect())
     }
 
-    /// Ends the holds of one destination or all that have a reason, or any.
+    /// Ends operator holds on the destination `only`, or on all destinations if that is `None`. If `reason` is given,
+    /// only holds with that reason end.
     pub(super) fn end_operator_holds(
         &mut self,
         only: Option<DestinationNumber>,
@@ -122,7 +125,7 @@ impl InterfaceContext<'_> {
         numbers.filter(move |number| only.is_none_or(|only| only == *number))
     }
 
-    /// Returns the destination's name.
+    /// Replaces a destination's operator holds and raises its turn. Returns the destination's name.
     fn set_operator_holds(
         &mut self,
         number: DestinationNumber,

@@ -1,8 +1,9 @@
-//! Orders built from parts: `BeginOrder`, `AddItems`, `FinishOrder`, `AbandonOrder` and `ExpireOrder`.
+//! Multipart orders: `BeginOrder`, `AddItems`, `FinishOrder`, `AbandonOrder` and `ExpireOrder`.
 //!
-//! An order has no sequence before it is finished, so nobody sees a part of it. Once it has one, every further call about
-//! it is answered with that, and the leader compares the call with the order's fingerprint. After its dead letter was
-//! discarded, an order may be begun again to correct it (guarantee 4).
+//! An order gets a sequence only when it is finished, so workers and consumers never see a partial order. After that,
+//! every call about the order is answered with this sequence, and the leader compares the call with the order's stored
+//! fingerprint. If the order's dead letter is discarded, the producer may begin the order again as a correction
+//! (guarantee 4).
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{AbandonOrder, AddItems, BeginOrder, ExpireOrder, FinishOrder, Ingest};
@@ -50,7 +51,8 @@ impl CommandContext<'_> {
         Ok(reply)
     }
 
-    /// Adds all of the items or none. Those that are there already change nothing.
+    /// Adds items to an open multipart order, either all or none. An item that is already present with the same
+    /// contents is ignored.
     pub(super) fn add_items(&mut self, command: &mut AddItems) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let id = command.order;
@@ -104,8 +106,8 @@ impl CommandContext<'_> {
         context.open_order(id, false).map(Order::reply)
     }
 
-    /// Gives an order its sequence. The leader has put its items together: it names their number, since others may have
-    /// come meanwhile.
+    /// Turns a multipart order into a message with a sequence. The leader has assembled the payload from the items. The
+    /// command says how many items that included, and is refused if more have been added since.
     pub(super) fn finish_order(&mut self, command: FinishOrder) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let id = command.order;
@@ -174,7 +176,8 @@ impl CommandContext<'_> {
         Ok(Reply::Done)
     }
 
-    /// Keeps an order that was left open for too long for an operator.
+    /// Marks a multipart order as expired once its time to live has passed. The order is kept until an operator
+    /// finishes or abandons it.
     pub(super) fn expire_order(&mut self, command: &ExpireOrder) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let id = command.order;
@@ -198,7 +201,8 @@ impl InterfaceContext<'_> {
         self.interface.order_time(self.clock.cluster_time)
     }
 
-    /// The sequence that an order has, unless it is open again to be corrected or compared.
+    /// Returns the sequence of a finished multipart order. Returns `None` if the order is unknown or open, which
+    /// includes an order reopened for a correction or a comparison.
     fn finished_as(&self, id: MessageId) -> Option<Sequence> {
         let sequence = self.interface.newest_of(id);
         if self.interface.orders.contains_key(&id) {
@@ -208,7 +212,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// An order that can still be changed: by its producer while its time is not over, later only `by_hand`.
+    /// Returns an unfinished multipart order that the caller may change. An expired order is refused unless `by_hand`
+    /// says that the caller is an operator.
     fn open_order(&self, id: MessageId, by_hand: bool) -> Result<&Order, Refusal> {
         let order = self.interface.orders.get(&id);
         let order = order.ok_or(Refusal::UnknownOrder(id))?;
@@ -247,7 +252,7 @@ impl InterfaceContext<'_> {
 }
 
 impl Order {
-    /// How far it is.
+    /// Builds the reply that reports the order's current item count and size.
     fn reply(&self) -> Reply {
         Reply::Order {
             items: self.items.len() as u64,

@@ -1,6 +1,8 @@
-//! `SetProducerSequence`: sets where a producer's own numbering stands, for one that began elsewhere or starts again.
+//! `SetProducerSequence`: sets the last number of a producer that numbers its messages, for example one that began
+//! numbering on another system or restarts from 1.
 //!
-//! The command names the number that the caller read, so of two concurrent requests only the first takes effect.
+//! The command is a compare-and-set on the number that the caller read, so only the first of two concurrent requests
+//! takes effect.
 
 use super::CommandContext;
 use crate::command::SetProducerSequence;
@@ -37,7 +39,8 @@ impl CommandContext<'_> {
             return Ok(Reply::Done);
         }
         context.check_producers(&name)?;
-        // The nil id stands for no message: whatever comes under this number again is another.
+        // The nil id matches no message, so a message sent under this number is refused instead of being treated as a
+        // replay.
         context.set_producer(
             name,
             Producer {

@@ -1,8 +1,8 @@
-//! Quarantines an interface whose invariant is broken, until `LiftQuarantine` finds that all invariants hold.
+//! Quarantines an interface with a broken invariant, until `LiftQuarantine` finds that all invariants hold.
 //!
-//! Apply is deterministic, so a panic would stop every replica, and again on each replay of the log. Instead, all
-//! replicas freeze that one interface as it stands (guarantee 14), and the others go on. That command rebuilds only derived
-//! data.
+//! Apply is deterministic, so a panic would stop every replica, and would do so again on each replay of the log.
+//! Instead, all replicas freeze the affected interface in its current state (guarantee 14), and the other interfaces
+//! keep running. `LiftQuarantine` rebuilds only derived data.
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{LiftQuarantine, QuarantineInterface};
@@ -14,10 +14,10 @@ use crate::mutation::{Key, Row};
 use crate::reply::{Refusal, Reply};
 
 impl CommandContext<'_> {
-    /// Checks what a command left behind, by the invariants that cost next to nothing to check.
+    /// Checks the cheap invariants of the interface `id` after a command.
     ///
     /// # Errors
-    /// If one does not hold: the interface is quarantined, and this error replaces the command's own reply.
+    /// If an invariant is violated. The interface is then quarantined, and this error replaces the command's own reply.
     pub(super) fn check_after_command(&mut self, id: InterfaceId) -> Result<(), Refusal> {
         let broken = self.broken.take();
         let Some(interface) = self.state.interfaces.get_mut(&id) else {
@@ -43,7 +43,8 @@ impl CommandContext<'_> {
         Ok(Reply::Done)
     }
 
-    /// Rebuilds a quarantined interface, and lifts its quarantine if it is then sound. Any other interface is left as it is.
+    /// Rebuilds the derived data of a quarantined interface, and lifts the quarantine if all invariants then hold. Does
+    /// nothing if the interface is not quarantined.
     pub(super) fn lift_quarantine(&mut self, command: &LiftQuarantine) -> Result<Reply, Refusal> {
         let mut context = self.any_interface(command.interface)?;
         if context.interface.quarantine.is_some() {
@@ -68,7 +69,8 @@ impl InterfaceContext<'_> {
         refusal
     }
 
-    /// Streams refuse messages by it before they are proposed, so the leader gets an effect for each.
+    /// Stores the interface's quarantine and notifies the leader, whose streams refuse messages for a quarantined
+    /// interface before proposing them.
     fn set_quarantine(&mut self, quarantine: Quarantine) {
         let id = self.interface.id;
         self.put(Key::Quarantine(id), Row::Quarantine(quarantine.clone()));
@@ -76,8 +78,8 @@ impl InterfaceContext<'_> {
         self.effect(Effect::Interface { interface: id });
     }
 
-    /// Rebuilds everything that follows from messages and dead letters, and does the work that is due. Then every
-    /// invariant must hold.
+    /// Rebuilds all data that is derived from the messages and dead letters, and does any overdue finishing and
+    /// releasing. Lifts the quarantine if every invariant then holds, and otherwise returns a refusal.
     fn rebuild_derived_state(&mut self) -> Result<Reply, Refusal> {
         self.interface.derive();
         self.derive_parked();
@@ -86,7 +88,8 @@ impl InterfaceContext<'_> {
             self.forget_variant(sequence);
         }
         self.rename_redrives();
-        // Overdue work may be done only if everything else holds.
+        // Finish and release messages only if overdue work is the violation found, which means that the invariants
+        // checked before it hold.
         if let Err(violation) = invariants::check_interface(self.interface)
             && [UNFINISHED, WAITS].contains(&violation.name)
         {
@@ -126,7 +129,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Gives new ids to redrives whose id belongs to another message.
+    /// Gives a new id to each unfinished copy, such as a redrive, whose id resolves to a different message.
     fn rename_redrives(&mut self) {
         let taken: Vec<(Sequence, MessageId)> = self
             .interface
@@ -138,7 +141,7 @@ impl InterfaceContext<'_> {
             .map(|(sequence, slot)| (sequence, slot.message_id))
             .collect();
         for (sequence, old) in taken {
-            // If no id is free the invariant stays broken, and the next attempt tries further ones.
+            // If no unused id is found, the invariant stays broken. The next `LiftQuarantine` tries different ids.
             let Ok(message_id) = self.derived_id(old) else {
                 return;
             };
@@ -147,13 +150,13 @@ impl InterfaceContext<'_> {
     }
 }
 
-/// Returns true if the system made the message.
+/// Returns true if the message is a copy that Ordo created, as opposed to a message from a producer.
 fn is_derived(sequence: Sequence, slot: &Slot) -> bool {
     slot.origin() != sequence
 }
 
 impl Quarantine {
-    /// The refusal that commands get.
+    /// Returns the refusal that commands for the quarantined interface get.
     pub(crate) fn refusal(&self) -> Refusal {
         Refusal::Quarantined {
             invariant: self.invariant.clone(),

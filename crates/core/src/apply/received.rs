@@ -1,7 +1,9 @@
-//! What a receiver already has: its position from an earlier incarnation, and `MarkReceived`.
+//! Skips messages that a receiver already has, as shown by its position from an earlier incarnation or stated by an
+//! operator (`MarkReceived`).
 //!
-//! Both set a mark, and the checkpoint follows it as far as messages could be sent. So a message below the mark still
-//! passes its stages, and one whose key is held for the destination is parked: the receiver cannot have got that one.
+//! Both set the destination's `received_through` mark. The checkpoint follows that mark, but only over messages that
+//! could have been sent. A message below the mark therefore still passes its stages. If its key is held for the
+//! destination, the message is parked, because the receiver cannot have received it.
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::MarkReceived;
@@ -26,7 +28,7 @@ impl CommandContext<'_> {
         if changed {
             context.end_ahead_hold(number);
             context.narrow_missing(number, through);
-            // The consumer drops the deliveries that it has not begun.
+            // The new epoch makes the consumer drop the deliveries that it has not started yet.
             context.begin_epoch(number);
             context.set_received_through(number, through, false);
         }
@@ -40,8 +42,10 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Takes a position of an earlier incarnation as an acknowledgment up to that incarnation's branch point, and holds
-    /// the destination if it is beyond. One of a forked incarnation may be from either history, and acknowledges nothing.
+    /// Applies a receiver's position from an earlier incarnation. The position counts as an acknowledgment up to that
+    /// incarnation's branch point, and holds the destination if it is beyond the branch point.
+    ///
+    /// A position from a forked incarnation could belong to any of the histories, so it acknowledges nothing.
     pub(super) fn present_earlier_position(
         &mut self,
         number: DestinationNumber,
@@ -68,7 +72,7 @@ impl InterfaceContext<'_> {
         if sequence <= counted || before.ahead.is_some_and(covers) {
             return;
         }
-        // The numbers before the first sequence stood for no messages, so they are not counted as lost.
+        // Sequences before the interface's first sequence never were messages, so do not count them as lost.
         let before_first = self.interface.first_sequence.previous();
         let branch = branch.map(|branch| {
             if sequence > before_first {
@@ -90,14 +94,15 @@ impl InterfaceContext<'_> {
         self.change_receiver(number, |receiver| receiver.ahead = Some(ahead));
         let destination = self.destination(number);
         if destination.is_acknowledged_before_restore && counted < destination.last_acknowledged {
-            // The position is of another history, so it cannot be compared with that message.
+            // The position belongs to a different history, so it cannot be compared with `last_acknowledged`.
             destination.last_acknowledged = Sequence::ZERO;
         }
         destination.suspended_until = ClusterTime::NEVER;
         destination.turn = destination.turn.next();
     }
 
-    /// Ends the hold of a receiver that is ahead. Its position is kept, so that it does not hold the destination again.
+    /// Ends the hold of a destination whose receiver is ahead of the cluster after a restore. The receiver's position
+    /// is remembered, so that presenting it again does not start another hold.
     pub(super) fn end_ahead_hold(&mut self, number: DestinationNumber) {
         let Some(mut ahead) = self.destination(number).ahead().copied() else {
             return;
@@ -118,7 +123,8 @@ impl InterfaceContext<'_> {
         self.release();
     }
 
-    /// Moves each checkpoint toward its mark. Returns true if one moved.
+    /// Moves each destination's checkpoint toward its `received_through` mark, up to which the receiver already has the
+    /// messages. Returns true if any checkpoint moved.
     #[inline]
     pub(super) fn acknowledge_received(&mut self) -> bool {
         let mut moved = false;

@@ -1,7 +1,8 @@
 //! `RedriveDeadLetters`, `Resend` and `Reprocess`: deliver many messages again.
 //!
-//! Those that go to the tail are appended by one command, so no new message comes between them. Everything is checked
-//! first, so the command takes all of them or none. Redrives and resends share the bodies of their origins.
+//! One command appends all messages that go to the tail, so no new message can come between them. Everything is
+//! validated first, so the command applies to all of the messages or to none. Redrives and resends share the bodies of
+//! their origins.
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Edit, RedriveDeadLetters, Reprocess, Resend, ResendMessage};
@@ -84,7 +85,7 @@ impl CommandContext<'_> {
         })
     }
 
-    /// Appends one copy for each origin, which passes the stages again with the message's original contents. The
+    /// Appends one copy per origin, which runs through the stages again with the message's original contents. The
     /// contents are stored as a new edit of the origin, so they count toward `EDITS_MAX`.
     ///
     /// Unlike `resend`, this function does not refuse a message whose key is held. The hold parks the copy later.
@@ -204,7 +205,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Below feature level 6, a late rejection ends when a copy is appended instead of when it is delivered.
+    /// Closes the late rejections of `messages` at `destinations` while their copies are being appended. Does nothing
+    /// from feature level 6 on, where a late rejection closes only when the copy is delivered.
     fn close_rejections_at_once<'a>(
         &mut self,
         destinations: DestinationSet,
@@ -218,7 +220,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Refuses messages that a destination is not done with, or that are no longer kept.
+    /// Refuses to copy `messages` if the destination has not acknowledged one of them yet, or if a body or record is no
+    /// longer stored.
     fn check_done_with<'a>(
         &self,
         number: DestinationNumber,
@@ -232,7 +235,7 @@ impl InterfaceContext<'_> {
                 return Err(Refusal::NotFinished(message.sequence));
             }
             // Retention may have deleted the body or the record since the leader read them. The record is needed
-            // because the copy is noted in the source's history, and no event may be added to a deleted history.
+            // because the copy is recorded in the source's history, and no event may be added to a deleted history.
             if !interface.has_body(message.body) || !interface.has_history(message.sequence) {
                 return Err(Refusal::Trimmed(message.sequence));
             }
@@ -240,7 +243,7 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Checks that copies of these messages fit the backlog, and gives them their ids.
+    /// Checks that copies of `messages` fit within the backlog limit, and derives an id for each copy.
     fn ids_of_copies<'a>(
         &mut self,
         messages: impl ExactSizeIterator<Item = &'a ResendMessage>,
@@ -251,7 +254,7 @@ impl InterfaceContext<'_> {
             .collect()
     }
 
-    /// A copy of a finished message, in the first stage.
+    /// Builds the slot for a copy of a finished message, positioned at the first stage. The caller appends it.
     pub(super) fn copy_of(
         &self,
         message: &ResendMessage,

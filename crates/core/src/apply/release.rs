@@ -7,7 +7,7 @@
 //! A release runs within the command that ends the wait, so it needs no further round of consensus unless the step
 //! budget (`steps.rs`) runs out. A release can finish messages, free capacity among the dead letters or append
 //! messages, each of which may allow another release. `release` therefore loops until nothing moves. A nested call
-//! returns at once and leaves the work to that loop.
+//! returns immediately and leaves the work to that loop.
 
 use super::InterfaceContext;
 use super::dead_letter::Failure;
@@ -19,11 +19,11 @@ use crate::level::FeatureLevel;
 const STRANDED: &str = "all destinations to which it was routed have been removed, so a retry fails again; route it anew with --from-original (`ordo dlq redrive`, or `ordo resolve edit` for a held key)";
 
 impl InterfaceContext<'_> {
-    /// Moves the watermark over every final outcome, and checkpoints over messages that are meant for other
-    /// destinations.
+    /// Moves the watermark over all messages with a final outcome, and moves each checkpoint over messages routed only
+    /// to other destinations. Loops until nothing more can move.
     ///
-    /// Finishing a redriven message removes its dead letter. That may unblock a failed message at the head, which
-    /// cannot be released while the dead letters are over their cap.
+    /// One reason for the loop is that finishing a redriven message removes its dead letter. That may unblock a failed
+    /// message at the head, which cannot be released while the dead letters are over their cap.
     pub(super) fn release(&mut self) {
         if std::mem::replace(&mut self.defers_release, true) {
             return;
@@ -38,8 +38,8 @@ impl InterfaceContext<'_> {
                 }
                 self.finish();
             }
-            // Screening may append messages at the tail, and a checkpoint that moves may finish messages or allow more
-            // screening. In both cases the loop must run again.
+            // Screening for held keys may append messages at the tail, and a checkpoint that moves may finish messages
+            // or allow more screening. In both cases the loop must run again.
             let has_screened = self.screen_destinations();
             if !self.acknowledge_received() && !has_screened {
                 break;
@@ -51,7 +51,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Runs `append` so that the messages which it appends get consecutive sequences and are last in the queue when it
+    /// Runs `append` so that the appended messages get consecutive sequences and are last in the queue when `append`
     /// returns.
     ///
     /// Appending a ready message triggers a release, and from feature level 3 on a release may append messages itself.
@@ -67,14 +67,15 @@ impl InterfaceContext<'_> {
         result
     }
 
-    /// Tells the leader that the first unreleased message may wait for something else now: a hold may have begun, or
-    /// ended.
+    /// Tells the leader to re-examine the first unreleased message, because the reason why it waits may have changed.
+    /// For example, a hold may have begun or ended.
     pub(super) fn head_changed(&mut self) {
         let interface = self.interface.id;
         self.effect(Effect::Released { interface });
     }
 
-    /// Moves the watermark. Returns true if it moved.
+    /// Releases messages in order until one has to wait or the step budget runs out. Returns true if the watermark
+    /// moved.
     fn raise_watermark(&mut self) -> bool {
         let before = self.interface.watermark;
         loop {

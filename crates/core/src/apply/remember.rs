@@ -1,8 +1,9 @@
-//! The memory of finished messages, for deduplication (guarantee 4).
+//! Remembers finished messages for deduplication (guarantee 4).
 //!
-//! An interface remembers its last `dedup_messages` finished messages, whoever sent them. For every producer's session
-//! it also remembers those whose answers the session has not received, at most `unanswered_max`: a client keeps no more
-//! unanswered. Only `ForgetFinished` removes messages for their age.
+//! An interface remembers its last `dedup_messages` finished messages, whoever sent them. For each producer session, it
+//! also remembers older messages whose responses the session has not yet confirmed. There are at most `unanswered_max`
+//! of these, because a client never has more unanswered messages than that. Only `ForgetFinished` removes messages
+//! because of their age.
 
 use super::InterfaceContext;
 use crate::hours::is_over;
@@ -19,13 +20,15 @@ use crate::session::{Session, UnreceivedAnswer};
 use std::collections::VecDeque;
 
 impl InterfaceContext<'_> {
-    /// Most finished messages that this interface may remember.
+    /// Returns the maximum number of finished messages that this interface may remember for deduplication.
     fn kept_max(&self) -> usize {
         let share = self.totals.share(self.interfaces);
         self.interface.kept_max(share, self.clock.cluster_time)
     }
 
-    /// Notes that a session sent a new message, under `sequence`, and has received the answers through `received`.
+    /// Records that the producer session `id` sent the new message `sequence`, and has received the responses up to the
+    /// sequence `received`. Messages that were remembered only for a replay by this session are dropped up to that
+    /// point.
     pub(super) fn note_session(
         &mut self,
         id: ProducerSession,
@@ -58,7 +61,8 @@ impl InterfaceContext<'_> {
                 }
             }
         };
-        // A later answer than this message's own was received from another interface, which had this name before.
+        // Ignore a `received` at or beyond this message's own sequence. Such a response came from an earlier interface
+        // with the same name.
         if received < sequence || self.level == FeatureLevel::V1 {
             session.received = session.received.max(received);
         }
@@ -68,14 +72,15 @@ impl InterfaceContext<'_> {
         let gone = session.unreceived.drain(..now_received).collect();
         let sessions = &mut self.interface.sessions;
         if sessions.is_empty() {
-            // Most interfaces have one producer, for which the list would allocate space for four.
+            // Most interfaces have a single producer, and `push` alone would allocate space for four.
             sessions.reserve_exact(1);
         }
         sessions.push(session);
         self.forget_unreceived(gone);
     }
 
-    /// Remembers a message that finished after all others, and forgets those that are too many.
+    /// Adds the most recently finished message to the deduplication memory, and evicts the oldest entries beyond the
+    /// limit.
     pub(super) fn remember(&mut self, sequence: Sequence, slot: &Slot) {
         let interface = &mut *self.interface;
         if interface.hours.finished(sequence, self.clock.cluster_time) {
@@ -86,14 +91,14 @@ impl InterfaceContext<'_> {
         let digest = slot.digest;
         let finished = interface.finished_as(sequence, id, digest, (slot.session, derived));
         let kept_max = self.kept_max();
-        // Before the message is added, since there may be no capacity for one more.
+        // Evict before adding the message, because the queue may have no room for another entry.
         self.forget_beyond(kept_max - usize::from(!derived));
         self.interface.remembered.push(sequence, finished);
         self.forget_beyond(kept_max);
     }
 
-    /// Forgets the oldest messages beyond `kept_max`; a few at a time, in case a new configuration made many of them
-    /// too many.
+    /// Evicts the oldest remembered messages beyond `kept_max`. Evicts at most `FORGOTTEN_A_MESSAGE` per call, because
+    /// a configuration change may have lowered the limit by a lot.
     fn forget_beyond(&mut self, kept_max: usize) {
         for _ in 0..FORGOTTEN_A_MESSAGE {
             let remembered = &self.interface.remembered;
@@ -106,7 +111,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Forgets the oldest message, unless it may still be replayed.
+    /// Evicts the oldest message from the deduplication queue. If the producer may still replay the message, it stays
+    /// remembered with the producer's session.
     fn forget_oldest(&mut self) {
         if let Some((sequence, finished)) = self.interface.pop_remembered() {
             self.keep_unreceived(sequence, finished);
@@ -163,7 +169,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Forgets messages that finished too long ago, or exceed what the interface may remember now; some at a time.
+    /// Evicts the deduplication entries that have expired or exceed the interface's current limit. The work per call is
+    /// bounded by `FORGOTTEN_AT_ONCE`.
     pub(super) fn forget_known(&mut self) {
         let now = self.interface.dedup_time(self.clock.cluster_time);
         let kept_max = self.kept_max();
@@ -203,7 +210,7 @@ impl InterfaceContext<'_> {
         let interface = &mut *self.interface;
         let at_rest = interface.slots.is_empty() && interface.remembered.is_empty();
         if at_rest && interface.unreceived_messages() == 0 {
-            // No session has a message left that could be replayed.
+            // Drop the sessions, because none has a message left that it could replay.
             interface.sessions = Vec::new();
         }
     }

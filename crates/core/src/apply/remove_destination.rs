@@ -1,7 +1,7 @@
 //! Discards the dead letters of destinations that an update removes.
 //!
-//! They may be more than one entry can handle (guarantee 15). Each command discards a part, and the configuration
-//! changes only once the command has been repeated for the rest.
+//! There may be more dead letters than one log entry can handle (guarantee 15). Each command therefore discards one
+//! batch, and the caller repeats the command. The configuration changes only when no such dead letter is left.
 
 use super::InterfaceContext;
 use crate::ids::DestinationSet;
@@ -9,8 +9,8 @@ use crate::limits::FORGOTTEN_AT_ONCE;
 use crate::reply::Refusal;
 
 impl InterfaceContext<'_> {
-    /// Discards as many dead letters of these destinations as one command may.
-    /// Returns the number of those that are left.
+    /// Discards up to `FORGOTTEN_AT_ONCE` dead letters of the `removed` destinations. Returns how many of their dead
+    /// letters remain.
     pub(super) fn discard_dead_letters_of(
         &mut self,
         removed: DestinationSet,

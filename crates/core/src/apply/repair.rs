@@ -1,8 +1,9 @@
-//! `RepairMessages`: executes what the leader's planner has decided.
+//! `RepairMessages`: executes the changes that the leader has planned for a repair.
 //!
-//! A waiting copy is withdrawn only together with the append of its replacement. A repair that needs several commands
-//! stops releases and deliveries until its last one, so that no receiver sees half of it and the plan stays valid. If
-//! anything else has changed the messages, the command is refused as a whole and the leader plans again.
+//! An undelivered version of a message is withdrawn only in the step that appends its replacement. A repair that needs
+//! several commands stops releases and deliveries until the last command, so that no receiver sees half of the repair
+//! and the plan stays valid. If anything else has changed the messages, the whole command is refused and the leader
+//! plans again.
 
 use super::repair_repeats::{Appended, Redrives};
 use super::{CommandContext, InterfaceContext};
@@ -20,8 +21,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl CommandContext<'_> {
-    /// Runs when the cluster reaches feature level 6. Lower levels do not record whether stages set keys, so each
-    /// interface with stages notes that its unfinished messages may have such keys.
+    /// Marks the unfinished messages of every interface with stages as possibly having keys that a stage set. Runs when
+    /// the cluster reaches feature level 6, because lower levels did not record whether stages set keys.
     pub(super) fn note_unknown_keys(&mut self) {
         let waiting = self.state.interfaces().filter(|interface| {
             !interface.config.stages.is_empty()
@@ -64,7 +65,8 @@ impl CommandContext<'_> {
         context.as_one_block(|context| {
             let mut counted = Sequence::ZERO;
             let mut runs_stages = false;
-            // A later command does not know what the earlier ones have redriven.
+            // Link repeats to their redrives only in the repair's first batch of changes. A later command does not know
+            // what the earlier commands have redriven.
             let is_first = context.level >= FeatureLevel::V8 && progress.messages == 0;
             let mut redrives = Redrives::default();
             for ((origin, change), message_id) in changes.into_iter().zip(ids) {
@@ -118,7 +120,7 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Returns the sequence and the destinations that a change is about to give a message that the operator selected.
+    /// Returns the sequence and the destinations that a message selected by the operator will have after `change`.
     /// Returns `None` for moves and repeats, which only keep later messages in order.
     fn place_of_selected(&mut self, change: &RepairChange) -> Option<(Sequence, DestinationSet)> {
         let next = self.interface.last_sequence.next();
@@ -171,7 +173,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Refuses a repair that is abandoned, or has to wait for another one.
+    /// Refuses the repair `id` if it was abandoned, or if a different repair is stored or unfinished on this interface.
     pub(super) fn check_repair_id(&self, id: &str) -> Result<(), Refusal> {
         let repairs = &self.interface.repairs;
         if repairs.open.abandoned.as_deref() == Some(id) {
@@ -183,7 +185,8 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Checks that the command is the next part of its repair and still valid. Returns what the earlier parts did.
+    /// Checks that the command is the next part of its repair and that the plan is still valid. Returns the progress
+    /// made by the earlier parts.
     fn check_repair(&self, command: &RepairMessages) -> Result<RepairProgress, Refusal> {
         let interface = &*self.interface;
         let is_first = matches!(command.part, RepairPart::Whole | RepairPart::Begin(_));
@@ -191,8 +194,8 @@ impl InterfaceContext<'_> {
         let progress = match &interface.repairs.unfinished {
             Some(own) if !is_first => own.progress.clone(),
             None if is_first && interface.repairs.finished(&command.id).is_none() => {
-                // A repair for a receiver that has lost messages (`mends`) may exceed the backlog limit. The
-                // destination is held until that repair, so a full backlog would never drain to make room for it.
+                // A repair that resends the messages lost by a receiver (`mends`) may exceed the backlog limit. The
+                // destination is held until that repair is done, so a full backlog would never drain to make room.
                 if command.mends.is_none() {
                     self.check_capacity(command.changes.len())?;
                 }
@@ -212,8 +215,9 @@ impl InterfaceContext<'_> {
         {
             return Err(Refusal::RepairOutdated);
         }
-        // A single command is planned while the interface runs, so any arrival, release or copy since then outdates it.
-        // After `Begin`, releases are stopped and `End` handles the arrivals, so only a new copy of a message does.
+        // A single-command repair is planned while the interface is running, so any ingest, release or copy since then
+        // makes the plan stale. After `Begin`, releases are stopped and `End` handles new ingests, so only a new copy
+        // makes the plan stale.
         let is_current = match command.part {
             RepairPart::Whole => command.basis == interface.repair_basis(),
             RepairPart::Begin(_) => command.changes.is_empty(),
@@ -246,8 +250,8 @@ impl InterfaceContext<'_> {
             Some(copy) => {
                 copy.body.origin() == origin && edits.is_none_or(|edits| edits == copy.body.edits())
             }
-            // Stages keep running during a repair, so one may have filtered the message since the plan was made. That
-            // leaves nothing to withdraw, and does not invalidate the plan.
+            // Stages keep running during a repair, so a stage may have filtered the message since the plan was made.
+            // That leaves nothing to withdraw, and does not invalidate the plan.
             None => interface
                 .slot(at.sequence)
                 .is_some_and(|slot| slot.status == Status::Filtered),
@@ -279,8 +283,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Returns a move to the tail for each message that a producer has sent after `after`, whatever its key. The
-    /// planner has not seen these messages, and planning again for each arrival might never end.
+    /// Returns a `Move` change for each message that a producer has sent after the sequence `after`, regardless of key.
+    /// The planner has not seen these messages, and planning again for each arrival might never end.
     ///
     /// For example, the plan saw sequences up to 20, a `Middle` command appended copy 21, and a producer sent 22. If
     /// `End` appends copy 23, then 22 moves to 24. Sequence 21 stays, because it is a copy.
@@ -366,8 +370,9 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Records the time at which all late rejections of a destination are dismissed, if it has more than it can list.
-    /// The unlisted ones get no event in their histories, so the planner compares their times with this one.
+    /// Records the time at which an operator dismisses all late rejections of a destination, if there are more than the
+    /// destination's list can hold. The unlisted ones get no dismissal event in their histories, so the repair planner
+    /// compares their times with this time instead.
     pub(super) fn note_dismissal_of_all(&mut self, number: DestinationNumber) {
         if self.level >= FeatureLevel::V6
             && self.destination(number).extension.replies.late_unlisted > 0

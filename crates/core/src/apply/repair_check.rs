@@ -1,9 +1,14 @@
-//! `ManageRepair`, the check of a repair's result, and the holds that wait for it. All of it is of feature level 7.
+//! `ManageRepair`, the check of a repair's result, and the holds that wait for that check. All of this needs feature
+//! level 7.
 //!
-//! A preview cannot know what the stages will do, or that an operator will cancel a copy. Both open a check, which the
-//! leader answers with a verdict. For example, a repair appends an order as 8 and its cancellation as 9 while an operator
-//! holds `lis`. The repair adds a hold of its own there. If a stage filters 9, the verdict has a difference at `lis`, and
-//! that hold stays after the operator's has ended, until another repair removes the difference or it is accepted.
+//! A repair's preview cannot predict what the stages will do with the copies, or that an operator will cancel a copy.
+//! Either case opens a *check*: the leader compares the actual result with the preview, and proposes a *verdict* that
+//! lists the differences.
+//!
+//! For example, a repair appends a lab order as 8 and the order's cancellation as 9 while an operator holds the
+//! destination `lis`. The repair adds a repair hold on `lis`. If a stage filters 9, the verdict has a difference at
+//! `lis`. The repair hold then outlasts the operator hold, until another repair removes the difference or an operator
+//! accepts it.
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{ManageRepair, RepairStep};
@@ -18,7 +23,8 @@ use crate::reply::{Refusal, Reply};
 use std::collections::BTreeSet;
 
 impl CommandContext<'_> {
-    /// Replaces the operator holds that unfinished repairs have set at feature level 6.
+    /// Converts the operator holds that unfinished repairs used at feature level 6 into repair holds. Runs when the
+    /// cluster reaches level 7.
     pub(super) fn convert_repair_holds(&mut self) {
         let unfinished: BTreeSet<InterfaceId> = self
             .state
@@ -34,7 +40,7 @@ impl CommandContext<'_> {
         }
     }
 
-    /// Writes the checks that the entry has made due, and tells the leader.
+    /// Stores the repair checks that this log entry has opened or invalidated, and tells the leader to evaluate them.
     pub(super) fn save_outdated_checks(&mut self) {
         while let Some(id) = self.outdated_checks.pop_first() {
             if let Ok(mut context) = self.any_interface(id) {
@@ -82,8 +88,11 @@ impl InterfaceContext<'_> {
         Ok(is_new)
     }
 
-    /// Ending the repair and storing it again would take two entries. Between them the status would not show it, and
-    /// the holds that it has taken over from an operator would end.
+    /// Turns an unfinished repair that has not changed any message yet back into a stored one. Returns false if there
+    /// is no such repair.
+    ///
+    /// Ending the repair and storing it again would take two log entries. In between, the status would not show the
+    /// repair, and the holds that it took over from an operator would end.
     fn postpone_repair(&mut self, id: &str) -> Result<bool, Refusal> {
         self.check_repair_id(id)?;
         let unfinished = &mut self.interface.rare.repairs.unfinished;
@@ -93,7 +102,10 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Half a repair may end with an order whose cancellation it had not reached, so all destinations stay held.
+    /// Abandons the stored or unfinished repair `id`. Returns false if that is not the current repair.
+    ///
+    /// If the repair is partly done, all destinations stay held, because it may have appended a lab order but not yet
+    /// that order's cancellation.
     fn abandon_repair(&mut self, id: &str) -> bool {
         if self
             .interface
@@ -149,7 +161,7 @@ impl InterfaceContext<'_> {
         Ok(true)
     }
 
-    /// Has the leader check the copies among these sequences.
+    /// Asks the leader to compare the copies in `first..=last` with the repair's preview, once `last` is released.
     pub(super) fn check_copies(&mut self, first: Sequence, last: Sequence) {
         let runs = &mut self.outdate_check(last).runs;
         let is_full = runs.len() >= REPAIR_RUNS_MAX;
@@ -162,8 +174,11 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Notes that a message is about to be canceled or discarded. If a repair has made it, its preview no longer holds.
-    /// A failure in a stage was checked, though, so that giving it up after the check changes nothing for a destination.
+    /// Requests a repair check if the message that is about to be canceled or discarded is a repair's copy, because the
+    /// repair's preview then no longer holds.
+    ///
+    /// The exception is a copy that failed in a stage, once the check is closed. That check already covered the
+    /// failure, so giving the copy up changes nothing for any destination.
     pub(super) fn note_withdrawal(&mut self, at: DeadLetterKey) {
         let failed = self.interface.dead_letters.get(at);
         if self.level >= FeatureLevel::V8
@@ -187,7 +202,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// The same for a late rejection that is about to be dismissed. Only the leader can read whether a repair made the copy.
+    /// Requests a repair check if the late rejection that is about to be dismissed belongs to a copy that a repair may
+    /// have appended. Only the leader can read from the store whether a repair did.
     pub(super) fn note_dismissal(&mut self, sequence: Sequence) {
         if self.interface.rejected_messages.is_copy(sequence)
             && !self.interface.repairs.finished.is_empty()
@@ -196,7 +212,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Every action on a message leaves an event, so no command can get past an open check.
+    /// Invalidates the verdict of an open repair check if `event` records a cancel, discard, correction, redrive,
+    /// resend or reprocessing. Every such action writes an event, so no command can bypass the check.
     pub(super) fn note_event(&mut self, event: &EventRow) {
         use EventKind::{Cancelled, Corrected, Discarded, Redriven, Reprocessed, Resent};
         if self.interface.repairs.open.check.is_some()
@@ -209,7 +226,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Asks for a new verdict once a sequence is released.
+    /// Opens a repair check or invalidates the verdict of the open one. The leader computes a new verdict once the
+    /// sequence `waits_for` is released.
     fn outdate_check(&mut self, waits_for: Sequence) -> &mut RepairCheck {
         self.take_over_holds();
         self.outdated_checks.insert(self.interface.id);
@@ -232,7 +250,8 @@ impl InterfaceContext<'_> {
         check
     }
 
-    /// Makes the destinations that an operator holds now wait for the check too.
+    /// Adds a repair hold to every destination that has an operator hold now, so that it stays stopped until the
+    /// repair's result has been checked.
     pub(super) fn take_over_holds(&mut self) {
         for number in self.interface.all_destinations().numbers() {
             if !self.destination(number).extension.operator_holds.is_empty() {
@@ -241,7 +260,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Holds all destinations while copies are appended, and ends the holds that have nothing to wait for.
+    /// Puts a repair hold on every destination while a repair is unfinished. Otherwise ends each repair hold, unless it
+    /// is waiting for a stored repair, a verdict or the resolution of a difference.
     pub(super) fn update_repair_holds(&mut self) {
         for number in self.interface.all_destinations().numbers() {
             let repairs = &self.interface.repairs;
@@ -278,7 +298,8 @@ impl InterfaceContext<'_> {
     fn set_repair_hold(&mut self, number: DestinationNumber, hold: Option<RepairHold>) {
         let destination = self.destination(number);
         destination.change_details(|details| details.extension.repair_hold = hold);
-        // A relay confirms a hold by its turn, which must stay while an operator's hold does.
+        // Do not raise the turn while an operator hold is in place, because a relay confirms that hold by naming the
+        // turn.
         if destination.extension.operator_holds.is_empty() {
             destination.turn = destination.turn.next();
         }

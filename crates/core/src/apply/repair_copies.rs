@@ -1,4 +1,4 @@
-//! What a repair does to one message: replaces it by a copy, redrives it, or moves it to the tail.
+//! The changes that a repair makes to a single message: a replacement by a copy, a redrive, or a move to the tail.
 
 use super::InterfaceContext;
 use crate::command::{RepairCopy, RepairRedrive};
@@ -14,8 +14,9 @@ use crate::mutation::{EventKind, EventRow};
 use crate::reply::Refusal;
 
 impl InterfaceContext<'_> {
-    /// Records that a delivery which is being withdrawn may have reached the receiver. The record goes on the withdrawn
-    /// message and into the history of the next sequence, so call this just before appending the replacement.
+    /// Records that a delivery which a repair is withdrawing may have reached the receiver. This is noted both on the
+    /// withdrawn message and in the history of the next sequence to be assigned, so call this function just before
+    /// appending the replacement.
     pub(super) fn note_possibly_sent(&mut self, at: DeadLetterKey) {
         let is_released = self
             .interface
@@ -29,8 +30,8 @@ impl InterfaceContext<'_> {
         }
         let now = self.clock.wall_time;
         let destination = self.destination(number);
-        // If the message is the head and has counted attempts, `withdraw_delivery` records those. Otherwise, record one
-        // attempt without a reply.
+        // If the message is the head and has counted attempts, `withdraw_delivery` records those attempts. Otherwise,
+        // record one attempt without a reply.
         if at.sequence != destination.checkpoint.next() || destination.head_attempts().sent == 0 {
             let attempts = Attempts {
                 sent: 1,
@@ -58,8 +59,8 @@ impl InterfaceContext<'_> {
         self.put_event(self.interface.last_sequence.next(), row);
     }
 
-    /// Redrives a dead letter, in place or at the tail. If it has caused a key hold, it is first detached from that
-    /// hold, so that later changes of the repair can move the parked messages behind it.
+    /// Redrives a dead letter for a repair, in place or at the tail. A dead letter that caused a key hold is first
+    /// detached from the hold, so that the repair's later changes can move the parked messages behind the redrive.
     pub(super) fn redrive_planned(
         &mut self,
         redrive: RepairRedrive,
@@ -122,8 +123,8 @@ impl InterfaceContext<'_> {
         if key.is_some() && copy.edit.is_some() {
             slot.details_mut().rekey(key);
         }
-        // Append the copy before withdrawing what it replaces. Removing a dead letter deletes its bodies unless another
-        // message, here the copy, still needs them.
+        // Append the copy before withdrawing the versions that it replaces. Removing a dead letter deletes the bodies
+        // unless another message, here the copy, still needs them.
         self.append_copy(copy.source.sequence, slot, copy.edit)?;
         for (at, _) in copy.replaces {
             let Some(waiting) = self.interface.waiting_copy(at) else {
@@ -148,7 +149,7 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// The destinations that a waiting copy can reach.
+    /// Returns the destinations that the undelivered message or dead letter `at` could still be delivered to.
     pub(super) fn destinations_awaiting(&mut self, at: DeadLetterKey) -> DestinationSet {
         let end = self.interface.end_of_stages();
         let awaiting = if let Some(number) = at.destination {
@@ -172,14 +173,14 @@ impl InterfaceContext<'_> {
         awaiting.intersection(self.interface.all_destinations())
     }
 
-    /// The key whose hold a dead letter belongs to.
+    /// Returns the held key if the dead letter `at` belongs to a key hold, and `None` otherwise.
     fn key_held_with(&mut self, at: DeadLetterKey) -> Option<MessageKey> {
         let dead_letter = self.dead_letter(at).ok()?;
         self.interface.held_key_of(at, &dead_letter).cloned()
     }
 
-    /// Moves a waiting message to the tail under a new sequence. A dead letter is not moved, and neither is a message
-    /// that is parked behind one: if they are ever sent, they join the tail at that time.
+    /// Moves an undelivered message to the tail under a new sequence. Dead letters and the messages parked behind them
+    /// are not moved, because they join the tail anyway if they are ever sent.
     pub(super) fn move_to_tail(&mut self, at: DeadLetterKey, message_id: MessageId) {
         match (
             self.interface.waiting_copy(at).map(|waiting| waiting.place),
@@ -209,7 +210,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Moves a released message to the tail for one destination, with an edit that was made for that one.
+    /// Moves a released message to the tail for one destination only. If an operator has edited the message for that
+    /// destination, the moved copy gets the edited contents.
     fn move_delivery(
         &mut self,
         number: DestinationNumber,

@@ -1,7 +1,9 @@
-//! Drops the repeats that a redrive turns out not to need. Since feature level 8.
+//! Drops the repeats of a repair that turn out to be unnecessary. Applies from feature level 8 on.
 //!
-//! For example, order 5 is a dead letter, and the later order 6 of its patient is delivered. A repair redrives 5 as 7 and
-//! repeats 6 as 8. If 7 fails in a stage again, nothing has come after 6, so 8 becomes a skip marker at its release.
+//! A *repeat* here is a delivered message that a repair sends again after an earlier message with the same key, so that
+//! the receiver ends up with the newer one. For example, lab order 5 is a dead letter, and the same patient's later
+//! order 6 was delivered. A repair redrives 5 as 7 and repeats 6 as 8. If 7 fails in a stage again, the receiver has
+//! got nothing after 6, so 8 becomes a skip marker when it is released.
 
 use super::InterfaceContext;
 use crate::command::RepairChange;
@@ -10,14 +12,16 @@ use crate::interface::{NEEDLESS_REPEAT, Status};
 use crate::mutation::EventKind;
 use std::collections::BTreeMap;
 
-/// A repeat that follows more redrives than these is sent whatever becomes of them.
+/// Maximum number of redrives that a repeat is linked to. A repeat that follows more redrives is always sent, whatever
+/// their outcomes.
 const REDRIVES_MAX: usize = 8;
 
-/// The messages that one command has redriven at the tail so far, by their keys.
+/// The new sequences of the messages that the current repair command has redriven at the tail, grouped by message key
+/// (`None` for messages without a key).
 #[derive(Default)]
 pub(super) struct Redrives(BTreeMap<Option<MessageKey>, Vec<Sequence>>);
 
-/// What a change of a repair means for repeats.
+/// The kind of message that one change of a repair appends, as needed to link repeats to the redrives before them.
 #[derive(Clone, Copy)]
 pub(super) enum Appended {
     Redrive,
@@ -36,7 +40,8 @@ impl Appended {
 }
 
 impl InterfaceContext<'_> {
-    /// Notes the message that was appended last. A repeat follows the redrives of its key, and those that have none yet.
+    /// Tracks the message that a repair has just appended. A redrive is added to `redrives`. A repeat is linked to the
+    /// earlier redrives that have the same key or no key yet.
     pub(super) fn link_repeat(&mut self, appended: Appended, redrives: &mut Redrives) {
         let last = self.interface.last_sequence;
         let Some(slot) = self.interface.slot_mut(last) else {
@@ -58,8 +63,10 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Returns true for a repeat all of whose redrives have failed again. Afterward it is an ordinary message, because
-    /// it may be parked or moved behind another one that needs it.
+    /// Removes a repeat's links to its redrives, and returns true if all of those redrives have failed again, which
+    /// makes the repeat unnecessary.
+    ///
+    /// The links are removed because the repeat may now be parked or moved behind another message that does need it.
     pub(super) fn unlink_repeat(&mut self, sequence: Sequence) -> bool {
         let interface = &mut *self.interface;
         let slot = interface.slot(sequence);
@@ -80,7 +87,8 @@ impl InterfaceContext<'_> {
         is_needless
     }
 
-    /// Makes a skip marker of a repeat that is about to be released, unless it was parked meanwhile.
+    /// Turns an unnecessary repeat into a skip marker just before its release, unless the repeat has been parked in the
+    /// meantime.
     pub(super) fn drop_repeat(&mut self, sequence: Sequence) {
         if let Some(slot) = self.interface.slot_mut(sequence)
             && slot.status == Status::Ready

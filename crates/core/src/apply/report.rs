@@ -1,4 +1,4 @@
-//! `Report` and `Loss`: the result of an assignment to a worker.
+//! `Report` and `Loss`: apply the result of an assignment to a worker.
 //!
 //! A message may be assigned more than once, so reports can be late or repeated. Each names the stage and turn of its
 //! assignment, and `pending_mut` refuses those that are out of date (guarantee 11). Only `complete` also counts from an
@@ -24,10 +24,11 @@ use bytes::Bytes;
 use std::mem::take;
 use std::sync::Arc;
 
-/// Reason why a reprocessed message is filtered.
+/// The reason recorded when a reprocessed message is filtered because a stage routed it to none of the operator's
+/// destinations.
 const NONE_NAMED: &str = "the stage chose none of the destinations that the operator had named";
 
-/// The assignment that a report is about.
+/// Identifies the assignment that a worker's report or a loss refers to.
 #[derive(Clone, Copy)]
 pub(super) struct Assigned {
     pub(super) sequence: Sequence,
@@ -78,7 +79,8 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Applies one stage's outcome. After a `complete` within a chain, the caller emits the work for the next stage.
+    /// Applies one stage's outcome to a message. After a `complete` within a chain, the caller is responsible for
+    /// emitting the work effect for the next stage.
     pub(super) fn record_outcome(
         &mut self,
         assigned: Assigned,
@@ -128,8 +130,9 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Returns the assigned message if it is still pending in the assignment's stage and has reached the assignment's
-    /// turn. The caller's `counts` must also accept the message; it decides whether that turn is recent enough.
+    /// Returns the assigned message's slot, or refuses the report as stale. The message must still be pending in the
+    /// assignment's stage, and must have reached the assignment's turn. `counts` decides whether that turn is recent
+    /// enough.
     pub(super) fn pending_mut(
         &mut self,
         assigned: Assigned,
@@ -158,8 +161,8 @@ impl InterfaceContext<'_> {
         })
     }
 
-    /// Like [`Self::pending_mut`], for every report but `complete`: only the current turn's counts. It ends the message's
-    /// wait for the circuit breaker.
+    /// Like [`Self::pending_mut`], but accepts only the message's current turn, as every report other than `complete`
+    /// requires. Also ends the message's wait for the circuit breaker.
     pub(super) fn current_mut(&mut self, assigned: Assigned) -> Result<&mut Slot, Refusal> {
         let rules = self.rules;
         let now = self.clock.cluster_time;
@@ -279,8 +282,7 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Counts a failed attempt. The message is assigned again after a backoff, or fails if it has reached
-    /// `max_attempts`.
+    /// Counts a failed attempt. The message is assigned again after a backoff, or fails on reaching `max_attempts`.
     ///
     /// A probe's `retry` counts too, because a worker that finds the outage still going on reports `unavailable`
     /// instead.
@@ -317,7 +319,7 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Counts a loss. The message is assigned again, or fails if it has reached `max_losses`.
+    /// Counts a lost assignment. The message is assigned again, or fails on reaching `max_losses`.
     ///
     /// The loss of a probe counts too. Otherwise a message that crashes every worker could keep its stage suspended
     /// forever.
@@ -348,7 +350,8 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Ends a turn without counting anything against the message. Its history still says why.
+    /// Ends the current assignment and lets the message be assigned again, without counting an attempt or a loss. The
+    /// reason is still written to the message's history.
     pub(super) fn excuse(
         &mut self,
         assigned: Assigned,

@@ -1,10 +1,11 @@
-//! `Resolve`: retries, edits or skips an unreleased message that failed or is delayed, or one that a receiver refused.
+//! `Resolve`: retries, edits or skips an unreleased message that failed or is delayed, or a destination's head that the
+//! receiver rejected.
 //!
 //! The leader ends a timed hold with the same command. The operator and the leader can each name the turn that they
 //! saw, so when they decide at the same time, only the first decision counts.
 //!
-//! For example, the failed message 7 is held in turn 2. An operator retries it just as the leader proposes `TimeUp`,
-//! and both name turn 2. If the retry comes first in the log, it raises the turn, and `TimeUp` is refused as stale.
+//! For example, the failed message 7 is held in turn 2. An operator retries 7 just as the leader proposes `TimeUp`, and
+//! both name turn 2. If the retry comes first in the log, the turn is raised, and `TimeUp` is refused as stale.
 
 use super::answer::RejectedBy;
 use super::{CommandContext, InterfaceContext};
@@ -34,7 +35,8 @@ impl InterfaceContext<'_> {
     /// Applies a decision about an unreleased message, and returns the message's turn afterward.
     ///
     /// The message must have failed, with three exceptions: `Retry` also ends the wait of a delayed message, `Skip`
-    /// also fails the suspect message of a stage (see `note_suspect`), and `BypassBreaker` is about an excused one.
+    /// also fails the suspect message of a stage (see `note_suspect`), and `BypassBreaker` applies to a message whose
+    /// failure the circuit breaker has excused.
     fn resolve_failed(
         &mut self,
         sequence: Sequence,
@@ -112,7 +114,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// The end of a hold counts only for the first unreleased message, once its time has passed.
+    /// Refuses a `TimeUp` decision unless `sequence` is the first unreleased message and its timed failure hold has
+    /// expired.
     fn check_time_is_up(&self, sequence: Sequence) -> Result<(), Refusal> {
         let interface = &*self.interface;
         let slot = interface.slot(sequence);
@@ -127,7 +130,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Gives up a failed message: it is released as a skip marker once everything before it is.
+    /// Gives up on a failed message, so that it is released as a skip marker once all earlier messages are released.
     fn give_up(&mut self, sequence: Sequence, by: GivenUp) {
         self.mark_given_up(sequence, by);
         match by {
@@ -159,8 +162,11 @@ impl InterfaceContext<'_> {
         self.interface.touch_slot(sequence);
     }
 
-    /// Resets the count of failures in a row if an operator has decided about the first unreleased message. A decision
-    /// about one behind it does not end its hold, but may have freed capacity among the dead letters.
+    /// Continues releasing after an operator's decision about the unreleased message `sequence`. If that message is the
+    /// head, also resets the count of consecutive failures.
+    ///
+    /// A decision about a later message does not end the head's hold, but may have brought the dead letters below their
+    /// cap.
     pub(super) fn decided_by_an_operator(&mut self, sequence: Sequence) {
         if sequence == self.interface.watermark.next() {
             self.interface.failures_in_a_row = 0;
@@ -171,7 +177,7 @@ impl InterfaceContext<'_> {
 
     /// Replaces a dead letter's contents. The previous contents stay with the message's history.
     ///
-    /// Returns the search index terms of the new contents. The caller must index them under the sequence that redrives
+    /// Returns the search index keys of the new contents. The caller must index them under the sequence that redrives
     /// the dead letter.
     pub(super) fn edit_dead_letter(
         &mut self,
@@ -230,8 +236,9 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Clears the note that an operator edited a dead letter, and restores the producer's key. A dead letter that
-    /// belongs to a key hold keeps its current key, because only the shared key orders the parked messages behind it.
+    /// Removes the record of an operator's edit from a dead letter, and restores the key that the producer gave. A dead
+    /// letter that belongs to a key hold keeps its current key, because only the shared key keeps the parked messages
+    /// behind it.
     fn undo_edit_and_key(&self, at: DeadLetterKey, dead_letter: &mut DeadLetter) {
         let holds_key = self.interface.held_key_of(at, dead_letter).is_some();
         let details = dead_letter.details.get_or_insert_default();
@@ -243,7 +250,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Decides about checkpoint + 1 of a destination. Returns the destination's turn.
+    /// Applies a decision about a destination's head, the first unacknowledged message. Returns the destination's turn
+    /// afterward.
     fn resolve_refused(
         &mut self,
         number: DestinationNumber,
@@ -283,14 +291,14 @@ impl InterfaceContext<'_> {
         Ok(self.destination(number).turn)
     }
 
-    /// True if the time for which a destination is held after a refusal has passed.
+    /// Returns true if the timed failure hold that `refused` started on this destination has expired.
     fn is_over(&self, number: DestinationNumber, refused: Refused) -> bool {
         let until_ms = self.interface.held_until_ms(number, refused);
         let time_ms = self.interface.time_ms(self.clock.cluster_time);
         until_ms.is_some_and(|until_ms| self.rules.is_over(until_ms, time_ms))
     }
 
-    /// Gives checkpoint + 1 a body that only this destination gets.
+    /// Replaces the contents of a destination's head with an edit that only this destination receives.
     fn edit_head(
         &mut self,
         number: DestinationNumber,
@@ -309,7 +317,8 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Lets a destination go on with its head. What was sent before is void.
+    /// Ends a destination's pause or failure hold, so that its head is sent again. This starts a new epoch, which
+    /// invalidates the earlier deliveries.
     pub(super) fn deliver_again(&mut self, number: DestinationNumber) {
         let now = self.clock.cluster_time;
         let destination = self.destination(number);

@@ -1,11 +1,11 @@
 //! `Restore` begins a new incarnation with every interface held, and `ReleaseInterfaces` ends those holds.
 //!
-//! Clients may have seen a later history than the one that was restored. So each interface records its branch point and
-//! raises its epochs (guarantee 20), and the holds let an operator reconcile senders and receivers before traffic
-//! resumes.
+//! Clients may have seen a later history than the one that was restored. Each interface therefore records its branch
+//! point and raises its epochs (guarantee 20), and the holds let an operator reconcile senders and receivers before
+//! traffic resumes.
 //!
-//! Nodes that were reverted or cloned give one incarnation several histories. A position, cursor or idempotency key
-//! names only the incarnation, so after such a fork none of them is trusted, whichever history is restored.
+//! Reverting or cloning nodes gives one incarnation several histories. Positions, cursors and idempotency keys name
+//! only the incarnation, so after such a fork none of them is trusted, whichever history is restored.
 
 use super::{CommandContext, InterfaceContext};
 use crate::audit::AuditRow;
@@ -72,7 +72,7 @@ impl CommandContext<'_> {
         }
         let row = Row::Restores(state.restores.clone());
         state.mutations.push(Mutation::Put(Key::Restores, row));
-        // The new cluster's terms need not be above those of the old one.
+        // Reset the run position, because the new cluster's Raft terms may be lower than the old cluster's.
         state.clock.position = RunPosition::default();
         let detail = format!(
             "cluster {} through log entry {}, from incarnation {current} to {given}; interfaces held: {}",
@@ -111,13 +111,13 @@ impl CommandContext<'_> {
 }
 
 impl ReleaseInterfaces {
-    /// True if an interface has a hold of a kind that this command ends.
+    /// Returns true if `interface` has a restore hold of a kind that this command ends.
     #[must_use]
     pub fn changes(&self, interface: &Interface) -> bool {
         self.ingest && interface.is_ingest_held() || self.delivery && interface.is_delivery_held()
     }
 
-    /// Its audit row: one for the whole batch.
+    /// Builds the single audit row that covers all interfaces released by this command.
     pub(super) fn audit_row(&self, state: &State) -> AuditRow {
         let interfaces = self.interfaces.iter().filter_map(|id| state.interface(*id));
         let changed = interfaces.filter(|interface| self.changes(interface));
@@ -148,7 +148,11 @@ impl ReleaseInterfaces {
 }
 
 impl InterfaceContext<'_> {
-    /// Ends the interface's incarnation, and holds the new one.
+    /// Moves the interface to the new `incarnation`: records the branch point, starts the restore holds and fences all
+    /// consumers.
+    ///
+    /// `before_tail`, if given, is the interface's last state known to be shared with the old history, and limits the
+    /// branch point.
     fn branch(&mut self, incarnation: Incarnation, before_tail: Option<&SharedInterface>) {
         let interface = &mut *self.interface;
         let now = self.clock.cluster_time;
@@ -183,7 +187,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Stops trusting the positions of an earlier incarnation, including those that hold a destination now.
+    /// Marks an earlier incarnation as forked, so that receivers' positions from it are no longer trusted. This
+    /// includes positions that currently hold a destination.
     fn mark_forked(&mut self, incarnation: Incarnation) {
         let mut branches = self.interface.branches().iter();
         let place = branches.position(|branch| branch.incarnation == incarnation);
@@ -206,8 +211,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Moves the edits that the tail made of shared messages to the new incarnation. The old cluster may have used
-    /// their numbers for other contents.
+    /// Assigns to the new incarnation all edits of older messages that were made after the `shared` state, in log
+    /// entries not known to be committed. The old cluster may have used the same edit numbers for different contents.
     fn adopt_edits(&mut self, shared: &SharedInterface) {
         let id = self.interface.id;
         let incarnation = self.interface.incarnation;
@@ -225,8 +230,9 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Holds a new interface like its template. The restore may have lost an interface of the same name, whose sender
-    /// has to resend before anything new is accepted or delivered. The copy has no earlier incarnation, and so no branch.
+    /// Gives a new interface the restore holds of its template. The restore may have lost an interface of the same
+    /// name, whose sender has to resend before anything new is accepted or delivered. The new interface has no earlier
+    /// incarnation, so it gets no branch point.
     pub(super) fn copy_restore_holds(&mut self, template: &Restored) {
         let now = self.clock.cluster_time;
         self.change_holds(|restored| {
@@ -249,7 +255,8 @@ impl InterfaceContext<'_> {
         });
     }
 
-    /// Changes the holds, and with them the totals and the interface's clock.
+    /// Applies `change` to the interface's restore holds, and updates what depends on them: the cluster's totals, the
+    /// silence alarm and the interface's clock.
     fn change_holds(&mut self, change: impl FnOnce(&mut Restored)) {
         self.totals.held.remove(self.interface);
         let was_expecting = self.interface.expects_messages();
@@ -268,10 +275,12 @@ impl InterfaceContext<'_> {
         self.put(Key::Restored(self.interface.id), row);
     }
 
-    /// Returns true if a session that sends the message with `sequence` got the answer `received` in a lost history.
+    /// Returns true if `received`, the last response that a producer session reports with its new message `sequence`,
+    /// comes from a history lost in a restore.
     ///
-    /// A surviving producer names that answer until it gets a new one. It shows when it is beyond the message's own
-    /// sequence, and is noted then, because the new history may reach it while the producer has still received nothing.
+    /// A producer that survived the restore keeps reporting that response until it gets a new one. The value is
+    /// recognizable only while it is at or beyond the message's own sequence. The value is therefore remembered,
+    /// because the new history may reach that sequence before the producer has received any new response.
     pub(super) fn was_received_before_restore(
         &mut self,
         session: ProducerSession,

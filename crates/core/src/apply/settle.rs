@@ -68,7 +68,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Counts an attempt at a destination's head that did not end with an acknowledgment.
+    /// Counts a delivery attempt for a destination's head that did not end with an acknowledgment. `sent` says whether
+    /// the message was sent to the receiver, and `reply` is how the receiver replied.
     pub(super) fn count_attempt(
         &mut self,
         number: DestinationNumber,
@@ -82,8 +83,8 @@ impl InterfaceContext<'_> {
         });
     }
 
-    /// Stores a message's settlement for one destination. Does nothing if the message already has one for that
-    /// destination, or if the destination does not get the message.
+    /// Records how a message's delivery to one destination ended. Does nothing if the message already has a settlement
+    /// for that destination, or if the destination does not get the message.
     pub(super) fn settle(&mut self, sequence: Sequence, settlement: Settlement) {
         let level = self.level;
         let number = settlement.destination;
@@ -100,7 +101,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Settles a destination's head with the attempts that were counted.
+    /// Records how the delivery of a destination's head ended: who decided (`by`), and the attempts counted so far.
     pub(super) fn settle_head(&mut self, number: DestinationNumber, by: Decider) {
         let at = self.clock.wall_time;
         let destination = self.destination(number);
@@ -114,9 +115,9 @@ impl InterfaceContext<'_> {
         self.settle(head, settlement);
     }
 
-    /// Settles the two messages of an acknowledgment that may differ from the usual "sent once and accepted":
-    /// `through`, if the consumer acknowledged it without a reply from the receiver, and the head, if it was sent
-    /// before. `settle_reported` handles all other messages.
+    /// Records settlements for the two messages of an acknowledgment whose delivery may differ from the usual "sent
+    /// once and accepted": `through`, if the consumer acknowledged it without a reply from the receiver, and the head,
+    /// if it was sent before. `settle_reported` handles all other messages.
     ///
     /// For example, the head 7 was sent twice without success, and the receiver then accepts 7 to 9. This function
     /// settles 7 with three attempts, and leaves 8 and 9 to `settle_reported`.
@@ -165,9 +166,9 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Gives each message in `from + 1..=through` that has no settlement yet the default one, with the decider and time
-    /// of the acknowledgment that covered it. If a new acknowledgment is moving the checkpoint to `checkpoint`, `by` is
-    /// its decider.
+    /// Gives the default settlement to each message in `from + 1..=through` that has none yet, with the decider and
+    /// time of the acknowledgment that covered the message. If a new acknowledgment is moving the checkpoint to
+    /// `checkpoint`, `by` is who decided it.
     ///
     /// `through` is less than `checkpoint` when the step budget has run out. Acknowledgments that reach beyond
     /// `through` are kept in `unsettled`, so that a later entry settles their messages with the original decider and
@@ -201,7 +202,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Stores a reply in place of the destination's earlier one to this message.
+    /// Stores a receiver's reply to a message, replacing any earlier reply to that message from the same destination.
+    /// An empty reply is not stored.
     pub(super) fn keep_reply(
         &mut self,
         number: DestinationNumber,
@@ -228,8 +230,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Records a reply to a message that the destination's checkpoint has already passed. A rejection is also added to
-    /// the destination's late rejections.
+    /// Records a reply to a message that the destination's checkpoint has already passed. `rejection` is the reason if
+    /// the reply is a rejection, which is then also added to the destination's late rejections.
     ///
     /// The settlement is updated only while the message is unfinished. A finished message's stored `Record` cannot be
     /// changed, so queries combine that record with the message's events.
@@ -276,7 +278,8 @@ impl InterfaceContext<'_> {
         self.interface.touch_destination(number);
     }
 
-    /// Takes all late rejections of a destination, or the named ones, off its list. Returns their sequences.
+    /// Removes late rejections from a destination's list: all of them if `all` is set, and otherwise those in `named`.
+    /// Returns the sequences that were removed.
     pub(super) fn close_rejections(
         &mut self,
         number: DestinationNumber,
@@ -304,8 +307,8 @@ impl InterfaceContext<'_> {
         closed
     }
 
-    /// Keeps a message beyond the retention period if it is on the destination's list of late rejections. Its body is
-    /// kept too, if it is still stored.
+    /// Keeps a message's record beyond the retention period if the message is on the destination's list of late
+    /// rejections. The body is kept too, if it is still stored.
     pub(super) fn keep_rejected(
         &mut self,
         number: DestinationNumber,
@@ -331,8 +334,8 @@ impl InterfaceContext<'_> {
         );
     }
 
-    /// Undoes `keep_rejected` for each of these messages that is no longer on any destination's list of late
-    /// rejections.
+    /// Stops retaining each of `sequences` that `keep_rejected` retained, unless the message is still on some
+    /// destination's list of late rejections.
     pub(super) fn release_rejected(&mut self, mut sequences: BTreeSet<Sequence>) {
         sequences.retain(|sequence| self.interface.rejected_messages.contains(*sequence));
         if sequences.is_empty() {

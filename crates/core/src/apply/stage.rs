@@ -1,13 +1,13 @@
 //! Outages and deferrals: `ProbeStage`, `ExpireDeadline`, and what reports mean for a suspended stage.
 //!
-//! A suspension is stored once for the stage, however many messages wait in it. While a stage is suspended, the leader
+//! A suspension is stored once for the stage, however many messages wait there. While a stage is suspended, the leader
 //! assigns only one message, the probe. The state records the probe's sequence and turn, and only a result that matches
 //! both resumes the stage or lengthens its pause. Any other report may describe the time before the outage.
 //!
 //! For example, messages 7 and 8 are assigned, both in turn 1.
 //!
 //! 1. The worker reports `unavailable` for 7 and names no pause. The stage is suspended for 1 s, and 7 is in turn 2.
-//! 2. A `complete` for 8 arrives. It is accepted, but the stage stays suspended.
+//! 2. A `complete` for 8 is accepted, but the stage stays suspended.
 //! 3. After the pause, `ProbeStage` makes 7 the probe, in turn 3.
 //! 4. If the report for turn 3 is `unavailable`, the pause doubles to 2 s. Any other outcome resumes the stage.
 
@@ -91,8 +91,10 @@ impl CommandContext<'_> {
 
 impl InterfaceContext<'_> {
     /// Delays a message's next assignment by `after_ms`, and stores `state` for the worker that gets that assignment.
-    /// The message's first deferral in a stage starts the time until its deadline. A deferral shows that the stage
-    /// works, so the attempts start again: isolated errors among many polls must not add up.
+    /// The message's first deferral in a stage starts the deadline.
+    ///
+    /// A deferral shows that the stage works, so the attempt count is reset. Otherwise isolated errors among many polls
+    /// would add up to a failure.
     pub(super) fn defer(
         &mut self,
         assigned: Assigned,
@@ -139,8 +141,8 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Ends a message's deferral or backoff. If its stage is suspended, also ends the pause before the next probe.
-    /// Returns false if the message is not delayed in any of these ways.
+    /// Ends a message's deferral or backoff. If the message's stage is suspended, also ends the pause before the next
+    /// probe. Returns false if the message is not delayed in any of these ways.
     pub(super) fn end_delay(&mut self, sequence: Sequence) -> bool {
         let now = self.clock.cluster_time;
         let slot = self.interface.slot(sequence);
@@ -189,8 +191,8 @@ impl InterfaceContext<'_> {
         reason: String,
     ) -> Result<(), Refusal> {
         let slot = self.current_mut(assigned)?;
-        // This matters only for probes. Becoming the probe raises the turn once, so a probe that has had no earlier
-        // result in this stage is exactly one turn past the turn in which it entered.
+        // `is_first_try` matters only for probes. Becoming the probe raises the turn once, so a probe without an
+        // earlier result in this stage is exactly one turn past the turn in which it entered the stage.
         let is_first_try = slot.turn == slot.past.turn_entered().next();
         slot.turn = slot.turn.next();
         if self.level >= FeatureLevel::V7 {
@@ -227,11 +229,12 @@ impl InterfaceContext<'_> {
     /// suspicion is confirmed, by setting `reason`, when the suspect is reported `unavailable` again although another
     /// message has passed the stage. For example:
     ///
-    /// 1. Message 7 is reported `unavailable`. It suspends the stage and becomes the suspect.
+    /// 1. Message 7 is reported `unavailable`. The stage is suspended, and 7 becomes the suspect.
     /// 2. Message 8 passes the stage, either as the probe or because it was already assigned.
     /// 3. Message 7 is reported `unavailable` again, which confirms the suspicion.
     /// 4. Message 9, which was never tried before, is reported `unavailable` as the probe. That points to a real
-    ///    outage, so `reason` is cleared. It can be set again only after another message's probe has resumed the stage.
+    ///    outage, so `reason` is cleared. `reason` can be set again only after another message's probe has resumed the
+    ///    stage.
     fn note_suspect(&mut self, assigned: Assigned, is_first_try: bool, reason: &str) {
         let Assigned {
             sequence, stage, ..
@@ -270,13 +273,13 @@ impl InterfaceContext<'_> {
         self.stage_changed(stage);
     }
 
-    /// Returns true if the next message has passed the stage in which this one waits.
+    /// Returns true if the message right after `sequence` has already passed the stage in which `sequence` waits.
     fn is_overtaken_in_stage(&self, sequence: Sequence) -> bool {
         let passed = |sequence| self.interface.slot(sequence).map(Slot::stages_passed);
         passed(sequence.next()) > passed(sequence)
     }
 
-    /// Ends the suspicion of a message that has had another outcome than `unavailable`.
+    /// Clears the stage's suspect if it is the assigned message, which has now had an outcome other than `unavailable`.
     pub(super) fn clear_suspect(&mut self, assigned: Assigned) {
         let state = self.interface.stages.get(&assigned.stage);
         let suspect = state.and_then(|state| state.suspect.as_ref());
@@ -291,8 +294,9 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Makes a dead letter of a suspect or excused message that an operator skips, and has its stage probed at once.
-    /// Returns false for any other message.
+    /// Applies an operator's skip to a message that is its stage's suspect (see `note_suspect`) or is waiting for the
+    /// circuit breaker. The message becomes a dead letter, and a suspended stage is probed immediately. Returns false,
+    /// and changes nothing, for any other message.
     pub(super) fn skip_suspect(&mut self, sequence: Sequence) -> bool {
         let Some(slot) = self.interface.slot(sequence) else {
             return false;
@@ -313,8 +317,9 @@ impl InterfaceContext<'_> {
         self.clear_suspect(assigned);
         self.end_probe(assigned);
         self.end_pause(assigned.stage);
-        // A message that is given up starts no key hold, so later messages with its key would pass. The operator must
-        // decide that separately, with `ResolveKey`. The message therefore only fails here.
+        // A message that is given up starts no key hold, so later messages with the same key would be delivered. The
+        // operator must decide that separately, with `ResolveKey`. If keys are held, the message therefore only fails
+        // here.
         if holds_key {
             if let Some(slot) = self.interface.slot_mut(sequence) {
                 slot.turn = slot.turn.next();
@@ -330,7 +335,8 @@ impl InterfaceContext<'_> {
         true
     }
 
-    /// Has a stage probed now, if it is suspended.
+    /// Ends the pause of a suspended stage, so that the leader sends a probe now. Does nothing if the stage is not
+    /// suspended.
     fn end_pause(&mut self, stage: StageNumber) {
         if self.interface.outage(stage).is_some() {
             let state = self.interface.rare.stages.get_mut(&stage);
@@ -366,7 +372,8 @@ impl InterfaceContext<'_> {
         self.stage_changed(stage);
     }
 
-    /// Length of a pause, within what the stage allows.
+    /// Returns the length of a stage's pause: `asked_ms`, or the default if that is 0, capped at the stage's
+    /// `pause_ms_max`.
     fn pause_ms(&self, stage: StageNumber, asked_ms: u64) -> u64 {
         let config = self.interface.config.stage(stage);
         let max_ms = config.map_or(PAUSE_MS_DEFAULT, |config| config.pause_ms_max.into());
@@ -382,9 +389,11 @@ impl InterfaceContext<'_> {
         self.report_probe(assigned, false);
     }
 
-    /// Clears the stage's probe if it is this message. Returns true if `assigned` also has the probe's turn, which
-    /// means that its result shows whether the outage is over. `resumes` says whether the caller would then resume the
-    /// stage; only the deliberately faulty rules that tests inject use it.
+    /// Clears the stage's probe if it is the assigned message. Returns true if `assigned` also has the probe's turn,
+    /// which means that the result shows whether the outage is over.
+    ///
+    /// `resumes` says whether the caller would then resume the stage. Only the deliberately faulty rules that tests
+    /// inject use that flag.
     fn report_probe(&mut self, assigned: Assigned, resumes: bool) -> bool {
         if self.interface.outage(assigned.stage).is_none() {
             return false;
@@ -402,7 +411,7 @@ impl InterfaceContext<'_> {
         rules.ends_pause(turn, assigned.turn, resumes)
     }
 
-    /// Resumes a suspended stage if this report, which was accepted, is its probe's.
+    /// Resumes a suspended stage if `assigned`, whose report has been accepted, is the stage's probe.
     pub(super) fn probe_succeeded(&mut self, assigned: Assigned) {
         if !self.report_probe(assigned, true) {
             return;
@@ -416,7 +425,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Doubles the pause of a suspended stage if this loss is its probe's.
+    /// Doubles the pause of a suspended stage if the lost assignment is the stage's probe.
     pub(super) fn probe_failed(&mut self, assigned: Assigned) {
         if self.report_probe(assigned, false) {
             self.lengthen_pause(assigned.stage, 0, None);

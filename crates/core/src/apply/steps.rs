@@ -1,7 +1,7 @@
 //! Bounds the work of one log entry (guarantee 15), and applies `Continue`, which does the rest in later entries.
 //!
 //! A *step* releases, passes over, reports, screens or finishes one message. From feature level 3 on, each command has
-//! a few steps of its own, and then draws on a budget that all commands of its entry share.
+//! a few steps of its own, and then draws on a budget that all commands of the entry share.
 //!
 //! For example, an interface's only destination acknowledges 100,000 messages, which takes 200,000 steps: one to report
 //! and one to finish each message. A command that is alone in its entry has 64 + 65,536 steps. The acknowledgment moves
@@ -18,9 +18,11 @@ use crate::level::FeatureLevel;
 use crate::reply::{Refusal, Reply};
 use crate::rules::Rules;
 
-/// The steps that the current command may still take.
+/// The budget of work that the current command has left. One step is one unit of work on one message, such as releasing
+/// or finishing it.
 pub(super) struct Steps {
-    /// The steps left in the budget that all commands of the entry share.
+    /// The steps left in the budget that all commands of the log entry share. Used only after `own`, the current
+    /// command's allowance, has run out.
     shared: u64,
     own: u64,
 }
@@ -68,8 +70,8 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Takes up to `wanted` steps from the budget, and returns how many it got. If it got fewer than `wanted`, it asks
-    /// the leader for a `Continue`.
+    /// Takes up to `wanted` steps from the budget, and returns the number taken. If that is fewer than `wanted`, asks
+    /// the leader to propose a `Continue` for the remaining work.
     #[inline]
     pub(super) fn take_steps(&mut self, wanted: u64) -> u64 {
         let steps = &mut *self.steps;
@@ -83,7 +85,7 @@ impl InterfaceContext<'_> {
         own + shared
     }
 
-    /// Asks the leader for a [`Continue`].
+    /// Marks the interface as having unfinished work, so that the leader proposes a [`Continue`].
     #[cold]
     pub(super) fn leave_work(&mut self) {
         if !self.interface.has_work_left {

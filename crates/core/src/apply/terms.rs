@@ -1,7 +1,7 @@
-//! Writes the index keys by which messages are found later, and removes them with the messages' records.
+//! Writes the search index keys (*terms*) by which queries find messages, and deletes them with the messages' records.
 //!
-//! They are only in the store, and most messages have none. The rows are partitioned by time, so one range deletion
-//! removes an old partition and apply need not know which keys it had.
+//! Terms exist only in the store, and most messages have none. The rows are partitioned by time, so one range deletion
+//! removes an old partition, and apply need not know which terms the partition had.
 
 use super::InterfaceContext;
 use crate::command::{Edit, Header, Ingest};
@@ -12,20 +12,21 @@ use crate::level::FeatureLevel;
 use crate::mutation::{Key, Mutation, Record, Row};
 use crate::terms::{BlockAbsence, INDEX_BLOCK, IndexKey};
 
-/// Terms go by many hours at once, a sixteenth of the time that records are kept: a question looks into each part.
+/// Returns the length of one search index partition in hours, a sixteenth of the record retention. A query has to
+/// search every partition, so there must be few of them.
 fn hours_together(config: &InterfaceConfig) -> u32 {
     config.keep_record_hours.div_ceil(16).max(1)
 }
 
 impl InterfaceContext<'_> {
-    /// The terms of a message that is being accepted.
+    /// Returns the search index keys for a message that is being ingested.
     pub(super) fn terms_of(&self, command: &Ingest) -> Vec<IndexKey> {
         let mut terms = self.terms_set(command.key.as_ref(), &command.headers);
         terms.extend(self.term_of_id(command.message_id));
         terms
     }
 
-    /// The terms that a message gets with a key or with headers.
+    /// Returns the search index keys for a message key and for those `headers` that the interface indexes.
     pub(super) fn terms_set(&self, key: Option<&MessageKey>, headers: &[Header]) -> Vec<IndexKey> {
         let indexed = &self.interface.config.indexed_headers;
         let mut terms: Vec<IndexKey> = key.into_iter().map(IndexKey::key).collect();
@@ -38,7 +39,8 @@ impl InterfaceContext<'_> {
         terms
     }
 
-    /// The terms of the message that gets the contents of an edit.
+    /// Returns the search index keys for the headers of an edit. The caller indexes them under the message that gets
+    /// the edited contents.
     pub(super) fn terms_of_edit(&self, edit: &Edit) -> Vec<IndexKey> {
         if self.level >= FeatureLevel::V4 {
             self.terms_set(None, &edit.headers)
@@ -47,13 +49,14 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// The term of an id, if ids are terms on this interface.
+    /// Returns the search index key for a message id, or `None` if this interface does not index message ids.
     pub(super) fn term_of_id(&self, id: MessageId) -> Option<IndexKey> {
         let config = &self.interface.config;
         config.index_message_ids.then(|| IndexKey::id(id))
     }
 
-    /// Makes a finished message one that is found by each of its outcomes other than a delivery.
+    /// Indexes a finished message under each outcome other than a normal delivery, so that queries find such messages
+    /// without a scan.
     pub(super) fn index_outcomes(&mut self, sequence: Sequence, record: &Record) {
         if self.level < FeatureLevel::V4 {
             return;
@@ -84,15 +87,17 @@ impl InterfaceContext<'_> {
         if record.unlisted == Unlisted::Unknown
             && numbers.any(|(number, _)| record.lacks_settlement(number))
         {
-            // So a list by replies meets it, and reports the gap.
+            // The receiver's reply is unknown. Index the message under both keys, so that a query by reply finds it and
+            // can report the missing information.
             terms.extend([IndexKey::UNACKNOWLEDGED, IndexKey::REJECTED]);
         }
         self.note_in_block(sequence, record, &mut terms);
         self.index(sequence, terms);
     }
 
-    /// Notes a finished message in its block. The last one adds the terms of what the whole block lacks, so ordinary
-    /// traffic writes none.
+    /// Tracks which destinations have had no message routed or delivered to them in the current block of `INDEX_BLOCK`
+    /// sequences. For the last message of a block, adds index keys for these absences to `terms`, so that queries can
+    /// skip the block. Ordinary traffic therefore writes no keys.
     fn note_in_block(&mut self, sequence: Sequence, record: &Record, terms: &mut Vec<IndexKey>) {
         let block = &mut self.interface.block;
         let destinations = &self.interface.destinations;
@@ -101,7 +106,8 @@ impl InterfaceContext<'_> {
                 .filter(|index| !destinations[*index].is_removed())
                 .map(destination_number)
         };
-        // A message that was released before a destination got its number names the destinations by their old numbers.
+        // Start tracking at a block's first message, unless that message was released before a destination got its
+        // current number. Such a message refers to destinations by their old numbers.
         if sequence.0 % INDEX_BLOCK == 1
             && destinations
                 .iter()
@@ -113,7 +119,8 @@ impl InterfaceContext<'_> {
         if *block == BlockAbsence::default() {
             return;
         }
-        // It finishes after the removal of a destination that it names, and that may have got it.
+        // The message is routed to a destination that has since been removed, and may have been delivered there. Record
+        // no absences for this block.
         if record.destinations != DestinationSet::ALL
             && record.destinations.intersection(numbers().collect()) != record.destinations
         {
@@ -143,15 +150,16 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Makes a message one that is found by these terms.
+    /// Writes search index rows, so that a query for any of `terms` finds the message `sequence`.
     pub(super) fn index(&mut self, sequence: Sequence, terms: Vec<IndexKey>) {
-        // Version 0.1.0 stored none.
+        // Feature level 1 (version 0.1.0) stored no index keys.
         if terms.is_empty() || self.level == FeatureLevel::V1 {
             return;
         }
         let interface = &mut *self.interface;
         let id = interface.id;
-        // All messages with terms of the hours before were there already.
+        // A new partition is recorded as starting at the next sequence. Earlier partitions contain only messages before
+        // that sequence, so they can be deleted once those messages are forgotten.
         let next = interface.last_sequence.next();
         let now = self.clock.cluster_time;
         let together = hours_together(&interface.config);
@@ -165,7 +173,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Removes the terms of the hours before which every message is forgotten.
+    /// Deletes the search index partitions that contain only forgotten messages, which are those up to `through`.
     pub(super) fn forget_terms(&mut self, through: Sequence) {
         let interface = &mut *self.interface;
         let id = interface.id;
@@ -174,7 +182,8 @@ impl InterfaceContext<'_> {
         let together = hours_together(&interface.config);
         let hours = &mut interface.term_hours;
         let first = hours.first();
-        // The last hours end, and can go, also where no message has had a term since.
+        // Close the last partition when its time is up, even if no message has been indexed since. Otherwise it could
+        // not be deleted.
         let ends = first == Some(hours.last()) && hours.finished_in(together, last.next(), now);
         let end = hours.last() + 1;
         if !hours.forget(through, last) && !ends {
@@ -183,7 +192,7 @@ impl InterfaceContext<'_> {
         let kept = hours.first().unwrap_or(end);
         let row = Row::Hours(hours.to_vec());
         self.put(Key::TermHours(id), row);
-        // Mostly only a part of the first hour is forgotten.
+        // Usually only part of the oldest partition's messages are forgotten, and there is nothing to delete yet.
         if let Some(first) = first.filter(|first| *first < kept) {
             let of_hour = |hour| Key::Term(id, hour, IndexKey::default(), Sequence::ZERO);
             let old = Mutation::DeleteRange(of_hour(first), of_hour(kept));

@@ -1,7 +1,7 @@
-//! Collects the outcomes that a log entry decides, and stores them for watches.
+//! Collects the message outcomes that a log entry decides, and stores them as watch events.
 //!
-//! They are written together at the end of the entry, so a batch of acknowledgments costs one row instead of one for
-//! each message. `watch.rs` at the crate's root has the rows.
+//! The events are written together at the end of the entry, so a batch of acknowledgments costs one row instead of one
+//! row per message. `watch.rs` at the crate's root defines the rows.
 
 use super::InterfaceContext;
 use crate::ids::{DeadLetterKey, DestinationNumber, MessageId, Sequence};
@@ -14,15 +14,19 @@ use crate::watch::{self, WatchEvent, WatchGroup, WatchKind};
 use std::sync::Arc;
 
 impl State {
-    /// Stores what an entry decided about messages. Events are kept as long as the records of any interface, and go by
-    /// the hour. The last hour that is over stays: whoever has all of its events has missed nothing, however long ago it was.
+    /// Stores the watch events that the log entry `index` has produced, and deletes expired ones.
+    ///
+    /// Events are kept for the longest record retention of any interface, and expire an hour at a time. The newest
+    /// expired hour is kept, so that a watcher which has read all events of that hour can resume however long ago that
+    /// was.
     pub(super) fn put_watched(&mut self, index: u64) {
         if self.watched.is_empty() {
             return;
         }
         let at = Sequence(index);
         let now = self.clock.cluster_time;
-        // Nothing is missing before the first event of all.
+        // The very first hour starts at index 1, so that a cursor from before the first event does not appear to have
+        // missed any.
         let from = self.watch_hours.from().map_or(Sequence(1), |_| at);
         if self.watch_hours.finished(from, now) {
             let kept_hours = self
@@ -51,16 +55,18 @@ impl State {
 }
 
 impl InterfaceContext<'_> {
-    /// Tells what became of messages, for one destination or for all.
+    /// Adds `events` to the watch events of this log entry. They apply to one destination, or to all if `destination`
+    /// is `None`.
     pub(super) fn tell(&mut self, destination: Option<DestinationNumber>, events: &[WatchEvent]) {
-        // Version 0.1.0 stored none.
+        // Feature level 1 (version 0.1.0) stored no watch events.
         if events.is_empty() || self.level == FeatureLevel::V1 {
             return;
         }
         let interface = &*self.interface;
         let destination = destination.map_or("", |number| interface.destination_name(number));
         let last = self.watched.last_mut();
-        // Most entries acknowledge one message after the other, and most destinations have the same name.
+        // Reuse the previous group, or at least its destination name, to save allocations. Consecutive events are often
+        // for the same interface, and most destinations have the same name.
         let destination = match last.filter(|last| *last.destination == *destination) {
             Some(last) if last.interface == interface.name => {
                 return last.events.extend_from_slice(events);
@@ -75,7 +81,8 @@ impl InterfaceContext<'_> {
         });
     }
 
-    /// What became of a message for a destination that is past it; `None` if it was not meant for that one.
+    /// Builds the watch event for a message that a destination's checkpoint has passed: delivered, or skipped with the
+    /// reason. Returns `None` if the message was not routed to that destination.
     pub(super) fn outcome_of(
         &self,
         sequence: Sequence,
@@ -100,12 +107,13 @@ impl InterfaceContext<'_> {
         Some(self.watch_event(sequence, (slot.origin(), slot.message_id), kind))
     }
 
-    /// Tells that a message failed in a stage.
+    /// Emits the watch event for a message that has failed in a stage.
     pub(super) fn tell_failed(&mut self, sequence: Sequence, cause: FailCause) {
         self.tell_of_slot(sequence, None, WatchKind::Failed(cause));
     }
 
-    /// Tells that a message holds back those behind it, for one destination or for all.
+    /// Emits the watch event for a message that is holding back later messages, at one destination or, with `None`, at
+    /// all.
     pub(super) fn tell_held(&mut self, sequence: Sequence, destination: Option<DestinationNumber>) {
         self.tell_of_slot(sequence, destination, WatchKind::Held);
     }
@@ -123,14 +131,14 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// The same for the first unreleased message, if it is one that failed and waits for an operator.
+    /// Emits a `Held` watch event if the first unreleased message has failed and is waiting for an operator.
     pub(super) fn tell_if_held(&mut self) {
         if let Some(head) = self.held_head() {
             self.tell_held(head, None);
         }
     }
 
-    /// The first unreleased message, if it is one that failed and waits for an operator.
+    /// Returns the sequence of the first unreleased message if that message has failed and is waiting for an operator.
     pub(super) fn held_head(&self) -> Option<Sequence> {
         let head = self.interface.watermark.next();
         let slot = self.interface.slot(head)?;
@@ -143,7 +151,8 @@ impl InterfaceContext<'_> {
         matches!(wait, Some(Wait::Operator | Wait::Until(_))).then_some(head)
     }
 
-    /// What an operator decided about a dead letter. It has to be there still: with it, the first id may be forgotten.
+    /// Builds the watch event for an operator's decision about a dead letter. Call this before removing the dead
+    /// letter, because the removal may forget the producer's original id, which the event carries.
     pub(super) fn dead_letter_event(
         &self,
         sequence: Sequence,
@@ -154,10 +163,11 @@ impl InterfaceContext<'_> {
         self.watch_event(sequence, of, kind)
     }
 
-    /// True if something else is kept that was made from the same message as this one.
+    /// Returns true if a dead letter, or an unfinished copy other than `sequence`, still exists for `origin`. The
+    /// message may then still be delivered.
     pub(super) fn has_others(&self, sequence: Sequence, origin: Sequence) -> bool {
         let needed = self.interface.body_uses(origin);
-        // A message that was made from another needs that one's body itself, until it is finished.
+        // An unfinished copy holds a reference to the origin's body itself, and that reference must not be counted.
         let is_one = origin != sequence && self.interface.slot(sequence).is_some();
         needed > usize::from(is_one)
     }

@@ -1,35 +1,41 @@
-//! Decides whether a repeated failure is a sign of an outage, or only shows again that its message is bad.
+//! Decides whether a repeated failure indicates an outage, or only shows again that the message is bad.
 //!
-//! An excused failure is *in doubt*: the dependency may be down, or the message may be bad. Later outcomes settle that.
+//! An excused failure is *in doubt*: the dependency may be down, or the message may be bad. Later outcomes settle the
+//! question.
 //!
-//! - If an excused message passes, the failure was not its fault, so there was an outage. Every message that was
-//!   excused until then stays in doubt, and its next failure is evidence of a relapse.
-//! - If enough other messages pass first, the failures are *cleared*: the dependency works, so their next failures are
-//!   no evidence. Without this rule, the retries of the bad messages of a batch would open the breaker after the last
-//!   valid message has passed, and nothing would close it.
+//! - If an excused message passes, the failure was not the message's fault, so there was an outage. Every message that
+//!   was excused until then stays in doubt, and its next failure is evidence of a relapse.
+//! - If enough other messages pass first, the failures are *cleared*: the dependency works, so further failures of the
+//!   same messages are not evidence of an outage. Without this rule, the retries of a batch's bad messages would open
+//!   the breaker after the last valid message has passed, and nothing would close it.
 //!
-//! For example, 1,000 messages are assigned at once. Ten fail at once and open the breaker. The other 990 pass, which
-//! clears the ten, so they use up their attempts. If 800 had failed, the 200 others could have been under way before an
-//! outage, and would clear nothing.
+//! For example, 1,000 messages are assigned at once. Ten fail immediately and open the breaker. The other 990 pass,
+//! which clears the ten failures, so those messages use up their attempts. If 800 had failed, the other 200 could have
+//! been in flight before an outage began, and would clear nothing.
 //!
-//! Bad messages that take longer to fail than valid ones take to pass are the last of their batch, so nothing passes after
-//! them. They are cleared at their next try if they were *overtaken*: most of the messages behind them had passed.
+//! Bad messages that take longer to fail than valid ones take to pass are the last of their batch, so nothing passes
+//! after them. Their failures are cleared at the next try if they were *overtaken*, which means that most of the
+//! messages behind them had passed.
 
 use crate::ids::ClusterTime;
 use crate::rules::Rules;
 use serde::{Deserialize, Serialize};
 
-/// Passes that clear one failure, whenever their tries began.
+/// Number of messages that must pass, per failure, to clear the failures as no outage. A pass counts even if its try
+/// began before the failures.
 const PASSES_PER_FAILURE: u64 = 2;
-/// Passes below which nothing is cleared, so that the tries which are under way when an outage begins rarely suffice.
+/// Minimum number of passed messages needed to clear any failure. The minimum makes it unlikely that the tries in
+/// flight at the start of an outage are enough.
 const PASSES_MIN: u64 = 10;
-/// Acceptances in a row that clear any number of failures. If 30% pass in an outage, their chance is 3 in 10^11.
+/// Number of consecutive successes, in tries that began after the first failure, that clear any number of failures. If
+/// 30% of messages pass during an outage, the chance of such a streak is 3 in 10^11.
 const STREAK: u64 = 20;
 
-/// Messages behind a failed one that are examined.
+/// Maximum number of messages behind a failed one that are examined to decide whether they overtook it.
 pub(crate) const BEHIND_MAX: usize = 20;
 
-/// The messages behind a failed one on its interface, and how many of them passed the stage during its try.
+/// How far later messages overtook a failed message in a stage. `behind` is the number of later messages examined on
+/// the same interface, and `passed` is how many of them passed the stage during the failed try.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Overtaking {
     pub(crate) behind: u64,
@@ -37,51 +43,54 @@ pub(crate) struct Overtaking {
 }
 
 impl Overtaking {
-    /// True if there are such messages, and four fifths of them have passed.
+    /// Returns true if at least one of the later messages, and at least four fifths of them, passed during the failed
+    /// try.
     pub(crate) const fn is_clear(self) -> bool {
         self.passed > 0 && 5 * self.passed >= 4 * self.behind
     }
 }
 
-/// What a message's earlier tries in the same stage or at the same destination have led to.
+/// The result of a message's earlier tries in the same stage or at the same destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EarlierTries {
-    /// No try has failed.
+    /// No earlier try has failed.
     None,
-    /// Every failure was excused, the last one at this time.
+    /// Every earlier failure was excused by the breaker, most recently at this time.
     Excused(ClusterTime),
-    /// A failure has used an attempt.
+    /// At least one earlier failure counted as an attempt.
     Counted,
 }
 
-/// The failures that are in doubt at one dependency.
+/// Tracks the failures at one dependency for which it is not yet known whether an outage or bad messages caused them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Doubt {
-    /// The end of the last proven outage.
+    /// When the last proven outage ended, which is when an excused message passed.
     outage_ended_at: ClusterTime,
-    /// The last time since then at which failures were cleared.
+    /// When failures were last cleared as no outage. `None` if that has not happened since the last proven outage.
     cleared_at: Option<ClusterTime>,
     tally: Tally,
 }
 
-/// The outcomes since the first failure that is in doubt.
+/// Counts of the outcomes at a dependency since the first failure whose cause is still unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Tally {
-    /// The log index of that failure.
+    /// The log index of the first failure in this tally.
     first_index: u64,
     failed: u64,
     passed: u64,
-    /// The acceptances since a message last failed for the first time.
+    /// The number of messages that have passed since the last failure was added to this tally. Only tries that began
+    /// after `first_index` count.
     streak: u64,
     has_excused: bool,
-    /// The sum over the failures.
+    /// The sum of the overtake counts of all failures in this tally.
     overtaking: Overtaking,
-    /// The failures behind which any message had passed.
+    /// The number of failures in this tally that at least one later message overtook.
     overtaken: u64,
 }
 
 impl Doubt {
-    /// Counts a failed try. Returns true if it is evidence of an outage.
+    /// Counts a failed try, reported at the log index `index`. Returns true if the failure is evidence of an outage,
+    /// and false if the message has already used an attempt or an earlier failure of the message was cleared.
     pub(crate) fn fail(
         &mut self,
         earlier: EarlierTries,
@@ -115,14 +124,16 @@ impl Doubt {
         self.tally.has_excused = true;
     }
 
-    /// Drops the failures unless one of them was excused. Acceptances have disproved them.
+    /// Resets the tally unless one of its failures was excused. Called when successful tries have disproved all
+    /// evidence of an outage.
     pub(crate) fn drop_unless_excused(&mut self) {
         if !self.tally.has_excused {
             self.tally = Tally::default();
         }
     }
 
-    /// Notes that a message passes which was last excused at `excused_at`. Returns true if that proves a new outage.
+    /// Records that a message last excused at `excused_at` has now passed. Returns true if that proves a new outage. An
+    /// excuse from before the end of the last proven outage proves nothing new.
     pub(crate) fn prove_outage(&mut self, excused_at: ClusterTime, now: ClusterTime) -> bool {
         let is_new = excused_at >= self.outage_ended_at;
         if is_new {
@@ -134,7 +145,8 @@ impl Doubt {
         is_new
     }
 
-    /// Counts messages that have passed. Returns true if they clear the failures.
+    /// Counts `messages` that have passed, in tries that began at the log index `began_index`. Returns true if enough
+    /// have now passed to clear the failures as no outage.
     pub(crate) fn pass(
         &mut self,
         rules: &dyn Rules,
@@ -152,8 +164,9 @@ impl Doubt {
         self.clear_if(rules.clears_failures(have_passed), now)
     }
 
-    /// Clears excused failures if most of them were overtaken, by four fifths of the messages behind them. Returns true
-    /// if it has done so.
+    /// Clears the excused failures if later messages overtook them, which shows that the dependency was working. More
+    /// than half of the failures must have been overtaken, and in total at least `PASSES_MIN` and four fifths of the
+    /// later messages must have passed. Returns true if the failures were cleared.
     pub(crate) fn clear_overtaken(&mut self, rules: &dyn Rules, now: ClusterTime) -> bool {
         let are_overtaken = self.tally.has_excused
             && 2 * self.tally.overtaken > self.tally.failed
@@ -170,7 +183,8 @@ impl Doubt {
         clears
     }
 
-    /// True if every failure since the last outage has been cleared.
+    /// Returns true if failures have been cleared since the last proven outage, and no new failure has been excused
+    /// after that.
     pub(crate) const fn is_cleared(&self) -> bool {
         self.cleared_at.is_some() && !self.tally.has_excused
     }

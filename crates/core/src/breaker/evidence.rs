@@ -1,7 +1,9 @@
-//! The two rules by which a breaker is open: nothing passes, or little passes.
+//! The two conditions under which a breaker is open: nothing passes (`since_acceptance`), or too little passes
+//! (`listed`).
 //!
-//! Only a try that began after a failure can disprove it. For example, 7 is assigned at log index 100, the service
-//! breaks, and 8 fails at index 101. The `complete` for 7 at index 102 says nothing about the time after the break.
+//! An *acceptance* is a success that disproves a failure, which requires a try that began after the failure. For
+//! example, 7 is assigned at log index 100, the service breaks, and 8 fails at index 101. The `complete` for 7 at index
+//! 102 says nothing about the time after the service broke.
 
 use super::TriedMessage;
 use crate::ids::InterfaceId;
@@ -11,17 +13,19 @@ use serde::{Deserialize, Serialize};
 
 const KEPT: usize = BREAKER_FAILURES_MAX as usize;
 
-/// Messages that have had `retry` or `reject`, oldest first, each with the log index of that report.
+/// The evidence of an outage: messages that got a `retry` or `reject`. Both lists are oldest first, and pair each
+/// message with the log index of that report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Evidence {
-    /// The first 20 different messages since the last acceptance.
+    /// The first 20 distinct messages that have failed since the last acceptance, a success in a try that began after
+    /// the failures.
     since_acceptance: Vec<(TriedMessage, u64)>,
-    /// The last 20 messages that have had their first such report, less those that acceptances have struck out.
+    /// The last 20 messages that got their first `retry` or `reject`, minus those that later successes have removed.
     listed: Vec<(TriedMessage, u64)>,
 }
 
 impl Evidence {
-    /// True if the breaker is open for an interface with this `breaker_failures`.
+    /// Returns true if the breaker is open for an interface whose `breaker_failures` setting is `failures`.
     pub(crate) fn is_open(&self, rules: &dyn Rules, failures: usize) -> bool {
         self.since_acceptance.len() >= failures || rules.little_passes(self.listed.len(), failures)
     }
@@ -35,7 +39,8 @@ impl Evidence {
         all.any(|(failed, _)| *failed == message)
     }
 
-    /// Counts a `retry` or `reject`.
+    /// Records a `retry` or `reject` at the log index `index`. `is_first` is true if this is the message's first
+    /// failure at the dependency.
     pub(crate) fn add(&mut self, message: TriedMessage, is_first: bool, index: u64) {
         if self.since_acceptance.len() < KEPT
             && self
@@ -53,10 +58,12 @@ impl Evidence {
         }
     }
 
-    /// Counts messages that have passed, in tries that began once the log was applied through `began_index`.
+    /// Removes evidence for `messages` that have passed, in tries that began when the log was applied through
+    /// `began_index`.
     ///
-    /// Each strikes out all entries of one interface. A burst of bad messages from one sender therefore ends with one
-    /// acceptance, while an outage that fails 70% of the messages of many interfaces adds entries faster than they go.
+    /// Each passed message removes all `listed` entries of the oldest listed interface. One success therefore cancels a
+    /// burst of bad messages from one sender, while an outage that fails 70% of the messages of many interfaces adds
+    /// entries faster than they are removed.
     pub(crate) fn accept(&mut self, rules: &dyn Rules, messages: u64, began_index: u64) {
         let disproves = |(_, index): &(TriedMessage, u64)| rules.is_acceptance(*index, began_index);
         if self.since_acceptance.first().is_some_and(disproves) {
@@ -71,7 +78,8 @@ impl Evidence {
         }
     }
 
-    /// Removes the messages of an interface, which an operator has declared bad.
+    /// Removes all failures of the interface `bad` from the evidence, because an operator has declared its messages
+    /// bad.
     pub(crate) fn dismiss(&mut self, bad: InterfaceId) {
         for list in [&mut self.since_acceptance, &mut self.listed] {
             list.retain(|((interface, _), _)| *interface != bad);

@@ -1,8 +1,9 @@
-//! The messages that have failed for good at a dependency: their share of the recent ones, and which of them an outage
-//! has cost. Only the status reads this; it decides nothing about a message.
+//! Tracks the messages that have failed permanently at a dependency: their share of the recent messages, and which of
+//! them are *casualties* of an outage. Only the status and the alarms use this data; it never affects how a message is
+//! processed.
 //!
-//! The *recent* messages are those of the last 15 to 30 s, or the last 40 if that is more. A count alone would make the
-//! status flicker at a high rate, and a time alone would never see ten failures at night.
+//! The *recent* messages are those of the last 15 to 30 s, or the last 40 if that is more. A fixed count alone would
+//! make the status flicker at high message rates, and a time window alone would never contain ten failures at night.
 
 use super::TriedMessage;
 use crate::ids::ClusterTime;
@@ -12,27 +13,31 @@ use std::collections::VecDeque;
 
 pub(super) const PERIOD_MS: u64 = 15_000;
 pub(super) const RECENT_MIN: u64 = 40;
+/// Minimum number of failures among the recent messages for an alarm.
 pub(super) const MANY: u64 = 10;
-/// Failures that are at most this many outcomes apart are as dense as those of an alarm.
+/// Maximum distance between two failures, counted in outcomes, at which they are still as frequent as an alarm requires
+/// (one in four).
 pub(super) const DENSE: u64 = 4;
-/// Failures belong to one *run* while at most this many messages pass between two of them.
+/// Maximum number of messages that may pass between two failures of the same *run* of failures.
 pub(super) const GAP_MAX: u64 = 20;
-/// Casualties that one log entry examines.
+/// Maximum number of outage casualties that one log entry checks for having been resolved.
 const TIDIED_AT_ONCE: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Failures {
-    /// The number of messages that have passed or failed.
+    /// The total number of messages that have passed or permanently failed at this dependency.
     outcomes: u64,
     periods: Periods,
-    /// The last failures, oldest first, each with the number of its outcome.
+    /// The most recent failures, oldest first, each with the value of `outcomes` when it was counted.
     last: VecDeque<(TriedMessage, u64)>,
-    /// The failures of the current run that are not casualties, each with the hash of its reason.
+    /// The current run of closely spaced failures that are not attributed to an outage yet, each with the hash of its
+    /// reason.
     run: VecDeque<(TriedMessage, u64)>,
     pub(super) casualties: VecDeque<TriedMessage>,
 }
 
-/// The last even and the last odd period in which there were outcomes.
+/// Outcome counts for two periods of `PERIOD_MS`, which together form a sliding window. A period's slot is its number
+/// modulo 2.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Periods([Period; 2]);
 
@@ -57,7 +62,8 @@ impl Periods {
         period.failed += failed;
     }
 
-    /// True if a quarter of the outcomes of the last 15 to 30 s are failures. `None` if they are too few to tell.
+    /// Returns whether at least a quarter of the outcomes of the last 15 to 30 s are failures, or `None` if there are
+    /// too few outcomes to tell.
     pub(super) fn are_many(&self, now: ClusterTime) -> Option<bool> {
         let periods = self
             .0
@@ -70,7 +76,8 @@ impl Periods {
 }
 
 impl Failures {
-    /// Counts messages that have passed.
+    /// Counts messages that have passed, and ends the current run of failures if more than `GAP_MAX` have passed since
+    /// the last failure.
     pub(crate) fn pass(&mut self, messages: u64, now: ClusterTime) {
         self.periods.count(messages, 0, now);
         self.outcomes += messages;
@@ -84,12 +91,14 @@ impl Failures {
         last.map_or(u64::MAX, |(_, outcome)| self.outcomes - outcome)
     }
 
-    /// True if the failures have stopped coming as densely as in an alarm, which outlasts them by up to 30 s.
+    /// Returns true if failures no longer arrive as frequently as an alarm requires. The alarm itself can stay on for
+    /// up to 30 s longer.
     pub(crate) fn have_stopped(&self) -> bool {
         self.passed_since_failure() > DENSE
     }
 
-    /// Counts a failure that cannot become a casualty, because it leaves no dead letter.
+    /// Counts a failure toward the failure rate only. Called directly for a failure that leaves no dead letter, and so
+    /// cannot become a casualty of an outage.
     pub(crate) fn count(&mut self, message: TriedMessage, now: ClusterTime) {
         self.periods.count(1, 1, now);
         self.outcomes += 1;
@@ -119,8 +128,10 @@ impl Failures {
         self.last.iter().rev().map(|(message, _)| *message)
     }
 
-    /// Makes casualties of the current run, from its first failure that is still evidence or has the outage's reason.
-    /// Any before that are ordinary invalid messages. Returns the new casualties.
+    /// Attributes the current run of failures to an outage, and returns the messages that become casualties.
+    ///
+    /// The attribution starts at the first failure that has the outage's reason or is still evidence in the breaker.
+    /// Earlier failures in the run are taken to be ordinary invalid messages.
     pub(super) fn list_casualties(
         &mut self,
         reason_hash: u64,
@@ -137,12 +148,14 @@ impl Failures {
         listed
     }
 
-    /// The hash of the reason of the last failure that is not a casualty, while its run lasts.
+    /// Returns the reason hash of the latest failure that is not attributed to an outage yet, or `None` if the current
+    /// run of failures is empty.
     pub(super) fn last_reason(&self) -> Option<u64> {
         self.run.back().map(|(_, reason_hash)| *reason_hash)
     }
 
-    /// Takes a message off all lists. Returns false if it was on none.
+    /// Removes a message from the recent failures, the current run and the casualties. Returns false if it was in none
+    /// of them.
     pub(crate) fn forget(&mut self, message: TriedMessage) -> bool {
         let listed = |lists: &Self| lists.last.len() + lists.run.len() + lists.casualties.len();
         let before = listed(self);

@@ -1,27 +1,29 @@
-//! The outcomes of messages' first tries at a dependency, which qualify the alarm for a failing dependency.
+//! Tracks the outcomes of messages' first tries at a dependency, to suppress false alarms about a failing dependency.
 //!
-//! The bad messages of a batch run out of attempts together, after the valid ones have passed. Only the first tries show
-//! that they are a small share. They also show whether all failures come from one interface.
+//! The bad messages of a batch run out of attempts together, after the valid ones have passed, which looks like an
+//! outage. Only the first tries show that the bad messages are a small share. First tries also show whether all
+//! failures come from one interface.
 
 use super::failures::{MANY, PERIOD_MS, Periods, RECENT_MIN, push_bounded};
 use crate::ids::{ClusterTime, InterfaceId};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// The number of recent failures whose interfaces are kept.
+/// The number of recent failures for which the interface is remembered.
 const SOURCES: usize = 10;
-/// Failures are one interface's burst if it has this many of the kept ones, or the last `BURST_IN_A_ROW`.
+/// Failures count as one interface's burst if that interface caused at least this many of the remembered failures, or
+/// all of the last `BURST_IN_A_ROW`.
 const BURST_SHARE: usize = 7;
 const BURST_IN_A_ROW: usize = 5;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FirstTries {
     periods: Periods,
-    /// One bit for each of the last outcomes, the newest lowest. A failure is a 1.
+    /// One bit per recent first try, with the newest in the lowest bit. A set bit is a failure.
     failed_bits: u64,
-    /// The interfaces of the last failures, oldest first.
+    /// The interface of each recent failure, oldest first.
     failed_on: VecDeque<InterfaceId>,
-    /// The last two interfaces on which a message has passed, newest first.
+    /// The last two distinct interfaces on which a message passed, newest first, each with the time of its latest pass.
     passed_on: [Option<(InterfaceId, ClusterTime)>; 2],
 }
 
@@ -35,7 +37,8 @@ impl FirstTries {
         self.passed_on[0] = Some((interface, now));
     }
 
-    /// A failure that later messages have overtaken stands for their passes too, which may have come too early to count.
+    /// Counts a failed first try. If later messages overtook the failed one, the try counts as a success in the failure
+    /// rate. It stands in for those later messages, which may have passed too early to be counted.
     pub(crate) fn fail(&mut self, interface: InterfaceId, is_overtaken: bool, now: ClusterTime) {
         let failed = u64::from(!is_overtaken);
         self.periods.count(1, failed, now);
@@ -43,17 +46,19 @@ impl FirstTries {
         push_bounded(&mut self.failed_on, interface, SOURCES);
     }
 
-    /// True if the recent first tries are known to have failed too rarely for an alarm.
+    /// Returns true if the recent first tries are known to have failed too rarely to justify an alarm.
     pub(super) fn mostly_pass(&self, now: ClusterTime) -> bool {
         let are_many = self.periods.are_many(now).unwrap_or_else(|| {
             let recent = self.failed_bits & ((1 << RECENT_MIN) - 1);
             u64::from(recent.count_ones()) >= MANY
         });
-        // No failure is on record from before the feature level was raised.
+        // Without any failure on record, the rate is unknown: first tries were not tracked before the feature level was
+        // raised.
         !are_many && !self.failed_on.is_empty()
     }
 
-    /// True if the failures up to `failed_at` come from one interface, while another one passes.
+    /// Returns true if the recent failures are a burst from one interface, and a message of another interface has
+    /// passed no earlier than `PERIOD_MS` before `failed_at`, the time of the last failure.
     pub(super) fn are_confined(&self, failed_at: ClusterTime) -> bool {
         let newest_first = || self.failed_on.iter().rev();
         let is_burst_of = |source: &InterfaceId| {

@@ -1,7 +1,7 @@
 //! Decides which final rejections belong to an alarm, and are therefore listed for an operator.
 //!
-//! A final rejection leaves no dead letter, and an ordinary one needs no operator. An alarm begins only after several
-//! rejections, so the recent ones are kept here until it is clear whether they were ordinary.
+//! A final rejection leaves no dead letter, and an isolated one needs no operator. An alarm begins only after several
+//! rejections, so the recent ones are kept here until it is clear whether they are part of an alarm.
 
 use super::TriedMessage;
 use super::failures::{DENSE, GAP_MAX, MANY, RECENT_MIN, push_bounded};
@@ -10,27 +10,31 @@ use crate::rules::Rules;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// The longest run. A run of this length is listed even without an alarm, so that no rejection of an alarm is left out.
+/// Maximum length of a run of unlisted rejections. A run that reaches this length is listed even without an alarm,
+/// because dropping entries could lose rejections that belong to a later alarm.
 const RUN_MAX: usize = 1_000;
-/// Messages among which ten rejections are no coincidence. If a tenth are invalid, the chance is 2 in 10^7.
+/// Ten rejections within this many messages raise an alarm. If a tenth of all messages are invalid, the chance of that
+/// happening by coincidence is 2 in 10^7.
 const CLUSTER: u64 = 15;
-/// Rejections that are no coincidence if they are a quarter of the messages. The chance is smaller still.
+/// This many rejections raise an alarm if they make up at least a quarter of the messages. A coincidence is even less
+/// likely than for `CLUSTER_WINDOW`.
 const SUSTAINED: u64 = 40;
-/// Passes for each listed rejection, in tries that were already under way, which show that an alarm was false.
+/// An alarm is withdrawn as false if this many messages per listed rejection pass in tries that were already in flight
+/// at the last listed rejection.
 const CONCURRENT_PASSES: u64 = 3;
-/// Time after which an alarm can no longer turn out to be false, in milliseconds.
+/// Time from the start of an alarm after which it can no longer be withdrawn as false, in milliseconds.
 const ONSET_MS: u64 = 30_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RecentRejections {
-    /// The number of messages that were tried. Those that wait for an outage count too, or the invalid messages of
-    /// that time would seem to be all that there are.
+    /// The number of messages tried at this dependency. Messages that wait for an outage to end count too. Otherwise
+    /// the invalid messages rejected during an outage would appear to be all of the traffic.
     tried: u64,
-    /// The numbers of the last rejections among those.
+    /// The value of `tried` at each of the most recent rejections, oldest first.
     last: VecDeque<u64>,
-    /// The unlisted rejections of the current run of failures.
+    /// The rejections in the current run of closely spaced rejections that have not been listed for an operator.
     run: Vec<Rejection>,
-    /// True if the current run has had an alarm.
+    /// True if the current run of rejections has raised an alarm, so that new rejections are listed for an operator.
     is_listing: bool,
     onset: Option<Onset>,
 }
@@ -39,36 +43,39 @@ pub(crate) struct RecentRejections {
 struct Rejection {
     message: TriedMessage,
     reason_hash: u64,
-    /// Its number among the messages that were tried.
+    /// The value of `RecentRejections::tried` when this rejection was counted.
     number: u64,
 }
 
-/// The beginning of an alarm. A worker that has a whole batch may reject the invalid messages first, because that is quick.
+/// The early phase of an alarm, during which it can still be withdrawn as false. A worker with a whole batch may reject
+/// the invalid messages first, because rejecting is quick, and only then complete the valid ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Onset {
     at: ClusterTime,
     /// The log index of the last listed rejection.
     index: u64,
     listed: Vec<TriedMessage>,
-    /// The messages that have passed since, in tries that began before `index`.
+    /// The number of messages that have passed since the alarm began, in tries that started before `index`.
     concurrent_passes: u64,
 }
 
-/// One interface's final rejections among its last messages in a stage or at a destination. A quiet interface whose
-/// messages are all rejected is too small a share of its dependency to raise an alarm there.
+/// One interface's recent final rejections in one stage or at one destination. They are tracked per interface because a
+/// quiet interface whose messages are all rejected is too small a share of the dependency's traffic to raise an alarm
+/// there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct InterfaceRejections(Vec<InterfaceRejection>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct InterfaceRejection {
     sequence: Sequence,
-    /// The message's number among those that came to the stage or destination.
+    /// The message's position among the interface's messages that reached the stage or destination.
     number: u64,
     was_listed: bool,
 }
 
 impl InterfaceRejections {
-    /// Counts a rejection. If ten of the last 15 messages were rejected, returns those that were never listed.
+    /// Records a rejection. If at least ten of the last 15 messages were rejected, returns those of them that have
+    /// never been listed for an operator.
     pub(crate) fn add(&mut self, sequence: Sequence, number: u64) -> Vec<Sequence> {
         self.0
             .retain(|earlier| earlier.number.abs_diff(number) < CLUSTER);
@@ -92,7 +99,8 @@ impl InterfaceRejections {
 }
 
 impl RecentRejections {
-    /// Counts a rejection, and returns the rejections that are to be listed now. `fails_many` is the dependency's alarm.
+    /// Records a final rejection, and returns the rejections that must now be listed for an operator. `fails_many` is
+    /// true if the dependency's overall failure rate is high enough for an alarm.
     pub(crate) fn add(
         &mut self,
         rules: &dyn Rules,
@@ -113,7 +121,8 @@ impl RecentRejections {
                 || self.has_among(SUSTAINED, 4 * SUSTAINED)
                 || fails_many && self.has_among(MANY, RECENT_MIN),
         );
-        // An alarm outlasts its cause. The invalid messages of that time are too few to make a run of ten.
+        // An alarm stays on for a while after its cause is fixed. Requiring a run of ten keeps the few ordinary invalid
+        // messages of that time from being listed.
         let is_long = self.is_listing || self.run.len() as u64 >= MANY;
         self.is_listing = is_alarm && is_long || self.run.len() == RUN_MAX;
         if !self.is_listing {
@@ -134,13 +143,14 @@ impl RecentRejections {
         listed
     }
 
-    /// True if at least `rejections` of the last `messages` were rejected.
+    /// Returns true if at least `rejections` of the last `messages` messages were rejected.
     fn has_among(&self, rejections: u64, messages: u64) -> bool {
         let oldest = self.last.iter().nth_back(rejections as usize - 1);
         oldest.is_some_and(|number| self.tried - number < messages)
     }
 
-    /// Counts messages whose first tries say nothing about final rejections.
+    /// Counts tried messages that were not finally rejected, or whose rejection is to be ignored. Ends the current run
+    /// once more than `GAP_MAX` messages have followed the last rejection.
     pub(crate) fn count_others(&mut self, messages: u64) {
         self.tried += messages;
         if !self.has_among(1, GAP_MAX + 1) {
@@ -149,8 +159,8 @@ impl RecentRejections {
         }
     }
 
-    /// The number of rejections at the start of the run that are ordinary invalid messages: they have another reason than
-    /// the alarm's, and no other rejection follows them closely.
+    /// Returns how many rejections at the start of the run are ordinary invalid messages and not part of the alarm.
+    /// These have a reason other than the alarm's `reason_hash`, and are not closely followed by another rejection.
     fn ordinary_before(&self, reason_hash: u64) -> usize {
         let is_ordinary = |pair: &&[Rejection]| {
             pair[0].reason_hash != reason_hash && pair[1].number - pair[0].number > DENSE
@@ -158,13 +168,15 @@ impl RecentRejections {
         self.run.windows(2).take_while(is_ordinary).count()
     }
 
-    /// Takes rejections out of the run that are listed for another cause, so that none is listed a second time.
+    /// Removes rejections from the current run because they are being listed through their own interface's count, so
+    /// that none is listed twice.
     pub(crate) fn forget(&mut self, listed: &[TriedMessage]) {
         self.run
             .retain(|rejection| !listed.contains(&rejection.message));
     }
 
-    /// Counts messages that have passed, and returns the listed rejections that have turned out to be ordinary.
+    /// Counts messages that have passed. If they show that the current alarm was false, returns the rejections to
+    /// unlist.
     pub(crate) fn pass(
         &mut self,
         messages: u64,

@@ -1,4 +1,5 @@
-//! The circuit breaker at a destination, where only the head can be tried, and so only the head waits.
+//! The circuit breaker at a destination. Delivery is in order, so only the head (the first unacknowledged message) can
+//! be tried, and only the head ever waits for the dependency.
 
 use super::{FailedTry, PassedTries, earlier_tries};
 use crate::apply::InterfaceContext;
@@ -16,7 +17,8 @@ impl InterfaceContext<'_> {
             .change_details(|details| change(&mut details.extension.standing));
     }
 
-    /// A grant from below feature level 8 has no dependency yet, and gets that of its consumer.
+    /// Returns the dependency that a destination delivers to. A grant issued below feature level 8 recorded no
+    /// dependency, so one is derived from the grant's consumer on first use.
     fn dependency_at(&mut self, number: DestinationNumber) -> DependencyId {
         let destination = self.destination(number);
         if destination.dependency == DependencyId::default()
@@ -27,8 +29,11 @@ impl InterfaceContext<'_> {
         self.destination(number).dependency
     }
 
-    /// Notes the receiver of a new grant. A consumer that names none has a new id after a restart, which must not close
-    /// its breaker, so the destination keeps a breaker that has failures on record.
+    /// Sets a destination's dependency for a new grant, from the `receiver` name or, if that is empty, from the
+    /// consumer's id.
+    ///
+    /// A restarted consumer has a new id, and that must not reset an open breaker. Without a receiver name, the
+    /// destination therefore keeps its previous dependency while that breaker has failures on record.
     pub(in crate::apply) fn set_dependency(
         &mut self,
         number: DestinationNumber,
@@ -51,7 +56,7 @@ impl InterfaceContext<'_> {
             DependencyId::of_consumer(consumer, self.interface.destination_name(number))
         };
         self.interface.touch_destination(number);
-        // A waiting head moves to the new dependency, whose passes must wake it.
+        // A waiting head now waits for the new dependency, so messages that pass there must trigger a wakeup.
         let destination = self.destination(number);
         if destination.extension.standing.waiter.is_some() {
             let dependency = destination.dependency;
@@ -59,12 +64,15 @@ impl InterfaceContext<'_> {
         }
     }
 
+    /// Returns true if the breaker counts this message's failures at the destination, which it does unless an operator
+    /// has bypassed it.
     fn is_watched_at(&mut self, number: DestinationNumber, sequence: Sequence) -> bool {
         self.feeds_breakers()
             && sequence > self.destination(number).extension.standing.bypassed_through
     }
 
-    /// Counts an answer if it is a `retry` or `reject`. If it is excused, makes the head wait and returns true.
+    /// Feeds a consumer's `retry` or `reject` to the circuit breaker, and ignores other answers. If the breaker excuses
+    /// the failure, makes the head wait for the dependency and returns true.
     pub(in crate::apply) fn excuse_answer(
         &mut self,
         number: DestinationNumber,
@@ -105,7 +113,8 @@ impl InterfaceContext<'_> {
         if !self.is_excused(&failed, reason) {
             return Ok(false);
         }
-        // A handler may have failed halfway. Only the receiver's own refusal shows that the next try is no repeat.
+        // Without a reply, the consumer's handler may have failed after sending the message, so the next try is marked
+        // as a repeat. Only an explicit refusal from the receiver rules that out.
         let tried = if reply.is_some() {
             TryKind::Unavailable
         } else {
@@ -118,11 +127,12 @@ impl InterfaceContext<'_> {
         Ok(true)
     }
 
-    /// The time at which a failure of a destination's head was last excused.
+    /// Returns when the breaker last excused a failure of the destination's head, or `None` if it never did.
     fn head_excused_at(&mut self, number: DestinationNumber) -> Option<ClusterTime> {
         let now = self.clock.cluster_time;
         let standing = &self.destination(number).extension.standing;
-        // An operator's retry ends the wait, and its time is lost.
+        // An operator's retry removes the waiter and with it the time of the last try, so fall back to the current
+        // time.
         let tried_at = standing.waiter.map_or(now, |waiter| waiter.tried_at);
         standing.excused.is_some().then_some(tried_at)
     }
@@ -140,10 +150,11 @@ impl InterfaceContext<'_> {
         waiter
     }
 
-    /// Counts an `unavailable` that has just suspended a destination, which then waits for its dependency.
+    /// Feeds an `unavailable` answer that has just suspended a destination to the breaker. If the interface has the
+    /// breaker enabled, the destination then waits for its dependency.
     ///
-    /// The pause is at least as long as the wait so far, up to the time between probes. Otherwise a message that is
-    /// reported by mistake would be sent again whenever another one passes.
+    /// The pause is at least as long as the wait so far, capped at the probe interval. Otherwise a bad message that is
+    /// wrongly reported `unavailable` would be sent again every time another message passes.
     pub(in crate::apply) fn count_unavailable_at(
         &mut self,
         number: DestinationNumber,
@@ -208,8 +219,11 @@ impl InterfaceContext<'_> {
         self.count_final_rejection(dependency, key, Overtaking::default(), alarm);
     }
 
-    /// Counts an acknowledgment, before the checkpoint moves. Skip markers and mere silence are no acceptances, but
-    /// a waiter that gets through in such a way still wakes the next ones.
+    /// Feeds an acknowledgment to the destination's breaker. Must be called before the checkpoint moves.
+    ///
+    /// Acknowledging a skip marker, or a message to which the receiver did not reply, does not prove that the receiver
+    /// works, unless the receiver replies only to errors. If the head was waiting, such an acknowledgment still wakes
+    /// the next waiters.
     #[inline]
     pub(in crate::apply) fn count_ack(
         &mut self,
@@ -244,7 +258,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Exempts the interface's present messages from the breaker at a destination, and sends the head again.
+    /// Exempts all messages accepted so far on this interface from the breaker at one destination, and lets the head be
+    /// sent again. Refuses unless the head's failure was excused and the destination is not held.
     pub(in crate::apply) fn bypass_at(
         &mut self,
         number: DestinationNumber,
@@ -262,7 +277,8 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    /// Ends the wait of a destination's head. The epoch stays, so that a probe which is under way is not sent twice.
+    /// Ends the wait of a destination's head for its dependency. The epoch is not raised, so that a probe in flight is
+    /// not sent twice.
     pub(in crate::apply) fn end_wait_at(&mut self, number: DestinationNumber) {
         self.change_standing(number, |standing| standing.waiter = None);
         self.destination_changed(number);

@@ -1,7 +1,8 @@
 //! The circuit breaker in a stage.
 //!
-//! An excused message waits by itself, and does not suspend its stage. Resuming a stage would run its whole queue of
-//! bad messages again after each acceptance, and the interface's next valid message is the best probe that there is.
+//! A message whose failure is excused waits individually, and the stage is not suspended. Resuming a suspended stage
+//! would rerun its whole queue of bad messages after every success. Besides, the interface's next valid message is the
+//! best available probe.
 
 use super::{FailedTry, PassedTries, earlier_tries};
 use crate::apply::InterfaceContext;
@@ -37,6 +38,8 @@ impl InterfaceContext<'_> {
             .standing
     }
 
+    /// Returns true if the breaker counts the assigned message's failures in the stage, which it does unless an
+    /// operator has bypassed it.
     fn is_watched_in_stage(&self, assigned: Assigned) -> bool {
         self.feeds_breakers()
             && !self
@@ -44,7 +47,9 @@ impl InterfaceContext<'_> {
                 .is_bypassed_in(assigned.stage, assigned.sequence)
     }
 
-    /// Counts a `retry`, which has a `jitter`, or a `reject`. If it is excused, makes the message wait and returns true.
+    /// Feeds a worker's `retry` or `reject` to the circuit breaker. If the breaker excuses the failure, makes the
+    /// message wait for the dependency and returns true. `jitter` is the backoff jitter of a `retry`, and `None` for a
+    /// `reject`.
     pub(in crate::apply) fn excuse_report(
         &mut self,
         assigned: Assigned,
@@ -85,7 +90,7 @@ impl InterfaceContext<'_> {
         slot.set_back(|by| by.not_before = now.after_ms(backoff_ms));
         slot.set_waiter(Waiter::after(last_waiter, dependency, slot.turn, now));
         self.standing_in(stage).excused = Some(trouble);
-        // An outage can cause any number of tries, so the history gets only the first.
+        // An outage can cause any number of excused tries, so only the first is written to the message's history.
         if last_waiter.is_none() {
             self.event(
                 sequence,
@@ -99,8 +104,11 @@ impl InterfaceContext<'_> {
         Ok(true)
     }
 
-    /// Examines the messages behind one whose try has failed, for those that have passed since it could be tried.
-    /// If it was deferred, lost or sent again, that time is unknown.
+    /// Counts how many of the messages behind `sequence` passed the stage while that message's failed try could have
+    /// been running.
+    ///
+    /// Returns zero counts if the message was deferred, lost or sent again, because the start of the try is then
+    /// unknown.
     fn overtaking(&self, sequence: Sequence) -> Overtaking {
         let mut overtaking = Overtaking::default();
         let Some(failed) = self.interface.slot(sequence) else {
@@ -155,7 +163,7 @@ impl InterfaceContext<'_> {
         self.count_final_rejection(self.dependency_of(assigned), key, overtaking, alarm);
     }
 
-    /// The time at which a failure of the assigned message was last excused in its stage.
+    /// Returns when the breaker last excused a failure of the assigned message in its stage, or `None` if it never did.
     #[inline]
     pub(in crate::apply) fn excused_at(&self, assigned: Assigned) -> Option<ClusterTime> {
         if self.interface.stages.is_empty() {
@@ -181,14 +189,16 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// A deferral is no acceptance, but it shows that the dependency has answered.
+    /// Counts a deferral as a success for the failing-dependency alarm. A deferral cannot close the breaker, but it
+    /// shows that the dependency responds.
     pub(in crate::apply) fn count_deferral(&mut self, assigned: Assigned) {
         if self.clears_failures() {
             self.count_successes(self.dependency_of(assigned), 1, assigned.source.began_index);
         }
     }
 
-    /// The dependency that a message or its suspended stage has waited for.
+    /// Returns the dependency that the assigned message, or its suspended stage, is waiting for. Returns `None` if
+    /// neither waits.
     #[inline]
     pub(in crate::apply) fn awaited_by(&self, assigned: Assigned) -> Option<DependencyId> {
         if self.interface.stages.is_empty() {
@@ -201,8 +211,11 @@ impl InterfaceContext<'_> {
         )
     }
 
-    /// Wakes the messages behind a waiter that has got through, unless its acceptance has done that. A filter or a
-    /// deferral is no acceptance, and the workers may have another prefix by now.
+    /// Wakes the next messages that wait for the dependency `awaited`, after the assigned message has stopped waiting
+    /// and got through.
+    ///
+    /// A `complete` at the same dependency has already woken them. This function covers the other cases: a filter or a
+    /// deferral, and a worker whose prefix now maps the stage to a different dependency.
     pub(in crate::apply) fn wake_behind(
         &mut self,
         assigned: Assigned,
@@ -214,7 +227,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Counts an `unavailable`, once the stage's suspect is up to date.
+    /// Feeds a worker's `unavailable` to the breaker if the message is the stage's suspect, the earliest message
+    /// reported that way. Must be called after `note_suspect` has updated the suspect.
     pub(in crate::apply) fn count_unavailable_in_stage(
         &mut self,
         assigned: Assigned,
@@ -235,8 +249,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Makes a stage whose pause has just begun wait for its dependency. The pause stops doubling at the time between
-    /// probes, so that the stage can follow soon when another interface's probe passes.
+    /// Makes a stage that has just begun a pause wait for its dependency. The pause stops doubling at the probe
+    /// interval, so that the stage can resume soon after another interface's probe succeeds.
     pub(in crate::apply) fn await_dependency_in_stage(
         &mut self,
         assigned: Assigned,
@@ -271,7 +285,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Exempts the interface's present messages from the breaker, in the stage of the message `sequence`.
+    /// Exempts all messages accepted so far on this interface from the breaker, in the stage that the message
+    /// `sequence` is in. Refuses if that message has had no excused failure there.
     pub(in crate::apply) fn bypass_in_stage(&mut self, sequence: Sequence) -> Result<(), Refusal> {
         let slot = self.interface.slot(sequence);
         let waited = slot.and_then(|slot| Some((slot.stage, slot.last_waiter()?)));
