@@ -1,5 +1,5 @@
-//! What the services, queries, searches and repairs share: reading a request's fields, waiting for the lead, proposing
-//! in a caller's name, and converting the state to the protocol's types within the size of a response.
+//! Helpers that the services, queries, searches and repairs share: parsing request fields, waiting for leadership,
+//! proposing commands on behalf of a caller, and converting the state to protocol types within the response size limit.
 
 pub(crate) mod arguments;
 pub(crate) mod audit;

@@ -1,8 +1,9 @@
-//! Faults that a running node does not notice until it restarts or another node leads: settings and clocks that differ
-//! between the nodes, a configuration with which it would not start, and an erasure that is overdue. It also keeps the
-//! reports of gateways, of clients that cannot reach the leader, and of an identity provider that is unavailable.
+//! Health checks for faults that would otherwise show only when this node restarts or another node leads: settings and
+//! clocks that differ between nodes, a configuration with which the node would not start, and an overdue erasure. This
+//! module also keeps the reports from gateways, from clients that cannot reach the leader, and about an unavailable
+//! identity provider.
 //!
-//! `serve/checks.rs` reads the files, and `serve/resource_exchange.rs` brings the other nodes' answers.
+//! `serve/checks.rs` reads the configuration files, and `serve/resource_exchange.rs` polls the other nodes.
 
 mod clocks;
 pub(crate) mod cut_off_clients;
@@ -20,7 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
-/// The latest results of the checks.
+/// The latest results of this node's health checks.
 pub(crate) struct Checks {
     node_id: u64,
     state: Mutex<State>,
@@ -31,20 +32,23 @@ pub(crate) struct Checks {
 #[derive(Default)]
 struct State {
     settings: Vec<SharedSetting>,
+    /// Why this node would not start again with its configuration on disk; `None` if it would.
     startup: Option<String>,
     configured_peers: Option<Vec<u64>>,
     log_ahead_ms: Option<u64>,
     provider_error: Option<String>,
-    /// When the contents that wait for an erasure must be gone, and what the erasure waits for.
+    /// The deadline by which dropped message contents must be erased from disk, and a text that says what the erasure
+    /// is waiting for.
     erasure: Option<(Instant, String)>,
     others: BTreeMap<u64, Answer>,
 }
 
-/// Another node's last answer.
+/// The settings and clock offset from another node's latest response to this node's poll.
 struct Answer {
     at: Instant,
     settings: Vec<SharedSetting>,
-    /// `None` from a node that does not send its clock.
+    /// The difference between the other node's wall clock and this node's; `None` if the other node does not send its
+    /// time.
     offset: Option<Offset>,
 }
 
@@ -58,12 +62,13 @@ impl Checks {
         }
     }
 
-    /// This node's settings, for the other nodes.
+    /// Returns this node's settings, which are sent to the other nodes for comparison.
     pub(crate) fn settings(&self) -> Vec<SharedSetting> {
         self.lock().settings.clone()
     }
 
-    /// Takes this node's settings, and the reason why it would not start again, if there is one.
+    /// Stores this node's settings, and the reason why the node would not start again, if any. Logs every change of
+    /// that reason.
     pub(crate) fn set_own(&self, settings: Vec<SharedSetting>, startup: Option<String>) {
         let mut state = self.lock();
         match &startup {
@@ -74,17 +79,19 @@ impl Checks {
         (state.settings, state.startup) = (settings, startup);
     }
 
-    /// Takes the time by which new entries are recorded too late, on a leader below feature level 4.
+    /// Stores how far the log's time is ahead of this leader's wall clock, which gives new entries timestamps in the
+    /// future. This is checked only below feature level 4. `None` if there is no significant difference.
     pub(crate) fn set_log_ahead(&self, ahead_ms: Option<u64>) {
         self.lock().log_ahead_ms = ahead_ms;
     }
 
-    /// Takes the deadline of the next erasure and what that waits for; `None` if there is nothing to erase.
+    /// Stores the deadline of the next erasure, and a text that says what the erasure is waiting for. `None` if there
+    /// is nothing to erase.
     pub(crate) fn set_erasure(&self, erasure: Option<(Instant, String)>) {
         self.lock().erasure = erasure;
     }
 
-    /// A sentence if the deadline of an erasure has passed.
+    /// Returns a human-readable problem if dropped contents were not erased by their deadline.
     pub(crate) fn overdue_erasure(&self) -> Option<String> {
         let state = self.lock();
         let (deadline, cause) = state.erasure.as_ref()?;
@@ -96,12 +103,12 @@ impl Checks {
         })
     }
 
-    /// Takes the reason why the identity provider's keys could not be fetched, if there is one.
+    /// Stores the error from the last fetch of the identity provider's keys; `None` if the fetch succeeded.
     pub(crate) fn set_provider_error(&self, error: Option<String>) {
         self.lock().provider_error = error;
     }
 
-    /// A sentence if the last fetch of the identity provider's keys has failed.
+    /// Returns a human-readable problem if the last fetch of the identity provider's keys failed.
     pub(crate) fn provider_problem(&self) -> Option<String> {
         let error = self.lock().provider_error.clone()?;
         Some(format!(
@@ -110,7 +117,8 @@ impl Checks {
         ))
     }
 
-    /// Takes an answer, with this node's wall clock before the question and after the answer.
+    /// Stores another node's response to a poll. `asked_ms` has this node's wall-clock times just before the request
+    /// and just after the response.
     pub(crate) fn receive(&self, node_id: u64, answer: &GetRoomResponse, asked_ms: [u64; 2]) {
         let answer = Answer {
             at: Instant::now(),
@@ -120,17 +128,17 @@ impl Checks {
         self.lock().others.insert(node_id, answer);
     }
 
-    /// Takes the ids in `[[peers]]` of the configuration on disk.
+    /// Stores the node ids from `[[peers]]` in the configuration on disk.
     pub(crate) fn set_configured_peers(&self, node_ids: Option<Vec<u64>>) {
         self.lock().configured_peers = node_ids;
     }
 
-    /// The ids in `[[peers]]` of the configuration on disk; `None` if it has not been read.
+    /// The node ids from `[[peers]]` in the configuration on disk; `None` if the configuration has not been read.
     pub(crate) fn configured_peers(&self) -> Option<Vec<u64>> {
         self.lock().configured_peers.clone()
     }
 
-    /// A sentence for each setting in which the nodes differ.
+    /// Returns a human-readable sentence for each setting that differs between the nodes.
     pub(crate) fn differences(&self) -> Vec<String> {
         let state = self.lock();
         let others = state
@@ -141,12 +149,13 @@ impl Checks {
         settings::differences(others.chain([own]).collect())
     }
 
-    /// Returns true if this node would not start again.
+    /// Returns true if this node would fail to restart with its configuration on disk.
     pub(crate) fn would_not_start(&self) -> bool {
         self.lock().startup.is_some()
     }
 
-    /// The greatest difference to another clock that no delay explains, or that to the log's time.
+    /// Returns the largest difference between this node's wall clock and another node's clock or the log's time.
+    /// Differences that network delay could explain are not counted.
     pub(crate) fn clock_difference_ms(&self) -> u64 {
         let state = self.lock();
         let offsets = state.others.values().filter_map(|other| other.offset);
@@ -156,7 +165,8 @@ impl Checks {
         all.max().unwrap_or(0)
     }
 
-    /// Everything that the checks have found.
+    /// Returns the status problems about settings, erasure, the identity provider, the configuration on disk and
+    /// clocks.
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
         let differences = self.differences().into_iter();
         let mut problems: Vec<_> = differences
@@ -176,7 +186,7 @@ impl Checks {
         problems
     }
 
-    /// The state, without the nodes that no longer answer.
+    /// Locks the results, and first evicts the reports of nodes that have stopped responding.
     fn lock(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state

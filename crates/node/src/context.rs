@@ -32,63 +32,67 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-/// Most reads of the store at once for clients' questions, of which there may be thousands. Consensus reads its log on
-/// threads of the same pool, which has 512.
+/// Maximum number of concurrent store reads for client queries, of which there may be thousands. The limit keeps them
+/// from exhausting the blocking pool's 512 threads, on which consensus also reads its log.
 pub(crate) const READERS_MAX: usize = 64;
 
 /// State shared by the services of a node.
 pub struct Context {
-    /// The configuration.
+    /// The node's configuration.
     pub config: Arc<Config>,
     /// This node's identity and data directory.
     pub identity: Arc<Identity>,
-    /// Consensus.
+    /// The handle to this node's Raft instance.
     pub raft: Raft,
-    /// The rules of the checks before a proposal.
+    /// The rules for the checks that the leader makes before proposing. Only simulations override the defaults.
     pub rules: &'static dyn Rules,
-    /// The thread that applies entries: queries and events for the leader's loops go there.
+    /// The handle to the machine thread, which applies log entries, answers queries and receives the events for the
+    /// leader loops.
     pub machine: MachineHandle<leader::Event>,
-    /// Bodies and records, readable from any thread.
+    /// The state store with the messages' bodies and records, readable from any thread.
     pub store: StateStore,
-    /// Limits the reads of the store at once: see [`Self::read_store`].
+    /// Limits the number of concurrent store reads for client queries; see [`Self::read_store`].
     pub(crate) readers: Arc<Semaphore>,
-    /// The same for the lookups of ingest, which must not wait behind clients' questions.
+    /// Limits the number of concurrent store reads for the id lookups of ingest. They have their own semaphore so that
+    /// they never wait behind client queries.
     pub(crate) id_readers: Arc<Semaphore>,
-    /// The way into the log.
+    /// Batches commands into log entries and proposes them to Raft.
     pub proposer: Proposer,
     /// Admission control for ingest.
     pub admission: Arc<Admission>,
-    /// Memory and disk of all nodes, as far as they are known.
+    /// The last known memory and disk usage of every node.
     pub(crate) resources: Arc<ClusterResources>,
-    /// Backups and the log archive; `None` without a `[backup]` section.
+    /// The status of backups and of the log archive; `None` without a `[backup]` section.
     pub(crate) backups: Option<Arc<BackupStatus>>,
     /// The cluster's membership.
     pub cluster: Arc<Membership>,
     /// Counters and gauges.
     pub metrics: Arc<Metrics>,
-    /// The last survey of the interfaces, the open streams and recent activity.
+    /// Data for the status pages: the cached survey of all interfaces, the open streams and recent activity.
     pub(crate) overview: Overview,
-    /// Milliseconds since 1970.
+    /// The wall clock, which returns milliseconds since the Unix epoch.
     pub wall: WallClock,
-    /// Source of randomness; a simulation seeds it.
+    /// The node's random number generator, which simulations seed.
     pub rng: Arc<Mutex<StdRng>>,
     /// Channels to the other nodes.
     pub(crate) peers: Peers,
     /// Authenticates callers.
     pub(crate) gate: Arc<Gate>,
-    /// TLS on the ports.
+    /// The TLS state of the node's ports.
     pub(crate) security: Arc<Security>,
-    /// Cancelled when the node begins to stop: streams end then.
+    /// Cancelled when the node begins to shut down, which ends all client streams.
     pub stop: CancellationToken,
-    /// Cancelled with `stop`, or before it while leadership is handed over: the node is not ready from then on.
+    /// Cancelled together with `stop`, or earlier if the node first hands over its leadership. From then on the node
+    /// reports that it is not ready.
     pub(crate) stopping: CancellationToken,
-    /// The origin of [`Self::tick`].
+    /// When the node started. [`Self::tick`] aligns its periods to this instant.
     pub(crate) started: Instant,
-    /// Set once the node has caught up after its start.
+    /// True once the node has caught up with the leader for the first time since startup.
     pub(crate) has_caught_up: AtomicBool,
 }
 
-/// The result of a query. Without its type, the channel or task that carries it is compiled once for all queries.
+/// A type-erased query result. Erasing the type means that the channel or task which carries the result is compiled
+/// once, and not once per query.
 struct Erased(Box<dyn Any + Send>);
 
 impl Erased {
@@ -102,8 +106,8 @@ impl Erased {
 }
 
 impl Context {
-    /// Asks the machine thread about the state and the leader's work in flight, at one applied index; `None` where this
-    /// node is stopping. The thread does nothing else meanwhile.
+    /// Runs `question` on the machine thread, with a consistent view of the state and of the leader's work in flight.
+    /// The thread does nothing else meanwhile. Returns `None` if this node is shutting down.
     pub(crate) async fn ask<T: Send + 'static>(
         &self,
         question: impl FnOnce(LeaderView<'_>) -> T + Send + 'static,
@@ -118,14 +122,14 @@ impl Context {
     ) -> Option<Erased> {
         let (answer, answered) = oneshot::channel();
         self.machine.send(leader::Event::Ask(Box::new(move |view| {
-            // The caller may have left.
+            // The caller may have been cancelled, in which case the result is dropped.
             let _ = answer.send(question(view));
         })));
         answered.await.ok()
     }
 
-    /// Reads the store on a thread that may wait for the disk; `None` where this node is stopping. An async thread must
-    /// not: with few cores consensus runs there, too.
+    /// Runs `read` on a blocking thread, which may wait for the disk. The async threads must not block, because on a
+    /// machine with few cores they also run consensus. Returns `None` if this node is shutting down.
     pub(crate) async fn read_store<T: Send + 'static>(
         &self,
         read: impl FnOnce(&StateStore) -> T + Send + 'static,
@@ -133,7 +137,8 @@ impl Context {
         self.read_store_as(&self.readers, read).await
     }
 
-    /// The same for reads that must not wait behind clients' questions: `readers` limits them instead.
+    /// Like [`Self::read_store`], but limited by the semaphore `readers`, for reads that must not wait behind client
+    /// queries.
     pub(crate) async fn read_store_as<T: Send + 'static>(
         &self,
         readers: &Arc<Semaphore>,
@@ -155,15 +160,15 @@ impl Context {
         let permit = Arc::clone(readers).acquire_owned().await.ok()?;
         let read = move || {
             let answer = read(&store);
-            // Not before, even if the caller has left.
+            // Release the permit only when the read is done, even if the caller was cancelled earlier.
             drop(permit);
             answer
         };
         tokio::task::spawn_blocking(read).await.ok()
     }
 
-    /// Waits for the next multiple of `period` since the node's start. Loops that poll wake the node together this way,
-    /// and at a low load a wake-up costs more than what they do.
+    /// Waits for the next multiple of `period` since the node started. This aligns the wakeups of all polling loops,
+    /// which matters at low load, where a wakeup costs more than the loops' work.
     pub(crate) async fn tick(&self, period: Duration) {
         let now = Instant::now();
         let passed = (now - self.started).as_nanos() % period.as_nanos();
@@ -171,28 +176,29 @@ impl Context {
         sleep_until(now + (period - passed)).await;
     }
 
-    /// Waits until a quorum has confirmed that no other leader was elected before `at`. Never returns on a node that
-    /// no longer leads.
+    /// Waits until a quorum has confirmed that no other leader was elected before `at`. Never returns on a node that is
+    /// no longer the leader.
     pub(crate) async fn confirmed_since(&self, at: Instant) {
         self.peers.confirmations.wait(&self.raft, at).await;
     }
 
-    /// Returns true if deliveries may be sent now. However long the quorum lease is, they stop when a consumer would
-    /// begin none of them any more.
+    /// Returns true if deliveries may be sent now, which requires that a quorum has confirmed this leader within
+    /// `BEGIN_WITHIN`. That limit applies however long the quorum lease is, because a consumer would not start a later
+    /// delivery anyway.
     pub(crate) fn may_deliver(&self) -> bool {
         let since = Instant::now().checked_sub(BEGIN_WITHIN);
         self.proposer.has_quorum()
             && since.is_none_or(|since| self.peers.confirmations.reach(&self.raft, since))
     }
 
-    /// Returns true if this node's state has differed from that of an agreeing majority. Such a state must not be given to
-    /// anyone.
+    /// Returns true if this node's state was found to differ from the state on which a majority agrees. A diverged
+    /// state must not be served to clients or other nodes.
     #[must_use]
     pub fn is_diverged(&self) -> bool {
         self.peers.divergence.is_diverged()
     }
 
-    /// The way to the leader, whichever node that is.
+    /// Returns a handle that forwards commands to the current leader, whether that is this node or another one.
     pub(crate) fn forwarder(&self) -> Forwarder {
         Forwarder {
             raft: self.raft.clone(),
@@ -201,7 +207,7 @@ impl Context {
         }
     }
 
-    /// A random id.
+    /// Generates a random UUID from the node's random number generator.
     #[must_use]
     pub fn draw_uuid(&self) -> Uuid {
         draw_uuid(&self.rng)

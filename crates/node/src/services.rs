@@ -1,4 +1,5 @@
-//! The public gRPC services: they check, propose and wait. The answers come from the state machine.
+//! The public gRPC services. They validate requests, propose commands and wait for the replies, which come from the
+//! state machine.
 
 mod access;
 mod admin;
@@ -30,7 +31,7 @@ use std::sync::Arc;
 use tonic::service::Routes;
 use unary::{Limits, Methods};
 
-/// The public services.
+/// Builds the router with all public gRPC services.
 #[must_use]
 pub fn router(context: Arc<Context>) -> Routes {
     let ingest = IngestServiceServer::new(ingest::Ingest::new(Arc::clone(&context)));
@@ -57,7 +58,8 @@ pub fn router(context: Arc<Context>) -> Routes {
         request: None,
         response: Some(FRAME_BYTES_MAX),
     };
-    // The request limiter knows which calls may be larger than others.
+    // The Order and Admin services accept large requests. `RequestLimiter` decides which of their methods may actually
+    // be that large.
     let large = Limits {
         request: Some(FRAME_BYTES_MAX),
         ..large_responses

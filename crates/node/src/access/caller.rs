@@ -1,4 +1,4 @@
-//! Who makes a call, and what they may do.
+//! The caller of an RPC, with the presented credential and the role checks.
 
 use super::gate::{Gate, View};
 use super::oidc::Claims;
@@ -19,9 +19,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// Refusals of one call that the log-only mode reports. A stream may have one for every message.
+/// Maximum number of denials that are logged for one call when `access.mode` is `log`. Without a limit, a stream could
+/// log a denial for every message.
 const LOGGED_MAX: u32 = 8;
-/// What the names in audit rows begin with that no caller can choose.
+/// Prefixes of the actor names that the node itself writes in audit rows. A caller may not claim a name with one of
+/// these prefixes, which would impersonate an identity or the system.
 const RESERVED: [&str; 5] = [
     TOKEN_PREFIX,
     CERTIFICATE_PREFIX,
@@ -30,23 +32,24 @@ const RESERVED: [&str; 5] = [
     "anonymous:",
 ];
 
-/// What a call presents.
+/// The credential that a caller presents with a call.
 #[derive(Clone)]
 pub(crate) enum Credential {
     None,
-    /// An `authorization` that is no bearer token.
+    /// The `authorization` header is present, but does not contain a bearer token.
     Malformed,
     Token(TokenHash),
-    /// A JSON Web Token that the gate has yet to verify.
+    /// A JSON Web Token that [`Gate::verify`] has not verified yet: the token's hash and bytes.
     Jwt(TokenHash, Box<[u8]>),
-    /// What came of verifying one.
+    /// The result of verifying a JSON Web Token from the OpenID Connect provider.
     Oidc(Result<Arc<Claims>, Box<Failure>>),
-    /// Verified in the handshake.
+    /// A client certificate, which the TLS handshake has already verified.
     Certificate(Arc<Certificate>),
 }
 
 impl Credential {
-    /// A call's token, or else its connection's certificate.
+    /// Returns the credential in the call's `authorization` header, or the connection's client certificate if there is
+    /// no such header.
     pub(crate) fn of(headers: &http::HeaderMap, certificate: Option<Arc<Certificate>>) -> Self {
         match headers.get(METADATA) {
             Some(value) => Self::of_bearer(value),
@@ -54,7 +57,8 @@ impl Credential {
         }
     }
 
-    /// The token with which the caller began, if it has replaced that.
+    /// Returns the hash of the token that the client used first. A client that has since switched to another token
+    /// sends the first one in a separate header; see [`Caller::continue_as`].
     pub(crate) fn first_token(headers: &http::HeaderMap) -> Option<TokenHash> {
         match Self::of_bearer(headers.get(FIRST_METADATA)?) {
             Self::Token(hash) => Some(hash),
@@ -77,7 +81,8 @@ impl Credential {
     }
 }
 
-/// The caller of one RPC, with its grants as they were when it was last checked. Checks take no lock unless they fail.
+/// The caller of one RPC, with a snapshot of its grants from the last authentication. Permission checks take no lock
+/// unless they fail.
 #[derive(Clone)]
 pub(crate) struct Caller {
     gate: Arc<Gate>,
@@ -86,11 +91,14 @@ pub(crate) struct Caller {
     credential: Credential,
     identity: Option<Arc<str>>,
     grants: Arc<[RoleGrant]>,
-    /// Separates the ids that this identity chooses from those of others.
+    /// UUID namespace, derived from the identity, in which client-chosen ids are hashed so that the ids of two
+    /// identities never collide.
     namespace: Option<Uuid>,
-    /// The identity of the token with which the caller began, if it has presented that.
+    /// The identity of the token that the client used first, if the client has switched tokens and also presented the
+    /// first one.
     pub(crate) first_identity: Option<Arc<str>>,
     view: watch::Receiver<View>,
+    /// Number of denials logged for this call, shared by all clones. See `LOGGED_MAX`.
     logged: Arc<AtomicU32>,
 }
 
@@ -98,9 +106,9 @@ fn namespace_of(identity: &str) -> Uuid {
     Uuid::new_v5(&Uuid::NAMESPACE_OID, identity.as_bytes())
 }
 
-/// Admission of a call, which `services::authorize` performs.
+/// Methods with which `services::authorize` admits a call.
 impl Caller {
-    /// A caller that is not checked yet, and has no grants.
+    /// Creates a caller that is not authenticated yet, and has no grants.
     pub(crate) fn new(
         gate: &Arc<Gate>,
         rpc: Rpc,
@@ -121,8 +129,9 @@ impl Caller {
         }
     }
 
-    /// Keeps the caller's ids in the namespace of the token with which it began, so that it stays the same worker, consumer
-    /// and producer session. That token may be revoked or expired, since all roles come from the current credential.
+    /// Keeps the caller's ids in the namespace of the client's first token, so that a client which switches tokens
+    /// remains the same worker, consumer and producer session. The first token may be revoked or expired, because all
+    /// roles come from the current credential.
     pub(crate) fn continue_as(&mut self, first_token: &TokenHash) {
         let access = self.gate.access();
         let first = access.token_with(first_token);
@@ -130,7 +139,8 @@ impl Caller {
         self.namespace = self.first_identity.as_deref().map(namespace_of);
     }
 
-    /// Authenticates the caller, and checks that it may make this RPC for some interface. Nothing is counted yet.
+    /// Authenticates the caller, and checks that the caller's roles allow this RPC on at least one interface, or on all
+    /// of them for a cluster-wide RPC. A failure is only returned; [`Self::deny`] records and enforces the denial.
     pub(crate) fn admit(&mut self) -> Result<(), Failure> {
         self.grants = Arc::default();
         let (identity, grants) = self.gate.authenticate(&self.credential)?;
@@ -154,7 +164,9 @@ impl Caller {
         }
     }
 
-    /// Counts the call against its identity's limits, for as long as the result is kept.
+    /// Counts the call against its identity's stream and connection limits until the returned permit is dropped.
+    /// Returns `None` if the call is not counted: access control is off, the caller is anonymous, or an exceeded limit
+    /// is only logged.
     pub(crate) fn begin(&self, connection: u64) -> Result<Option<CallPermit>, Failure> {
         let identity = if self.gate.mode != AccessMode::Off {
             self.identity.as_ref()
@@ -167,13 +179,14 @@ impl Caller {
         }
     }
 
-    /// Refuses and counts a request where roles are required, and only counts it in the log-only mode.
+    /// Handles a failed check. If roles are enforced, records the denial and returns it as an error. Otherwise lets the
+    /// call proceed, after recording the denial if `access.mode` is `log`.
     pub(crate) fn deny(&self, failure: impl FnOnce() -> Failure) -> Result<(), Failure> {
         if self.is_enforced() {
             return Err(self.gate.refuse(self, failure(), true));
         }
         if self.gate.mode == AccessMode::Log && self.logged.load(Ordering::Relaxed) < LOGGED_MAX {
-            // Whatever else an anonymous caller does would be refused for the same reason.
+            // Log only one denial for an anonymous caller, because all further ones would have the same reason.
             let count = self.identity.as_ref().map_or(LOGGED_MAX, |_| 1);
             self.logged.fetch_add(count, Ordering::Relaxed);
             self.gate.refuse(self, failure(), false);
@@ -182,9 +195,9 @@ impl Caller {
     }
 }
 
-/// What services ask.
+/// Methods with which the services identify the caller and check its permissions.
 impl Caller {
-    /// The caller that was attached to a request.
+    /// Returns the caller that `services::authorize` attached to the request.
     pub(crate) fn of<T>(request: &tonic::Request<T>) -> Self {
         let caller = request.extensions().get::<Self>();
         caller
@@ -192,12 +205,12 @@ impl Caller {
             .clone()
     }
 
-    /// `token:NAME`, `cert:NAME` or `oidc:ISSUER#SUBJECT`, if the caller has valid credentials.
+    /// The caller's identity (`token:NAME`, `cert:NAME` or `oidc:ISSUER#SUBJECT`); `None` without valid credentials.
     pub(crate) const fn identity(&self) -> Option<&Arc<str>> {
         self.identity.as_ref()
     }
 
-    /// The client certificate, if that is what identifies the caller.
+    /// The client certificate, if the caller is identified by a certificate and not by a token.
     pub(crate) fn certificate(&self) -> Option<&Certificate> {
         match &self.credential {
             Credential::Certificate(certificate) => Some(certificate),
@@ -205,12 +218,12 @@ impl Caller {
         }
     }
 
-    /// The client's IP address, where that is known.
+    /// The client's IP address, if known.
     pub(crate) const fn address(&self) -> Option<IpAddr> {
         self.address
     }
 
-    /// The identity, or else the address.
+    /// The caller's name for logs and audit rows: the identity, or `anonymous:ADDRESS` for an unauthenticated caller.
     pub(crate) fn name(&self) -> String {
         match (&self.identity, self.address) {
             (Some(identity), _) => identity.to_string(),
@@ -219,7 +232,9 @@ impl Caller {
         }
     }
 
-    /// The actor for an audit row: the identity, or else the name that the caller `claims`, which cannot pass for one.
+    /// Returns the actor name for an audit row. For an authenticated caller, that is always the identity. An anonymous
+    /// caller gets the self-reported name in `claims`, unless that name has a reserved prefix and could be mistaken for
+    /// an identity.
     pub(crate) fn actor(&self, claims: String) -> String {
         let lowercase = claims.trim_start().to_ascii_lowercase();
         let is_reserved = RESERVED.iter().any(|prefix| lowercase.starts_with(prefix));
@@ -230,28 +245,29 @@ impl Caller {
         }
     }
 
-    /// Returns true if denials are refusals.
+    /// Returns true if a failed check refuses the call, instead of being only logged or ignored.
     pub(crate) fn is_enforced(&self) -> bool {
         self.gate.mode == AccessMode::Required || self.rpc.permission == Permission::AccessControl
     }
 
-    /// Returns true if this caller's reads and sessions leave audit rows.
+    /// Returns true if this caller's reads and sessions are recorded in the audit trail.
     pub(crate) fn is_audited(&self) -> bool {
         self.gate.mode != AccessMode::Off && self.identity.is_some()
     }
 
-    /// Returns true if the caller has `role` on `interface`, or needs no roles. For filtering: nothing is counted. See
-    /// [`RoleGrant::allows`] for empty names and for prefixes.
+    /// Returns true if the caller has `role` on `interface`, or if roles are not enforced. No denial is recorded, so
+    /// this suits filtering. See [`RoleGrant::allows`] for empty names and for prefixes.
     pub(crate) fn may(&self, role: Role, interface: &str) -> bool {
         !self.is_enforced() || self.has(role, interface, "")
     }
 
-    /// Returns true if it needs the role `reader` for the texts that workers and receivers wrote.
+    /// Returns true if the caller needs the role `reader` to see the texts that workers and receivers wrote
+    /// (`access.hide_reasons`).
     pub(crate) fn needs_reader_for_reasons(&self) -> bool {
         self.gate.hides_reasons
     }
 
-    /// Returns true if `interface` belongs in a list that this RPC returns.
+    /// Returns true if the caller may see `interface` in the list that this RPC returns.
     pub(crate) fn sees(&self, interface: &str) -> bool {
         !self.is_enforced() || self.is_in_scope(interface)
     }
@@ -264,7 +280,8 @@ impl Caller {
         self.deny(|| self.lacks(self.roles(), &format!("interface {}", quoted(interface))))
     }
 
-    /// Checks that the caller has `role` on `interface`, in the stage or at the destination `part`.
+    /// Checks that the caller has `role` on `interface`. `part` names a stage or a destination, and an empty `part`
+    /// asks for all of them.
     pub(crate) fn require(&self, role: Role, interface: &str, part: &str) -> Result<(), Failure> {
         if self.has(role, interface, part) {
             return Ok(());
@@ -283,36 +300,39 @@ impl Caller {
         })
     }
 
-    /// Returns true if the caller has a grant for this, whatever the mode.
+    /// Returns true if one of the caller's grants allows `role` on `interface` and its stage or destination `part`,
+    /// regardless of `access.mode`.
     pub(crate) fn has(&self, role: Role, interface: &str, part: &str) -> bool {
         let mut grants = self.grants.iter();
         grants.any(|grant| grant.allows(role, interface, part))
     }
 
-    /// The caller's grants.
+    /// The caller's grants at the time of the last authentication.
     pub(crate) fn grants(&self) -> &[RoleGrant] {
         &self.grants
     }
 
-    /// Tells the caller who it is.
+    /// Builds the `GetCaller` response, which tells the caller its identity and grants.
     pub(crate) fn describe(&self) -> v1::GetCallerResponse {
         self.gate.describe(&self.credential)
     }
 
-    /// Maps an id that the client chose to one that only its identity can have. It is the same on every node.
+    /// Hashes a client-chosen id with the caller's identity, so that no other identity can use the same id. The result
+    /// is the same on every node. An anonymous caller's id is returned unchanged.
     pub(crate) fn own_id(&self, id: Uuid) -> Uuid {
         self.namespace
             .map_or(id, |namespace| Uuid::new_v5(&namespace, id.as_bytes()))
     }
 
-    /// Follows changes of the caller's grants, and resolves when its stream has to end: its credentials are no longer
-    /// valid, it has lost a grant, this node may have missed that, or the cluster is superseded. Cancel safe.
+    /// Keeps the caller's grants up to date, and resolves with the failure when the caller's stream must end. That is
+    /// the case when the credentials are no longer valid, a grant was revoked, this node may have missed a revocation,
+    /// or the cluster is superseded. Cancel safe.
     pub(crate) async fn ended(&mut self) -> Failure {
         loop {
             if let Some(failure) = self.gate.restores.superseded() {
                 return failure;
             }
-            // The gate has the sender.
+            // This cannot fail, because `self.gate` owns the sender.
             let _ = self.view.changed().await;
             if self.gate.mode != AccessMode::Off
                 && let Err(failure) = self.recheck()
@@ -323,7 +343,8 @@ impl Caller {
         }
     }
 
-    /// Refreshes the grants. Fails if the call may no longer act on those that it was admitted with.
+    /// Reloads the caller's grants. If roles are enforced, fails when the credentials are no longer valid, an earlier
+    /// grant was revoked, or this node may have missed a revocation.
     pub(crate) fn recheck(&mut self) -> Result<(), Failure> {
         let before = Arc::clone(&self.grants);
         let admitted = self.admit();
@@ -361,6 +382,7 @@ impl Caller {
         self.grants.iter().any(covers)
     }
 
+    /// Builds the `PermissionDenied` failure for a caller that has none of `roles` on `scope`.
     fn lacks(&self, roles: &[Role], scope: &str) -> Failure {
         let names: Vec<_> = roles.iter().map(|role| role.name()).collect();
         let mut text = if roles.len() == Role::ALL.len() {
@@ -381,7 +403,7 @@ impl Caller {
     }
 }
 
-/// The refusal of a node that may have missed revocations.
+/// Builds the failure with which a node refuses calls while its copy of the tokens and grants may be stale.
 pub(crate) fn not_current() -> Failure {
     let text = "this node has lost contact with the leader, or is still catching up; it serves only status and health";
     Failure::new(Reason::NotLeader, text)

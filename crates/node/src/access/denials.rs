@@ -1,4 +1,5 @@
-//! Counts refused calls: for the audit trail in summary, and by address to limit failed authentications.
+//! Counts denied calls in two ways: per caller, for periodic summaries in the audit trail, and per address, to
+//! rate-limit failed authentications.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -6,20 +7,23 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Failed authentications that one address may have in a window.
+/// Maximum number of failed authentications per address within `FAILURES_WINDOW`.
 const FAILURES_MAX: u32 = 30;
 pub(super) const FAILURES_WINDOW: Duration = Duration::from_secs(10);
-/// Addresses that are counted apart in one window. Further ones are limited at once.
+/// Maximum number of addresses that are tracked in one window. Once the table is full, any other address is
+/// rate-limited from the first failure on.
 const ADDRESSES_MAX: usize = 4_096;
-/// Time between two summaries. With the next limit it bounds the audit rows that strangers can cause.
+/// Minimum interval between two audit summaries of denials. Together with `CALLERS_MAX`, this bounds the audit rows
+/// that unauthenticated clients can cause.
 const SUMMARY_EVERY: Duration = Duration::from_secs(60);
-/// Callers that have their own row in a summary, and different refusals that a row quotes.
+/// Maximum number of callers with their own audit row in a summary. All further callers share one row.
 const CALLERS_MAX: usize = 20;
+/// Maximum number of distinct denial texts that one audit row quotes.
 const EXAMPLES_MAX: usize = 5;
 const EXAMPLE_CHARS_MAX: usize = 200;
 const OTHER_CALLERS: &str = "system:other-callers";
 
-/// Failed authentications in the current window.
+/// Failed authentications per client address in the current rate-limit window.
 #[derive(Default)]
 pub(super) struct Failures {
     since: Option<Instant>,
@@ -27,7 +31,8 @@ pub(super) struct Failures {
 }
 
 impl Failures {
-    /// Returns true if this address has failed too often.
+    /// Returns true if this address has failed to authenticate too often in the current window. Starts a new window if
+    /// the last one is over.
     pub(super) fn is_limited(&mut self, address: Option<IpAddr>) -> bool {
         if self.since.is_none_or(|at| at.elapsed() >= FAILURES_WINDOW) {
             self.since = Some(Instant::now());
@@ -39,7 +44,7 @@ impl Failures {
         }
     }
 
-    /// Counts a failure. Returns true if it is beyond the limit.
+    /// Counts a failed authentication. Returns true if the address had already reached its limit.
     pub(super) fn add(&mut self, address: Option<IpAddr>) -> bool {
         let is_limited = self.is_limited(address);
         if !is_limited {
@@ -49,7 +54,7 @@ impl Failures {
     }
 }
 
-/// The refusals since the last summary, by caller.
+/// The denied calls since the last audit summary, by caller name.
 #[derive(Default)]
 pub(super) struct Denials {
     taken_at: Option<Instant>,
@@ -63,7 +68,8 @@ struct Denied {
 }
 
 impl Denials {
-    /// Counts a refusal. Returns true if it is a new example, and therefore worth a log line.
+    /// Counts a denial. Returns true if `text` was kept as a new example for this caller, and is therefore worth a log
+    /// line.
     pub(super) fn add(&mut self, caller: &str, text: &str) -> bool {
         let has_row = self.by_caller.len() < CALLERS_MAX || self.by_caller.contains_key(caller);
         let caller = if has_row { caller } else { OTHER_CALLERS };
@@ -77,7 +83,8 @@ impl Denials {
         is_new
     }
 
-    /// Takes each caller with the detail for its audit row, if a summary is due.
+    /// Drains the denials if a summary is due, and returns the (caller name, detail text) of each audit row. Otherwise
+    /// returns an empty list.
     pub(super) fn take(&mut self, node_id: u64) -> Vec<(String, String)> {
         let is_early = self.taken_at.is_some_and(|at| at.elapsed() < SUMMARY_EVERY);
         if is_early || self.by_caller.is_empty() {

@@ -1,4 +1,5 @@
-//! A node's copy of the tokens and grants, and how recent it is known to be.
+//! Authenticates callers against this node's copy of the replicated tokens and grants, and tracks whether that copy may
+//! be stale.
 
 use super::caller::{Caller, Credential};
 use super::denials::{Denials, FAILURES_WINDOW, Failures};
@@ -23,42 +24,46 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Time for which a copy counts as current after the leader has confirmed it. Streams are checked twice a second, so
-/// they end within 5 s.
+/// How long the copy of the tokens and grants counts as current after a confirmation by the leader. Streams are
+/// rechecked every 400 ms, so a stale node ends them within 5 s.
 const CURRENT_FOR: Duration = Duration::from_millis(4_500);
-/// Most grants that are reported to a caller. It keeps the response small for a member of many groups.
+/// Maximum number of grants in a `GetCaller` response. The limit keeps the response small for a member of many groups.
 const DESCRIBED_GRANTS_MAX: usize = 4_000;
-/// Time before a token's expiry from which it is reported, but at most a third of its life.
+/// How long before a token expires the status begins to warn about it. For a short-lived token, the period is capped at
+/// a third of its lifetime.
 const EXPIRY_WARNING_MS: u64 = 14 * 24 * 3_600_000;
-/// Most expiring tokens that a status names.
+/// Maximum number of expiring tokens that the cluster status names.
 const EXPIRING_NAMED_MAX: usize = 20;
 
-/// Decides who a caller is, and keeps account of refusals.
+/// Authenticates a node's callers against a shared copy of the tokens and grants, and records denied calls.
 pub(crate) struct Gate {
     pub(crate) mode: AccessMode,
-    /// Only readers get the texts that workers and receivers wrote.
+    /// True if only callers with the role `reader` may see the texts that workers and receivers wrote.
     pub(super) hides_reasons: bool,
-    /// The admins from the configuration, which count only until the state has one.
+    /// The bootstrap admins from the configuration, as (identity, token hash). The hash is `None` for a certificate.
+    /// They are ignored once the replicated state has an admin.
     pub(crate) first_admins: Vec<(String, Option<TokenHash>)>,
-    /// Callers that have seen a higher incarnation are refused.
+    /// The cluster's incarnation and restore status. Callers that have seen a higher incarnation are refused.
     pub(crate) restores: Restores,
-    /// Present if there is an `[access.oidc]`.
+    /// Verifies OpenID Connect tokens; `None` unless `[access.oidc]` is configured.
     pub(crate) verifier: Option<Verifier>,
     wall: WallClock,
     metrics: Arc<Metrics>,
     pub(super) view: watch::Sender<View>,
-    /// Set by a caller that waits for a newer copy.
+    /// True if a caller is waiting for the leader to confirm this node's copy, which makes the node ask for a
+    /// confirmation sooner.
     is_awaited: AtomicBool,
     usage: Arc<Usage>,
     failures: Mutex<Failures>,
     denials: Mutex<Denials>,
 }
 
-/// What open streams follow.
+/// This node's copy of the tokens and grants. Open streams watch it, and recheck their caller on every change.
 #[derive(Default)]
 pub(super) struct View {
     access: Arc<Access>,
-    /// It has every change that was acknowledged before this time.
+    /// `access` includes every change that the cluster acknowledged before this time. `None` until the first
+    /// confirmation.
     confirmed_at: Option<Instant>,
 }
 
@@ -97,7 +102,8 @@ impl Gate {
         }))
     }
 
-    /// Takes over the state's tokens and grants if they have changed. Runs on the machine thread.
+    /// Updates the gate's copy of the tokens and grants if the replicated state has changed them. Runs on the machine
+    /// thread.
     pub(crate) fn follow(&self, access: &Arc<Access>) {
         if !Arc::ptr_eq(&self.view.borrow().access, access) {
             self.view
@@ -105,7 +111,8 @@ impl Gate {
         }
     }
 
-    /// Puts the cluster's mark into effect, which ends all streams, or its removal.
+    /// Applies the backup repository's mark that this cluster is superseded, or the removal of that mark. Setting the
+    /// mark ends all client streams.
     pub(crate) fn follow_mark(&self, mark: ordo_backup::Mark) {
         if !self.restores.set_mark(mark) {
             return;
@@ -122,47 +129,52 @@ impl Gate {
         Arc::clone(&self.view.borrow().access)
     }
 
-    /// Records that this node has applied all that was acknowledged before `at`.
+    /// Records that this node has applied every change that the cluster acknowledged before `at`.
     pub(crate) fn confirm(&self, at: Instant) {
         self.view
             .send_modify(|view| view.confirmed_at = view.confirmed_at.max(Some(at)));
     }
 
-    /// Makes open streams check their credentials, which expire without any change of the state.
+    /// Makes all open streams recheck their credentials. Credentials can expire without any change of the state, so
+    /// this is called periodically.
     pub(crate) fn recheck(&self) {
         self.view.send_modify(|_| ());
     }
 
-    /// Returns true if no revocation older than a few seconds can have been missed.
+    /// Returns true if the copy of the tokens and grants was confirmed within `CURRENT_FOR`, so no older revocation can
+    /// have been missed.
     pub(crate) fn is_current(&self) -> bool {
         let confirmed_at = self.view.borrow().confirmed_at;
         confirmed_at.is_some_and(|at| at.elapsed() < CURRENT_FOR)
     }
 
-    /// Waits until this node has applied all that was acknowledged before `at`.
+    /// Requests an early confirmation, and waits until this node has applied every change that the cluster acknowledged
+    /// before `at`.
     pub(crate) async fn confirmed_since(&self, at: Instant) {
         self.is_awaited.store(true, Ordering::Relaxed);
         let mut view = self.view.subscribe();
-        // The sender is part of `self`.
+        // This cannot fail, because `self` owns the sender.
         let _ = view.wait_for(|view| view.confirmed_at >= Some(at)).await;
     }
 
-    /// Returns true if a caller has waited for a newer copy since the last call.
+    /// Returns true if a caller has requested an early confirmation since this method was last called, and clears the
+    /// request.
     pub(crate) fn take_awaited(&self) -> bool {
         self.is_awaited.swap(false, Ordering::Relaxed)
     }
 
-    /// The time by which credentials expire.
+    /// The current wall-clock time, against which the expiry of credentials is checked.
     pub(crate) fn now(&self) -> WallTime {
         WallTime((self.wall)())
     }
 
-    /// Verifies a JSON Web Token, which may have to wait for its key. Any other credential is returned as it is.
+    /// Verifies a JSON Web Token, which may involve waiting for the provider's signing key to be fetched. Any other
+    /// credential is returned unchanged.
     pub(crate) async fn verify(&self, credential: Credential) -> Credential {
         let Credential::Jwt(hash, token) = credential else {
             return credential;
         };
-        // The first admin's secret may have any form.
+        // The first admin's secret is chosen by the operator, so an ordinary token may look like a JSON Web Token.
         let is_configured = self
             .first_admins
             .iter()
@@ -179,7 +191,8 @@ impl Gate {
         Credential::Oidc(claims.map_err(Box::new))
     }
 
-    /// Finds the identity of a credential that is valid now.
+    /// Returns the identity and grants of a credential. Fails if the credential is missing, unknown, expired or
+    /// revoked.
     pub(super) fn authenticate(&self, credential: &Credential) -> Result<Identified, Failure> {
         let access = self.access();
         let now = self.now();
@@ -256,7 +269,8 @@ impl Gate {
         Ok((identity, grants))
     }
 
-    /// The identity of a credential with its grants, or why it has none.
+    /// Builds the `GetCaller` response for a credential: the identity and grants, or the reason why authentication
+    /// failed.
     pub(super) fn describe(&self, credential: &Credential) -> v1::GetCallerResponse {
         let mut caller = v1::GetCallerResponse {
             access_mode: self.mode.as_str().to_owned(),
@@ -298,7 +312,7 @@ impl Gate {
         caller
     }
 
-    /// Counts a call for its identity.
+    /// Counts a call against the identity's stream and connection limits until the permit is dropped.
     pub(super) fn begin(
         &self,
         identity: &Arc<str>,
@@ -307,10 +321,12 @@ impl Gate {
         self.usage.begin(identity, connection)
     }
 
-    /// The tokens that are in use on this node and expire soon or have expired, the earliest first.
+    /// Returns the (expiry time, identity) of each token that is in use on this node and expires soon or has expired,
+    /// earliest first.
     ///
-    /// The warning lasts as long after the expiry as before it, and beyond that if a client has presented the expired token.
-    /// A token for an hour that nobody presents afterward is thus reported for 40 minutes, and not for days.
+    /// The warning lasts as long after the expiry as before it, and longer if a client has presented the expired token.
+    /// For example, a one-hour token that nobody presents after its expiry is reported for 40 minutes, and not for
+    /// days.
     pub(crate) fn expiring_tokens(&self) -> Vec<(WallTime, Arc<str>)> {
         let access = self.access();
         let now = self.now();
@@ -332,7 +348,8 @@ impl Gate {
         tokens
     }
 
-    /// A problem for each of the first expiring tokens. All nodes have the same text for a token.
+    /// Returns a status problem for each expiring token, up to `EXPIRING_NAMED_MAX`. All nodes produce the same text
+    /// for the same token.
     pub(crate) fn token_problems(&self) -> impl Iterator<Item = v1::ClusterProblem> {
         let named = self.expiring_tokens().into_iter().take(EXPIRING_NAMED_MAX);
         let now = self.now();
@@ -355,12 +372,14 @@ impl Gate {
         lock(&self.failures).is_limited(address)
     }
 
-    /// Counts a refusal, or one that is only logged, and returns the response for the caller.
+    /// Records a denial in the metrics, the log and the next audit summary, and returns the failure to send to the
+    /// caller. `is_enforced` is false if the call is served anyway. Repeated failed authentications turn the failure
+    /// into `RateLimited`.
     pub(super) fn refuse(&self, caller: &Caller, failure: Failure, is_enforced: bool) -> Failure {
         let name = caller.name();
         let rpc = caller.rpc.name();
         self.metrics.access.refused(failure.reason, is_enforced);
-        // The rows of the log-only mode are otherwise about calls that were served.
+        // In `log` mode most denied calls are still served, so mark the ones that were really refused.
         let mark = if is_enforced && self.mode == AccessMode::Log {
             " (refused)"
         } else {
@@ -370,7 +389,8 @@ impl Gate {
             let outcome = if is_enforced { "was" } else { "would be" };
             tracing::warn!(caller = %name, rpc, "a request {outcome} denied: {}", failure.text);
         }
-        // The holder of an expired or revoked credential always gets that reason.
+        // Only unknown credentials are rate-limited, so the holder of an expired or revoked one always learns the real
+        // reason.
         let is_unknown = failure.reason == Reason::Unauthenticated;
         if is_enforced && is_unknown && lock(&self.failures).add(caller.address) {
             self.metrics.access.rate_limited.inc();
@@ -383,13 +403,14 @@ impl Gate {
         failure
     }
 
-    /// Takes each refused caller with the detail for its audit row, if a summary is due.
+    /// Drains the recorded denials if a summary is due, and returns the (caller name, detail text) of each audit row.
     pub(crate) fn take_denials(&self, node_id: u64) -> Vec<(String, String)> {
         lock(&self.denials).take(node_id)
     }
 }
 
-/// The grants of an OpenID Connect token's holder and of its groups, each with the identity that has it.
+/// Iterates over the grants of an OpenID Connect token's holder and of the holder's groups, as (granted identity,
+/// grant).
 fn grants_with_groups<'a>(
     access: &'a Access,
     claims: &'a Claims,

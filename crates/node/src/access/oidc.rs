@@ -1,6 +1,7 @@
 //! Verifies the tokens of an OpenID Connect provider.
 //!
-//! Each node does this by itself, when a call arrives. Apply sees nothing of it: only the grants are replicated.
+//! Each node verifies a token locally when a call arrives. The state machine is not involved: only the role grants are
+//! replicated.
 
 mod claims;
 mod keys;
@@ -21,17 +22,17 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Verified tokens that are remembered. Any other one has its signature checked again.
+/// Maximum number of verified tokens in the cache. The signature of a token that is not cached is checked again.
 const VERIFIED_MAX: usize = 4_096;
 
-/// Verifies the tokens of one provider.
+/// Verifies the tokens of one OpenID Connect provider, and caches the results.
 pub(crate) struct Verifier {
     config: OidcConfig,
     keys: Keys,
     verified: Mutex<Verified>,
 }
 
-/// The tokens that a set of keys has verified.
+/// The claims of verified tokens by token hash, with the key set that verified them.
 #[derive(Default)]
 struct Verified {
     keys: Arc<KeySet>,
@@ -39,7 +40,7 @@ struct Verified {
 }
 
 impl Verifier {
-    /// Reads the files of the configuration. The provider need not be running.
+    /// Creates a verifier, and reads the files that the configuration names. The provider need not be running.
     pub(crate) fn new(config: &OidcConfig) -> Result<Self, Problem> {
         Ok(Self {
             keys: Keys::new(config)?,
@@ -48,12 +49,13 @@ impl Verifier {
         })
     }
 
-    /// Keeps the provider's keys up to date. It never returns.
+    /// Keeps the provider's signing keys up to date. Never returns.
     pub(crate) async fn follow_keys(&self, checks: &Checks) {
         self.keys.follow(checks).await;
     }
 
-    /// Checks everything about a token but its expiry, which the caller checks for as long as it uses the claims.
+    /// Checks a token's signature and claims, but not the expiry. The caller must check the expiry on every use of the
+    /// claims.
     pub(super) async fn verify(
         &self,
         token: &[u8],
@@ -64,7 +66,7 @@ impl Verifier {
         if let Some(claims) = self.verified_by(&keys).tokens.get(&hash) {
             return Ok(Arc::clone(claims));
         }
-        // The claims come first, so that no token of another issuer makes this node fetch keys.
+        // Check the claims before the signature, so that a token from another issuer cannot make this node fetch keys.
         let (header, claims) = self.parse(token, now).map_err(|why| invalid(&why))?;
         let mut verdict = keys.verify(token, &header);
         if verdict == Verdict::UnknownKey {
@@ -104,7 +106,8 @@ impl Verifier {
         Ok((header, Claims::check(&claims, &self.config, now)?))
     }
 
-    /// What other keys have verified is forgotten, because one of them may have been withdrawn.
+    /// Locks the cache of verified tokens. Clears the cache first if it was filled under another key set than `keys`,
+    /// because a key may have been withdrawn.
     fn verified_by(&self, keys: &Arc<KeySet>) -> MutexGuard<'_, Verified> {
         let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
         if !Arc::ptr_eq(&verified.keys, keys) {
@@ -115,7 +118,7 @@ impl Verifier {
     }
 }
 
-/// The refusal of a token.
+/// Builds the `Unauthenticated` failure for an OpenID Connect token that is not accepted.
 pub(super) fn invalid(why: &str) -> Failure {
     let text = format!("the OpenID Connect token is not accepted: {why}");
     Failure::new(Reason::Unauthenticated, text)

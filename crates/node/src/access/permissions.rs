@@ -1,27 +1,28 @@
-//! The permission that each RPC needs. An RPC without a row is not served.
+//! The permission that each RPC needs. An RPC that is missing from `TABLE` is not served.
 
 use ordo_core::access::Role;
 use ordo_core::access::Role::{Admin, Consumer, Operator, Producer, Reader, Viewer, Worker};
 
-/// What a caller needs for an RPC.
+/// The permission that a caller needs to make an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permission {
-    /// Nothing, not even credentials.
+    /// Anyone may call, even without credentials.
     Open,
-    /// Valid credentials, but no role.
+    /// The caller needs valid credentials, but no role.
     Authenticated,
-    /// One of these roles, on the interfaces that the request names. Lists are filtered instead.
+    /// The caller needs one of these roles on the interfaces that the request names. An RPC that returns a list omits
+    /// the other interfaces instead of failing.
     Interfaces(&'static [Role]),
-    /// This role on all interfaces.
+    /// The caller needs this role on all interfaces.
     Cluster(Role),
-    /// An admin on all interfaces, also where roles are not required.
+    /// The caller must be an admin on all interfaces. This is enforced in every `access.mode`.
     AccessControl,
 }
 
-/// A row of the table.
+/// One row of `TABLE`: an RPC and the required permission.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rpc {
-    /// Its HTTP/2 path.
+    /// The RPC's HTTP/2 path, such as `/ordo.v1.WorkService/Work`.
     pub(crate) path: &'static str,
     pub(crate) permission: Permission,
 }
@@ -33,7 +34,8 @@ const PRODUCER: Permission = Permission::Interfaces(&[Producer]);
 const PRODUCER_OR_VIEWER: Permission = Permission::Interfaces(&[Producer, Viewer]);
 const PRODUCER_OR_OPERATOR: Permission = Permission::Interfaces(&[Producer, Operator]);
 
-/// Contents in a response need the role `reader` in addition, and so do edits and searches by contents.
+/// The path of every RPC, with the required permission. Seeing, editing or searching the contents of messages also
+/// needs the role `reader`.
 #[rustfmt::skip]
 pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/grpc.health.v1.Health/Check", Permission::Open),
@@ -150,24 +152,24 @@ const CALLER: &str = "/ordo.v1.AccessService/GetCaller";
 const INIT: &str = "/ordo.v1.AdminService/InitCluster";
 
 impl Rpc {
-    /// The row for a path.
+    /// Looks up the RPC with this HTTP/2 path; `None` if the path is not in `TABLE`.
     pub(crate) fn of(path: &str) -> Option<Self> {
         let &(path, permission) = TABLE.iter().find(|(listed, _)| *listed == path)?;
         Some(Self { path, permission })
     }
 
-    /// The method's name.
+    /// The RPC's method name, without the service.
     pub(crate) fn name(self) -> &'static str {
         self.path.rsplit('/').next().unwrap_or(self.path)
     }
 
-    /// Returns true if its service keeps checking the caller for as long as requests arrive.
+    /// Returns true for the streaming RPCs whose service rechecks the caller itself for as long as requests arrive.
     pub(crate) fn rechecks_itself(self) -> bool {
         matches!(self.path, INGEST | WORK | DELIVER)
     }
 
-    /// Returns true if a node serves it although it may have missed revocations. `InitCluster` does something only
-    /// before there is a leader.
+    /// Returns true if this RPC is served even by a node that has no leader and may have missed revocations.
+    /// `InitCluster` is included because a cluster is initialized before there is a leader.
     pub(crate) fn is_served_without_leader(self) -> bool {
         matches!(self.path, STATUS | CALLER | INIT)
     }

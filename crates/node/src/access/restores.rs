@@ -1,4 +1,5 @@
-//! What a node knows about restores off the machine thread. Every call needs its incarnation.
+//! A copy of the cluster's restore status that can be read outside the machine thread, because every call needs the
+//! incarnation.
 
 use crate::metrics::Metrics;
 use ordo_backup::Mark;
@@ -8,11 +9,12 @@ use ordo_wire::v1::Reason;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// The incarnation of this node's state, and the number of its interfaces that are held since a restore.
+/// The incarnation of this node's state, the number of interfaces under a restore hold, and whether the cluster is
+/// superseded.
 pub(crate) struct Restores {
     incarnation: AtomicU32,
     held_interfaces: AtomicU64,
-    /// Present while the cluster is superseded.
+    /// The backup repository's mark that this cluster is superseded; `None` if there is no such mark.
     mark: RwLock<Option<Mark>>,
     metrics: Arc<Metrics>,
 }
@@ -27,7 +29,8 @@ impl Restores {
         }
     }
 
-    /// Takes both over from the state. Runs on the machine thread.
+    /// Copies the incarnation and the number of held interfaces from the state, and updates their metrics. Runs on the
+    /// machine thread.
     pub(crate) fn follow(&self, state: &State) {
         let incarnation = state.incarnation().0;
         let held = state.held_interfaces().any;
@@ -37,7 +40,8 @@ impl Restores {
         self.metrics.held_interfaces.set(held.cast_signed());
     }
 
-    /// Takes the cluster's mark, or its removal. Returns true if that is a change.
+    /// Stores the mark that this cluster is superseded, or clears it if `mark.is_removed`. Returns true if the stored
+    /// mark changed.
     pub(super) fn set_mark(&self, mark: Mark) -> bool {
         self.metrics.superseded.set(i64::from(!mark.is_removed));
         let new = (!mark.is_removed).then_some(mark);
@@ -45,7 +49,8 @@ impl Restores {
         std::mem::replace(&mut *current, new) != new
     }
 
-    /// The refusal of a superseded cluster. Its reason sends clients of every version on to their other addresses.
+    /// Returns the failure with which a superseded cluster refuses calls; `None` if the cluster is not superseded. The
+    /// reason `OldIncarnation` makes clients of every version try their other addresses.
     pub(crate) fn superseded(&self) -> Option<Failure> {
         let mark = (*self.mark.read().unwrap_or_else(PoisonError::into_inner))?;
         let text = format!(

@@ -1,5 +1,5 @@
-//! Limits the streams and connections of one identity, so that it cannot take all of the node's.
-//! It also knows which tokens are in use.
+//! Limits the streams and connections of each identity, so that one identity cannot exhaust the node's capacity. Also
+//! tracks which tokens are in use, for the warnings about expiring tokens.
 
 use crate::config::AccessConfig;
 use ordo_core::access::TOKEN_PREFIX;
@@ -12,16 +12,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Time after its last call for which a token counts as in use. It covers a weekly job.
+/// How long a token counts as in use after its last call. This is long enough to cover a weekly job.
 const IN_USE_FOR: Duration = Duration::from_hours(8 * 24);
 
-/// The open calls of each identity. A connection counts while it has one; idle connections are closed when the port is
-/// full.
+/// The open calls of each identity. A connection counts toward the identity's limit only while it carries a call. Idle
+/// connections are closed when the port is full.
 pub(super) struct Usage {
     connections_max: usize,
     calls_max: usize,
     open: Mutex<BTreeMap<Arc<str>, Open>>,
-    /// When the last call of each token ended.
+    /// When each token's last call ended, by the token's identity.
     last_used: Mutex<BTreeMap<Arc<str>, Instant>>,
 }
 
@@ -31,7 +31,7 @@ struct Open {
     by_connection: BTreeMap<u64, usize>,
 }
 
-/// A call that counts for its identity until this is dropped.
+/// Counts one call against its identity's limits until the permit is dropped.
 pub(crate) struct CallPermit {
     usage: Arc<Usage>,
     identity: Arc<str>,
@@ -75,7 +75,8 @@ impl Usage {
         Err(Failure::new(Reason::RateLimited, text).retry_after(RETRY_AFTER))
     }
 
-    /// The identities that have an open call, and the tokens that were used recently, each with the time since its last use.
+    /// Returns the identities that have an open call and the tokens that were used recently, each with the time since
+    /// its last use.
     pub(super) fn in_use(&self) -> BTreeMap<Arc<str>, Duration> {
         let open: Vec<_> = self.open().keys().cloned().collect();
         let mut last_used = self.last_used();

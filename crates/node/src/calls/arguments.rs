@@ -1,4 +1,4 @@
-//! Reads the fields that many requests have.
+//! Parses and validates the fields that many requests share.
 
 use ordo_core::{MessageId, Sequence, Turn};
 pub(crate) use ordo_wire::request::{check_level, sequence_of};
@@ -6,25 +6,25 @@ use ordo_wire::request::{quoted, uuid_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
 
-/// Length of a list when the request does not set one.
+/// Number of items in a list response when the request sets no limit.
 const LIST_DEFAULT: u32 = 1_000;
-/// Greatest length of a list.
+/// Maximum number of items in a list, in a request or a response.
 pub(crate) const LIST_MAX: u32 = 10_000;
-/// The same for pages whose items are costly to make: messages and views of the cluster.
+/// Default page size for items that are expensive to build, such as messages and cluster-wide views.
 pub(crate) const PAGE_DEFAULT: u32 = 100;
 const PAGE_MAX: u32 = 1_000;
 
-/// Reads the limit of a list.
+/// Converts a request's `limit` to the length of a list, applying `LIST_DEFAULT` and `LIST_MAX`.
 pub(crate) fn limit_of(given: u32) -> usize {
     bounded(given, LIST_DEFAULT, LIST_MAX)
 }
 
-/// Reads the limit of a page of costly items.
+/// Converts a request's `limit` to the size of a page of expensive items, applying `PAGE_DEFAULT` and `PAGE_MAX`.
 pub(crate) fn page_of(given: u32) -> usize {
     bounded(given, PAGE_DEFAULT, PAGE_MAX)
 }
 
-/// Reads a limit, in which 0 stands for the default.
+/// Returns `given` capped at `max`, or `default` if `given` is 0.
 pub(crate) fn bounded(given: u32, default: u32, max: u32) -> usize {
     match given {
         0 => default as usize,
@@ -32,12 +32,13 @@ pub(crate) fn bounded(given: u32, default: u32, max: u32) -> usize {
     }
 }
 
-/// Reads the turn that a decision is meant for, in which 0 stands for any.
+/// Parses the turn that an operator's decision applies to. 0 means any turn, and becomes `None`.
 pub(crate) fn turn_of(given: u32) -> Option<Turn> {
     (given != 0).then_some(Turn(given))
 }
 
-/// Reads the field `sequences`: at least `least` of them. They are returned in ascending order, each once.
+/// Parses the request field `sequences`, which must have between `least` and `LIST_MAX` values. Returns them sorted and
+/// deduplicated.
 pub(crate) fn sequences_of(given: &[u64], least: usize) -> Result<Vec<Sequence>, Failure> {
     if !(least..=LIST_MAX as usize).contains(&given.len()) {
         let text = format!(

@@ -1,4 +1,4 @@
-//! Who makes a call, and the commands that leave its audit row.
+//! Determines who makes a call and why, and builds the commands that write the call's audit row.
 
 use crate::access::Caller;
 use crate::context::Context;
@@ -9,11 +9,12 @@ use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
 use tonic::Request;
 
-/// Metadata of a call: who asks for it, and why.
+/// The gRPC metadata key with the name of the person or program that makes the call.
 const ACTOR: &str = "ordo-actor-bin";
+/// The gRPC metadata key with the caller's reason for the call.
 const WHY: &str = "ordo-why-bin";
 
-/// The actor and the reason for the audit rows of a call.
+/// Who makes a call and why, as recorded in the call's audit rows.
 #[derive(Clone, Debug)]
 pub(crate) struct Actor {
     actor: String,
@@ -36,13 +37,14 @@ impl Actor {
         })
     }
 
-    /// The actor of a call that leaves a row only if its caller is audited.
+    /// Returns the request's actor if the caller's reads are audited, and otherwise `None`.
     pub(crate) fn if_audited<T>(request: &Request<T>) -> Result<Option<Self>, Failure> {
         let is_audited = Caller::of(request).is_audited();
         is_audited.then(|| Self::of(request)).transpose()
     }
 
-    /// Leaves a row about a call that any node serves, also without a leader.
+    /// Writes an audit row through the leader, for a call that any node serves even without a leader. A failure is only
+    /// logged.
     pub(crate) async fn record_if_possible(&self, context: &Context, action: &str, detail: String) {
         let record = self.records(action, "", detail);
         if let Err(status) = context.forwarder().forward(vec![record]).await {
@@ -51,7 +53,8 @@ impl Actor {
         }
     }
 
-    /// The command that only leaves an audit row. An `interface` needs feature level 3.
+    /// Builds a command that writes an audit row and changes nothing else. A non-empty `interface` needs feature level
+    /// 3.
     pub(crate) fn records(&self, action: &str, interface: &str, detail: String) -> Command {
         Command::RecordAction(RecordAction {
             actor: self.actor.clone(),
@@ -62,7 +65,7 @@ impl Actor {
         })
     }
 
-    /// The command that leaves an audit row where it changes something.
+    /// Wraps `command` in an `Operate` command, which writes an audit row for this actor if the state changes.
     pub(crate) fn asks_for(&self, command: Command) -> Command {
         Command::Operate(Operate {
             actor: self.actor.clone(),

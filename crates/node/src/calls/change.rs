@@ -1,4 +1,4 @@
-//! Proposes a change for any caller.
+//! Proposes a state change on behalf of a call, and converts the outcome to a reply or a failure.
 
 use super::audit::Actor;
 use crate::calls::leadership::{failed, lead};
@@ -10,11 +10,11 @@ pub(crate) use ordo_wire::status::unexpected;
 use ordo_wire::v1::Reason;
 use std::time::Duration;
 
-/// Time that a change waits for its quorum.
+/// How long a call waits for its proposed change to be committed and applied.
 const CHANGED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Proposes one change and waits for its reply. With an `actor` the change leaves an audit row. `permits` cover the
-/// capacity that it takes.
+/// Proposes one command and waits for its reply. A refusal becomes an error. If `actor` is given, the change writes an
+/// audit row. `permits` reserve the capacity that the command needs.
 pub(crate) async fn propose(
     context: &Context,
     actor: Option<&Actor>,
@@ -47,7 +47,8 @@ pub(crate) async fn propose(
     }
 }
 
-/// What a command does to messages, and to how many, for the metrics.
+/// Returns the metric label of an operator's command, and the number of affected messages. `None` for commands that are
+/// not counted.
 fn operation_of(command: &Command) -> Option<(&'static str, usize)> {
     Some(match command {
         Command::Resolve(_) => ("resolve", 1),

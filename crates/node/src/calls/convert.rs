@@ -1,4 +1,4 @@
-//! Converts the state to its form in the protocol, for both queries and actions. Nothing here reads the store or waits.
+//! Converts the state to protocol types, for both queries and actions. Nothing here reads the store or waits.
 
 pub(crate) mod dead_letters;
 pub(crate) mod history;

@@ -1,14 +1,17 @@
-//! Checks the cursors of watches and of the audit trail against the restores since they were read.
+//! Checks that the cursor of a watch or of the audit trail is still valid after any restores since the cursor was
+//! issued.
 
 use ordo_core::{Incarnation, RestorePoint, State};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
 use std::fmt::Display;
 
-/// Checks that the cluster has everything up to a cursor that was read in the incarnation `given`.
+/// Checks that no restore has discarded history up to the cursor at `place`, which was issued in the incarnation
+/// `given`.
 ///
-/// `shared` is the last place that both histories of a restore have; with `None`, the very beginning. `field` and `text`
-/// are for errors: the request's field, and the text of a cursor for a place in an incarnation.
+/// `shared` returns the last position that the histories before and after a restore have in common, or the very
+/// beginning if passed `None`. `field` and `text` are for error messages: `field` names the request's field, and `text`
+/// formats a cursor.
 pub(crate) fn check<P: Copy + Ord, T: Display>(
     state: &State,
     field: &str,
@@ -17,7 +20,7 @@ pub(crate) fn check<P: Copy + Ord, T: Display>(
     text: impl Fn(Incarnation, P) -> T,
 ) -> Result<(), Failure> {
     let current = state.incarnation();
-    // Nothing is shared with an incarnation that has forked.
+    // A restore point with log index 0 marks a fork, with which the current history shares nothing.
     let restore = state
         .restore_after(given)
         .filter(|restore| restore.log_index > 0);

@@ -1,4 +1,4 @@
-//! Waits for this node to lead, and names the failures of calls that it cannot serve as the leader.
+//! Waits until this node is ready to serve as the leader, and builds the failures for calls that it cannot serve.
 
 use crate::context::Context;
 use crate::membership::NOT_A_MEMBER;
@@ -8,10 +8,11 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
 use std::time::Duration;
 
-/// Time that a call waits for a newly elected leader to open.
+/// How long a call waits for a newly elected leader to apply the first entry of its term and open to clients.
 const OPENS_WITHIN: Duration = Duration::from_secs(1);
 
-/// Waits until this node leads, if it is about to. Returns the run, and the first one of this lead.
+/// Checks that this node is the leader, waiting briefly if it was just elected. Returns the current run, and the first
+/// run of this period of leadership.
 pub(crate) async fn lead(context: &Context) -> Result<(RunId, RunId), Failure> {
     let mut leadership = context.proposer.leadership();
     let settled = leadership.wait_for(|leadership| *leadership != LeadershipStatus::Opening);
@@ -25,7 +26,7 @@ pub(crate) async fn lead(context: &Context) -> Result<(RunId, RunId), Failure> {
     }
 }
 
-/// The failure of a call to a node that does not lead, with a hint at the leader.
+/// Builds the failure for a call to a node that is not the leader, with a redirect to the leader if one is known.
 pub(crate) fn not_leader(context: &Context) -> Failure {
     let other = {
         let metrics = context.raft.metrics();
@@ -55,7 +56,8 @@ pub(crate) fn failed(context: &Context, error: ProposeError) -> Failure {
     }
 }
 
-/// The failure of an ingest stream whose order can no longer be guaranteed.
+/// Builds the failure that ends an ingest stream after a proposal was lost, because the stream's order can no longer be
+/// guaranteed.
 pub(crate) fn run_ended() -> Failure {
     let text =
         "an earlier proposal was lost: reconnect and resend from the first unacknowledged message";

@@ -1,7 +1,8 @@
-//! With `access.hide_reasons`, hides the texts that workers and receivers wrote from callers who are no readers.
+//! Redacts the texts that workers and receivers wrote, if `access.hide_reasons` is set and the caller lacks the role
+//! `reader`.
 //!
-//! Every unary response passes here last, so problems and dead letters have been grouped by the whole texts. A reply's
-//! code, a receiver's address and the texts that Ordo itself wrote stay.
+//! Redaction is the last step for every unary response, so problems and dead letters have already been grouped by their
+//! full texts. A reply's code, a receiver's address and the texts that Ordo itself wrote are kept.
 
 use super::scope::Scope;
 use crate::access::Caller;
@@ -12,10 +13,10 @@ use std::net::SocketAddr;
 use tonic::Request;
 
 const HIDDEN: &str = "(text for readers only)";
-/// How the gateway introduces a reply's code.
+/// The phrases that the gateway puts before a reply's code in a reason.
 const INTRODUCTIONS: [&str; 2] = ["the receiver answered ", "the endpoint responded "];
 /// The phrases in which the gateway describes an outage. `*` stands for a time span, `@` for an address and `#` for an
-/// interface. Reasons are free text in the protocol, so only what is recognized word for word is shown.
+/// interface. Reasons are free text in the protocol, so only text that matches these phrases exactly is shown.
 const OWN_PHRASES: [&str; 19] = [
     "no connection to @",
     " within *",
@@ -38,12 +39,13 @@ const OWN_PHRASES: [&str; 19] = [
     "not sent: the shared connection is paused after a failed attempt for interface #",
 ];
 
-/// The interfaces whose reasons the caller of one request gets; `None` for all.
+/// Redacts the reasons in the response to one request. The field has the interfaces whose reasons the caller may see;
+/// `None` if nothing is redacted.
 pub(crate) struct Reasons(Option<Scope>);
 
-/// A part of a response that has reasons.
+/// A part of a response that contains reason texts, which may have to be redacted.
 trait HasReasons {
-    /// Hides them, unless they belong to an interface in `shown`.
+    /// Redacts the reason texts, unless they belong to an interface in `shown`.
     fn hide(&mut self, shown: &Scope);
 }
 
@@ -58,7 +60,8 @@ impl Reasons {
         Self(hides.then(|| Scope::readable_by(caller)))
     }
 
-    /// What the caller gets of a reason, for a response that does not name its interface.
+    /// Returns `reason`, redacted unless the caller may see the reasons of `interface`. This is for responses that do
+    /// not name their interface.
     pub(crate) fn shown(&self, interface: &str, reason: &str) -> String {
         match &self.0 {
             Some(shown) if !shown.contains(interface) => hidden(reason),
@@ -67,11 +70,13 @@ impl Reasons {
     }
 }
 
-/// Defines [`Reasons::hide`] by the responses that have reasons, each with the fields that lead to them.
+/// Generates [`ReasonRedactor::hide`] from a list of the response types that contain reasons, each with the fields
+/// under which the reasons are.
 macro_rules! responses {
     ($($response:ident { $($field:ident)+ })*) => {
         impl Reasons {
-            /// Hides the reasons in any response.
+            /// Redacts the reasons that the caller may not see. Responses of other types than the listed ones stay
+            /// unchanged.
             pub(crate) fn hide(&self, response: &mut dyn Any) {
                 let Some(shown) = &self.0 else {
                     return;
@@ -86,7 +91,7 @@ macro_rules! responses {
                     }
                 }
                 if let Some(response) = response.downcast_mut::<v1::MarkReceivedResponse>() {
-                    // It does not name its interface.
+                    // This response names no interface, so the reasons are redacted regardless of the caller's scope.
                     response.destination.hide(shown);
                 }
             }
@@ -120,7 +125,8 @@ responses! {
     GetPipelineResponse { interface problems }
 }
 
-/// Implements [`HasReasons`] by fields. `if` names the interface, or the prefix, that decides for all of them.
+/// Implements [`HasReasons`] for each type by redacting the listed fields. The optional `if FIELD` names the field with
+/// the interface's name or prefix: nothing is redacted if the caller may read that interface.
 macro_rules! parts {
     ($($part:ident $(if $name:ident)? { $($field:ident)+ })*) => {$(
         impl HasReasons for v1::$part {
@@ -223,13 +229,13 @@ impl<T: HasReasons> HasReasons for Option<T> {
     }
 }
 
-/// False for the causes whose reasons Ordo writes itself.
+/// Returns true if a worker or receiver wrote the reason for this cause, and false if Ordo wrote it.
 const fn is_reported(cause: DeadLetterCause) -> bool {
     use DeadLetterCause::{DeliveryLosses, HeldKey, Losses};
     !matches!(cause, Losses | DeliveryLosses | HeldKey)
 }
 
-/// Keeps the code of what [`ordo_core::note_text`] writes.
+/// Redacts the text of a note in the format of [`ordo_core::note_text`], and keeps the reply code.
 fn hide_note(code: &str, note: &mut String) {
     let (code, text) = split_note(code, note);
     if !text.is_empty() {
@@ -237,7 +243,8 @@ fn hide_note(code: &str, note: &mut String) {
     }
 }
 
-/// What is left of a reason: the gateway's own words at its beginning, with the address and the code.
+/// Redacts a reason. Keeps the gateway's own phrases at the start, the receiver's address and the reply code, and
+/// replaces the rest with a placeholder.
 pub(crate) fn hidden(reason: &str) -> String {
     if ["", GIVEN_UP, GIVEN_UP_AFTER_SENDING].contains(&reason) {
         return reason.to_owned();
@@ -291,7 +298,8 @@ fn after_address(text: &str) -> Option<&str> {
     is_address(first, is_announced).then_some(rest)
 }
 
-/// True for the operating system's text for an error, such as `Connection refused (os error 111)`.
+/// Returns true if `text` is exactly the operating system's message for an error, such as
+/// `Connection refused (os error 111)`.
 fn is_system_error(text: &str) -> bool {
     let code = text
         .trim_end_matches(')')
@@ -301,7 +309,8 @@ fn is_system_error(text: &str) -> bool {
     code.is_some_and(|code| std::io::Error::from_raw_os_error(code).to_string() == text)
 }
 
-/// A host without a dot, or in capitals, counts only beside the gateway's own words, since `MRN:4711` looks the same.
+/// Returns true if `word` has the form `host:port`. Patient data such as `MRN:4711` looks the same, so a host name
+/// without a dot or with capitals counts only next to one of the gateway's own phrases (`is_announced`).
 fn is_address(word: &str, is_announced: bool) -> bool {
     let is_name = |host: &str| {
         host.bytes()

@@ -1,18 +1,20 @@
-//! Keeps frames and pages under [`RECEIVE_BYTES_DEFAULT`], the most that gRPC clients accept unless configured
-//! otherwise. Only a response with a single payload of about that size or more exceeds it.
+//! Keeps frames and pages under [`RECEIVE_BYTES_DEFAULT`], the default limit of gRPC clients for a received message.
+//! Only a response with a single payload of about that size or more exceeds the limit.
 
 use crate::limits::FRAME_BYTES;
 use ordo_wire::limits::RECEIVE_BYTES_DEFAULT;
 use ordo_wire::v1;
 use prost::Message;
 
-/// Encoded size at which a page of a list ends.
+/// Maximum encoded size of the items in one page of a list.
 const PAGE_BYTES: usize = 3 << 20;
-/// Largest body that shares a frame with anything but a heartbeat.
+/// Size of the largest message body that may share a frame with other items. A larger body shares its frame at most
+/// with a heartbeat.
 const SHARED_BODY_BYTES_MAX: usize = 2 << 20;
 /// Upper bound for the tag and length of one item in a repeated field.
 const ITEM_FRAMING_BYTES: usize = 6;
-/// Space that a shortened history leaves for the notice about it and for the response's own framing.
+/// Bytes that a truncated message history reserves for the notice about omitted events and for the response's own
+/// framing.
 const HISTORY_MARGIN_BYTES: usize = 1 << 10;
 
 const _: () = assert!(
@@ -24,7 +26,7 @@ const _: () = assert!(
     "a frame has space for a welcome and for the fields around its last body"
 );
 
-/// Encoded size of the items of a response that is being filled.
+/// Tracks the encoded size of a response that is being filled with items.
 #[derive(Debug)]
 pub(crate) struct ResponseSize {
     bytes: usize,
@@ -34,16 +36,16 @@ pub(crate) struct ResponseSize {
 /// Result of adding a message to a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Written {
-    /// It is in the frame.
+    /// The message was added to the frame.
     Yes,
-    /// Its body is too large to share this frame.
+    /// The message's body is too large to share this frame, and must wait for the next one.
     NextFrame,
-    /// Its body no longer exists.
+    /// The message's body is no longer in the store.
     Gone,
 }
 
 impl ResponseSize {
-    /// An empty page of a list.
+    /// Starts counting an empty page of a list.
     pub(crate) const fn page() -> Self {
         Self {
             bytes: 0,
@@ -51,7 +53,7 @@ impl ResponseSize {
         }
     }
 
-    /// An empty frame of a stream.
+    /// Starts counting an empty frame of a stream.
     pub(crate) const fn frame() -> Self {
         Self {
             bytes: 0,
@@ -59,12 +61,12 @@ impl ResponseSize {
         }
     }
 
-    /// Counts an item that is part of the response.
+    /// Adds an item's encoded size to the total.
     pub(crate) fn add(&mut self, item: &impl Message) {
         self.add_bytes(item.encoded_len());
     }
 
-    /// Counts an item by its encoded size.
+    /// Adds an item of `bytes` encoded bytes to the total, along with its tag and length.
     pub(crate) const fn add_bytes(&mut self, bytes: usize) {
         self.bytes += bytes + ITEM_FRAMING_BYTES;
     }
@@ -74,13 +76,14 @@ impl ResponseSize {
         self.bytes >= self.bytes_max
     }
 
-    /// Returns true if a body of this size may be added. A large one waits for a frame of its own.
+    /// Returns true if a message body of this size may be added. A large body may only be the first item of a frame.
     pub(crate) const fn admits_body(&self, bytes: usize) -> bool {
         self.bytes == 0 || bytes <= SHARED_BODY_BYTES_MAX
     }
 
-    /// Counts leading items while they fit, and returns their number. An empty response takes its first item whatever
-    /// its size. After an item that does not fit the response is full, so that nothing overtakes that item.
+    /// Adds the leading items that fit, and returns their number. An empty response always takes its first item,
+    /// however large. Once an item does not fit, the response counts as full, so that later items cannot overtake that
+    /// one.
     pub(crate) fn count<'a, T: Message + 'a>(
         &mut self,
         items: impl IntoIterator<Item = &'a T>,
@@ -99,7 +102,7 @@ impl ResponseSize {
         std::mem::replace(waiting, rest)
     }
 
-    /// Drops the trailing items that do not fit. Returns true if there were any.
+    /// Drops the trailing items that do not fit. Returns true if any were dropped.
     pub(crate) fn truncate<T: Message>(&mut self, items: &mut Vec<T>) -> bool {
         let before = items.len();
         let count = self.count(items.iter());
@@ -108,10 +111,11 @@ impl ResponseSize {
     }
 }
 
-/// Shortens a history so that it fits beside `other_bytes` in one response. The first and the newest events stay, and
-/// an event without a kind says how many are omitted between them.
+/// Truncates a message's history so that it fits in one response together with `other_bytes`. The first event and the
+/// newest ones are kept, and an event without a kind says how many were omitted between them.
 pub(crate) fn shorten_history(events: &mut Vec<v1::MessageEvent>, other_bytes: usize) {
-    // A response with a payload beyond the limit is only read by clients that have raised theirs.
+    // If the rest of the response already exceeds the default limit, only a client with a higher limit can read the
+    // response anyway, so allow a full page of events.
     let left = RECEIVE_BYTES_DEFAULT.checked_sub(other_bytes);
     let left = left.unwrap_or(PAGE_BYTES).min(PAGE_BYTES);
     let mut size = ResponseSize {

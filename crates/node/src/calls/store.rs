@@ -1,4 +1,4 @@
-//! Reads the bodies of messages for the streams.
+//! Reads message bodies from the store for the streams that send them.
 
 use crate::context::Context;
 use crate::leader::{Event, LeaderView};
@@ -9,8 +9,8 @@ use ordo_storage::{BodyLocation, StoreError};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
 
-/// Loads into memory the bodies that a stream is about to send. An async thread must not wait for a disk: all other
-/// tasks on it would wait, too.
+/// Prefetches into memory the message bodies that a stream is about to send. A later read on an async thread then does
+/// not wait for the disk, which would block all other tasks on that thread.
 pub(crate) async fn read_ahead(context: &Context, bodies: &[BodyLocation]) {
     if let Some(took) = context.store.warm(bodies, FRAME_BYTES).await {
         context
@@ -20,10 +20,11 @@ pub(crate) async fn read_ahead(context: &Context, bodies: &[BodyLocation]) {
     }
 }
 
-/// Lets `read` see the body of a message that a stream is about to send; `None` if it is gone.
+/// Calls `read` with the body of a message that a stream is about to send. Returns `None` if the body is missing.
 ///
-/// A body goes when its message is finished, which may have happened since it was passed to the stream. Only the machine
-/// thread can distinguish that from damage, which would leave the message assigned in vain, or waited for, without end.
+/// A body is deleted when its message is finished, which may have happened after the message was passed to the stream.
+/// Only the machine thread can tell that case from corruption, so that thread is asked to check. Undetected corruption
+/// would leave the message assigned or awaited forever.
 pub(crate) fn with_body<T>(
     context: &Context,
     sequence: Sequence,

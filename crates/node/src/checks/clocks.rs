@@ -1,24 +1,27 @@
-//! Compares another node's wall clock with this one's.
+//! Compares another node's wall clock with this node's.
 //!
-//! The other node reads its clock between the question and the answer. Only the distance to that interval counts, so a
-//! slow round trip can hide a small difference, but never causes an alarm.
+//! The other node reads its clock at some point between this node's request and the response. Only the distance from
+//! that interval counts as a difference, so a slow round trip can hide a small difference but never causes a false
+//! alarm.
 
 use ordo_core::limits::CLOCK_TOLERANCE_MS;
 
-/// The difference between two clocks.
+/// The difference between another node's wall clock and this node's.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Offset {
-    /// The part that the round trip does not explain.
+    /// A lower bound for the difference: the part that the round-trip time cannot explain.
     pub(super) certain_ms: u64,
-    /// The distance to the middle of the round trip.
+    /// The best estimate of the difference, which assumes that the other node read its clock halfway through the round
+    /// trip.
     likely_ms: u64,
     is_ahead: bool,
 }
 
 impl Offset {
-    /// `None` if the other node sent no time.
+    /// Computes the offset from the other node's time and this node's times before and after the poll. Returns `None`
+    /// if the other node sent no time.
     pub(super) fn measure(other_ms: u64, [before_ms, after_ms]: [u64; 2]) -> Option<Self> {
-        // This node's clock may have been set back in between.
+        // `after_ms` is less than `before_ms` if this node's clock was set back during the round trip.
         let nearest_ms = other_ms.clamp(before_ms.min(after_ms), before_ms.max(after_ms));
         (other_ms > 0).then(|| Self {
             certain_ms: other_ms.abs_diff(nearest_ms),
@@ -27,7 +30,8 @@ impl Offset {
         })
     }
 
-    /// Describes a difference that matters. Both nodes use the same words, so that a status lists it once.
+    /// Describes the difference if it exceeds the tolerance. Both nodes use the same wording, so that the cluster
+    /// status lists the problem only once.
     pub(super) fn sentence(self, own: u64, other: u64) -> Option<String> {
         let (ahead, behind) = if self.is_ahead {
             (other, own)
@@ -41,7 +45,8 @@ impl Offset {
     }
 }
 
-/// Describes a log whose time cannot follow a clock that was set back.
+/// Describes the problem that the log's time is ahead of the leader's clock, which happens when that clock was set
+/// back.
 pub(super) fn log_is_ahead(ahead_ms: u64) -> String {
     format!(
         "the log's time is {} ahead of the leader's clock, so new messages get wrong times and problems are reported \

@@ -1,10 +1,10 @@
-//! The clients that reach this follower, and say that they get no response from the leader.
+//! Tracks the clients that reach this follower and report that the leader does not respond to them.
 //!
-//! Every client says so when a leader dies. Reports therefore count only within one term, while the leader responds to
-//! this node, and once they have gone on for longer than it takes to notice a dead leader. This node measures that
-//! time, so it also notices a program that is started again and again and gives up each time.
+//! Every client reports this when a leader dies. Reports therefore count only within one term, while the leader
+//! responds to this node, and once they have continued for longer than it takes to detect a dead leader. This node
+//! measures that duration itself, so it also detects a client program that gives up and is restarted again and again.
 //!
-//! Reports are not passed on: the status asks every node, and thereby learns which of them a client reaches.
+//! Reports are not forwarded. The status command asks every node, and so learns which nodes a client can reach.
 
 use ordo_wire::request::quoted;
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind as Kind};
@@ -14,38 +14,43 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time between a client's first and last report from which it is cut off.
+/// Minimum time between a client's first and last report before the client counts as cut off from the leader.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(10);
-/// Time for which it is shown after its last report.
+/// How long a cut-off client stays in the status after its last report.
 const SHOWN_FOR: Duration = Duration::from_secs(30);
-/// Time within which a report continues the earlier ones. A client may try many other nodes in between.
+/// How long a client is remembered after its last report, so that the next report continues the series. A client may
+/// try many other nodes in between.
 const KEPT_FOR: Duration = Duration::from_secs(60);
-/// Most clients that are kept, and that are named. Both are the first in their order, so that all nodes agree.
+/// Maximum number of clients that are tracked. The first ones in sort order are kept, so that all nodes keep the same
+/// clients.
 const KEPT_MAX: usize = 1_000;
+/// Maximum number of cut-off clients that the status names, also chosen in sort order.
 const NAMED_MAX: usize = 20;
 
-/// Another node that leads and responds to this one.
+/// The current leader, as seen by a follower that is in contact with that leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LiveLeader {
     pub(crate) node_id: u64,
     pub(crate) term: u64,
 }
 
-/// All programs with one address and identity.
+/// Identifies a client that reports an unreachable leader. All processes with the same address and identity count as
+/// one client.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Client {
     pub(crate) address: Option<IpAddr>,
     pub(crate) identity: Option<Arc<str>>,
 }
 
-/// The reports about the current leader, which every method takes.
+/// The clients' reports that the current leader is unreachable. Every method takes the current leader, and discards the
+/// reports about any other.
 #[derive(Default)]
 pub(crate) struct CutOffClients(Mutex<Reports>);
 
 #[derive(Default)]
 struct Reports {
     leader: Option<LiveLeader>,
-    /// The times of each client's first and last report.
+    /// The times of each client's first and last report that the leader is unreachable.
     times: BTreeMap<Client, (Instant, Instant)>,
 }
 
@@ -79,7 +84,7 @@ impl CutOffClients {
         named.chain(more).map(problem).collect()
     }
 
-    /// The reports, without those that have expired or are about another leader.
+    /// Locks the reports, and first discards those that have expired or concern another leader than `leader`.
     fn about(&self, leader: Option<LiveLeader>) -> MutexGuard<'_, Reports> {
         let mut reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_same = std::mem::replace(&mut reports.leader, leader) == leader && leader.is_some();

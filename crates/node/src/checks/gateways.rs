@@ -1,7 +1,8 @@
-//! The warnings that gateways have reported to this node while it leads.
+//! The warnings that gateways have reported to this node as the leader.
 //!
-//! A warning outlasts the process that has reported it, so a gateway's restart hides nothing. Gateways with the same
-//! identity share their warnings: a sender that gets through at one of them ends its warning at the others.
+//! A warning outlives the reporting gateway process, so a restart hides nothing. Gateways with the same identity share
+//! their warnings: when a sender's message gets through at one gateway, the warning about that sender also ends at the
+//! others.
 
 use ordo_wire::gateway_report::{
     KINDS, REPORT_EVERY, SENDER_WARNING_LASTS, SUBJECTS_MAX, TEXT_BYTES_MAX, WARNINGS_PER_KIND_MAX,
@@ -20,12 +21,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time for which a warning about a certificate outlasts its last report.
+/// How long a warning about a certificate remains after its last report.
 const CERTIFICATE_WARNING_LASTS: Duration = REPORT_EVERY.saturating_mul(3);
-/// Most warnings of one kind that the status lists. A full report has more, so its omissions are always mentioned.
+/// Maximum number of warnings of one kind that the status lists. A gateway's report holds more than this, so if a
+/// gateway had to omit warnings, the status always says that there are more.
 const LISTED_MAX: usize = 20;
 
-/// The warnings of one term. Every method takes the term in which this node leads.
+/// The gateways' warnings in the current Raft term. Every method takes the term in which this node leads, and discards
+/// the warnings of any other term.
 #[derive(Default)]
 pub(crate) struct GatewayWarnings(Mutex<Term>);
 
@@ -39,14 +42,15 @@ type WarningsBySubject = BTreeMap<(u64, Kind), Warning>;
 
 struct Warning {
     text: String,
-    /// The last occurrence plus the time for which the warning lasts.
+    /// When the warning expires: the time of the last occurrence plus a duration that depends on the kind.
     expires_at: Instant,
-    /// The time at which the sender last got through.
+    /// When a message from the sender that the warning is about last got through a gateway.
     passed_at: Option<Instant>,
 }
 
 impl Warning {
-    /// The time of the pass that has ended the warning.
+    /// Returns the time at which the sender got through, if that was after the warning's last occurrence and so ended
+    /// the warning.
     fn ended_at(&self) -> Option<Instant> {
         self.passed_at
             .filter(|at| *at + SENDER_WARNING_LASTS >= self.expires_at)
@@ -54,6 +58,8 @@ impl Warning {
 }
 
 impl GatewayWarnings {
+    /// Merges a gateway's report into the warnings of its identity. The response lists the senders whose warnings have
+    /// ended, and those whose warnings would end if they got through.
     pub(crate) fn take(
         &self,
         term: Option<u64>,
@@ -116,7 +122,8 @@ impl GatewayWarnings {
         Ok(response)
     }
 
-    /// Gives the warnings of a gateway's former identity to its current one, so that its reports can end them.
+    /// Moves the warnings of a gateway's former identity to its current one, so that the gateway's reports can still
+    /// end them.
     pub(crate) fn pass_on(&self, term: Option<u64>, former: &Arc<str>, current: Option<&Arc<str>>) {
         let by_identity = &mut self.of(term).by_identity;
         for (key, warning) in by_identity
@@ -128,7 +135,7 @@ impl GatewayWarnings {
         }
     }
 
-    /// The latest warnings of each kind.
+    /// Returns the most recent open warnings of each kind as status problems.
     pub(crate) fn problems(&self, term: Option<u64>) -> Vec<ClusterProblem> {
         let term = self.of(term);
         let mut problems = Vec::new();
@@ -152,7 +159,7 @@ impl GatewayWarnings {
         problems
     }
 
-    /// The warnings, without those that have expired or are from another term.
+    /// Locks the warnings, and first discards those that have expired or belong to another term than `number`.
     fn of(&self, number: Option<u64>) -> MutexGuard<'_, Term> {
         let mut term = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_same = std::mem::replace(&mut term.number, number) == number && number.is_some();
@@ -176,7 +183,7 @@ fn check(report: &ReportGatewayRequest) -> Result<(), Failure> {
             return Err(Failure::field(field, text));
         }
     }
-    // A warning of another kind, as from a later gateway, is never shown.
+    // The kind is not validated: a warning of an unknown kind, as from a newer gateway, is accepted but never shown.
     (report.warnings.iter())
         .try_for_each(|warning| check_bytes("warnings.text", &warning.text, TEXT_BYTES_MAX))
 }

@@ -1,7 +1,7 @@
-//! The settings that must agree between nodes, reduced to what they mean.
+//! The settings that must be equal on all nodes, normalized so that they can be compared.
 //!
-//! Files count by their contents and lists as sets. A setting that has no effect on a node, or whose file cannot be
-//! read, is left out there, and is compared among the other nodes.
+//! A file is compared by its contents, and a list as a set. A node omits a setting that has no effect there, or whose
+//! file is unreadable. Such a setting is compared among the remaining nodes.
 
 use crate::config::{BackupConfig, Config, OidcConfig, Port};
 use ordo_backup::Location;
@@ -13,22 +13,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-/// Characters of a value that are sent and shown.
+/// Maximum number of characters of a setting's value that are sent to other nodes and displayed.
 const SHOWN_CHARS_MAX: usize = 200;
 const NONE: &str = "none";
 
-/// What the settings' meaning depends on, besides the configuration.
+/// The runtime facts that, together with the configuration, determine a node's effective settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Circumstances {
-    /// The ids of the cluster's members.
+    /// The node ids of the cluster's members.
     pub(crate) members: Vec<u64>,
-    /// The admins from the configuration, for as long as they count.
+    /// The bootstrap admins from the configuration, as (identity, token hash). `None` once they no longer have any
+    /// effect.
     pub(crate) first_admins: Option<Vec<(String, Option<TokenHash>)>>,
-    /// The [`recipients`] when the node started. It may still use them after their file has changed.
+    /// The backup [`recipients`] at the time the node started. The node may still encrypt for these keys after their
+    /// file has changed.
     pub(crate) first_recipients: Option<String>,
 }
 
-/// The settings of a running node. It reads files.
+/// Collects a running node's settings for comparison with other nodes. Does blocking file I/O.
 pub(crate) fn of(config: &Config, circumstances: &Circumstances) -> Vec<SharedSetting> {
     let limits = &config.limits;
     let raft = &config.raft;
@@ -82,8 +84,8 @@ pub(crate) fn recipients(backup: &BackupConfig) -> Option<String> {
     Some(set(backup.load_recipients().ok()?.fingerprints()))
 }
 
-/// A sentence for each key with several values, such as `backup.keep differs between the nodes: 7 on nodes 1, 2; none
-/// on node 3`. Nodes that have the same answers give the same sentences.
+/// Returns a sentence for each key whose value differs between `nodes`, such as `backup.keep differs between the nodes:
+/// 7 on nodes 1, 2; none on node 3`. The same input gives the same sentences on every node.
 pub(super) fn differences(nodes: BTreeMap<u64, &[SharedSetting]>) -> Vec<String> {
     let mut keys: BTreeMap<&str, Vec<(&SharedSetting, Vec<String>)>> = BTreeMap::new();
     for (node_id, settings) in nodes {
@@ -123,7 +125,8 @@ pub(super) fn setting(key: &str, value: impl Display) -> SharedSetting {
     summarized(key, &text, text.as_bytes())
 }
 
-/// A setting that is compared by `meaning`, of which only a hash is sent.
+/// Builds a setting that is displayed as `shown` and compared by `meaning`. Only a hash of `meaning` is sent to other
+/// nodes.
 fn summarized(key: &str, shown: &str, meaning: &[u8]) -> SharedSetting {
     let mut shown = shown.escape_debug().to_string();
     if let Some((end, _)) = shown.char_indices().nth(SHOWN_CHARS_MAX) {
@@ -149,7 +152,8 @@ fn set(items: impl IntoIterator<Item = impl Display>) -> String {
     }
 }
 
-/// The certificates in a file of CAs.
+/// Builds the setting for a file of CA certificates, which is compared by their fingerprints. `None` if the file cannot
+/// be read.
 fn authorities(key: &str, path: &Path) -> Option<SharedSetting> {
     let all = Certificate::read(path).ok()?;
     let name = |certificate: &Certificate| {
@@ -215,12 +219,12 @@ fn add_tls(config: &Config, members: &[u64], all: &mut Vec<SharedSetting>) {
     }
 }
 
-/// `backup.to`, whatever its spelling.
+/// Builds the setting `backup.to`, with a directory's path normalized so that different spellings compare equal.
 pub(crate) fn repository(backup: &BackupConfig) -> SharedSetting {
     let Location::Directory(path) = &backup.to else {
         return setting("backup.to", &backup.to);
     };
-    // Links are not followed: the share may not respond.
+    // Symbolic links are not resolved, because the directory may be on a network share that hangs.
     let path = std::path::absolute(path).unwrap_or_else(|_| path.clone());
     setting(
         "backup.to",

@@ -1,4 +1,4 @@
-//! Checks that a running node would come back after a restart, by repeating the steps of its start that change nothing.
+//! Checks that a running node could restart, by repeating the startup steps that have no side effects.
 
 use crate::config::{Config, ConfigErrors, Problem};
 use crate::identity;
@@ -8,42 +8,45 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use uuid::Uuid;
 
-/// Reasons that are named.
+/// Maximum number of reasons that the problem text lists.
 const REASONS_MAX: usize = 5;
-/// The longest value that is quoted from a file. Tokens and keys that were pasted by mistake are longer.
+/// Maximum length of a value that is quoted from the configuration. The limit keeps out tokens and keys that were
+/// pasted by mistake, which are longer.
 const QUOTED_BYTES_MAX: usize = 16;
-/// Characters of one reason.
+/// Maximum length of one reason, in characters.
 const REASON_CHARS_MAX: usize = 500;
 
-/// A running node.
+/// The facts about a running node against which its configuration on disk is checked.
 pub(crate) struct Running<'a> {
     pub(crate) config: &'a Config,
     pub(crate) storage_id: Uuid,
-    /// Its place in the membership.
+    /// This node's entry in the cluster membership; `None` if it is not a member.
     pub(crate) member: Option<&'a Member>,
     /// True if the cluster has other members.
     pub(crate) has_peers: bool,
 }
 
-/// The result of a check.
+/// The result of checking whether a running node could restart.
 #[derive(Debug, Default)]
 pub(crate) struct Checked {
-    /// Why the node would not come back. It quotes nothing that may be a secret: viewers see it.
+    /// Why the node could not restart; `None` if a restart would work. Viewers see this text, which therefore quotes
+    /// nothing that may be a secret.
     pub(crate) problem: Option<String>,
     /// The files that the configuration on disk names.
     pub(crate) files: Vec<PathBuf>,
-    /// That configuration, if it can be read.
+    /// The configuration on disk, which the next start would use; `None` if it cannot be loaded.
     pub(crate) next: Option<Config>,
 }
 
 impl Running<'_> {
-    /// Loads the configuration again, with the same environment and flags. It reads files.
+    /// Reloads the configuration with the same environment and flags, and checks that the node could restart with the
+    /// result. Does blocking file I/O.
     pub(crate) fn check(&self) -> Checked {
         let Some(source) = &self.config.source else {
             return Checked::default();
         };
         let next = match source.file.as_deref() {
-            // A pipe can be read only once.
+            // A pipe can be read only once, so assume that the configuration is unchanged.
             _ if source.is_pipe => Ok(self.config.clone()),
             Some(path) if path.exists() && !path.is_file() => {
                 Err(ConfigErrors(vec![Problem::new(
@@ -65,7 +68,7 @@ impl Running<'_> {
         }
     }
 
-    /// Says that the node with this configuration would not come back.
+    /// Builds the problem text that says why the node could not restart, from at most `REASONS_MAX` of the `reasons`.
     pub(crate) fn sentence(config: &Config, mut reasons: Vec<String>) -> String {
         let file = config
             .source
@@ -89,7 +92,8 @@ impl Running<'_> {
     fn reasons(&self, next: &Config) -> Vec<String> {
         let mut reasons: Vec<_> = self.data_directory(next).into_iter().collect();
         if let Err(errors) = next.check_files() {
-            // A new path may be a secret that was put in its place.
+            // Quote values only if all paths were already in use, because a new "path" may be a secret that was pasted
+            // by mistake.
             let known = self.config.files();
             let is_known = next.files().iter().all(|path| known.contains(path));
             reasons.extend(errors.0.iter().map(|problem| {
@@ -153,7 +157,7 @@ impl Running<'_> {
             if next == now {
                 return None;
             }
-            // This node's own ports are free by then.
+            // A restart frees the ports that this node holds now, so for such a port test only the IP address.
             let is_own = own_ports.contains(&next.port());
             let tried = (next.ip(), if is_own { 0 } else { next.port() });
             if let Err(error) = TcpListener::bind(tried) {
@@ -177,10 +181,10 @@ fn serves(listener: SocketAddr, address: &str) -> bool {
         && (listener.ip().is_unspecified() || ip.is_none_or(|ip| ip == listener.ip()))
 }
 
-/// Describes a problem without any long text from the file.
+/// Describes a configuration problem without quoting any long value, which might be a secret.
 fn unquoted(problem: &Problem) -> String {
     let Problem { key, value, .. } = problem;
-    // A syntax error has its position in the first line, and quotes the file in the others.
+    // The first line of a syntax error has the position. The other lines quote the file, and are dropped.
     let first_line = value.lines().next().unwrap_or_default();
     if key == "the configuration file" || value == "not a key of the configuration" {
         return format!("{key} is {first_line}");

@@ -1,4 +1,4 @@
-//! The table `[access]`.
+//! The `[access]` section of a node's configuration.
 
 use super::{OidcConfig, Problem, TlsConfig};
 use ordo_server::config::{Table, is_token};
@@ -8,7 +8,7 @@ use serde::Deserialize;
 use std::path::PathBuf;
 
 const TOKEN_FILE: &str = "a file with a token, as `ordo token generate` writes it";
-/// RFC 5280's limit for a common name.
+/// Maximum length of a certificate's common name, according to RFC 5280.
 const NAME_CHARS_MAX: usize = 64;
 
 /// Whether callers need a role.
@@ -25,7 +25,7 @@ pub enum AccessMode {
 }
 
 impl AccessMode {
-    /// The value as a configuration has it.
+    /// Returns the mode's name in the configuration file.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -41,15 +41,15 @@ impl AccessMode {
 pub struct AccessConfig {
     /// Whether callers need a role.
     pub mode: AccessMode,
-    /// Whether only readers get the texts that workers and receivers wrote.
+    /// Whether the texts that workers and receivers wrote are hidden from callers without the role `reader`.
     pub hide_reasons: bool,
     /// File with the token of the first admin, `token:admin`.
     pub admin_token_file: Option<PathBuf>,
     /// Common name of the first admin's client certificate.
     pub admin_certificate_name: Option<String>,
-    /// Connections of one identity at once.
+    /// Maximum number of concurrent connections per identity on this node.
     pub connections_per_identity: u32,
-    /// Streams of one identity at once.
+    /// Maximum number of concurrent streams and calls per identity on this node.
     pub streams_per_identity: u32,
     /// The OpenID Connect provider whose tokens are accepted.
     pub oidc: Option<OidcConfig>,

@@ -1,4 +1,4 @@
-//! Scheduled backups and the log archive: the `[backup]` section.
+//! The `[backup]` section of a node's configuration: scheduled backups and the log archive.
 
 use super::{MIB, Problem};
 use ordo_backup::{Location, Recipients, Repository, Retention, S3Settings};
@@ -11,35 +11,36 @@ const YEAR_MS: u64 = 365 * 24 * HOUR_MS;
 const LOCATION: &str = "a directory or s3://bucket/prefix";
 const RECIPIENTS: &str = "a list of public keys from `ordo backup keygen`";
 
-/// Where and how often a cluster is backed up. All nodes should have the same.
+/// Where and how often a cluster is backed up. All nodes should have the same settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupConfig {
-    /// The repository. A directory must be shared by all nodes.
+    /// The location of the backup repository. A directory must be shared by all nodes.
     pub to: Location,
-    /// How to reach a bucket.
+    /// The endpoint, region and credentials for a repository in an S3 bucket.
     pub s3: S3Settings,
     /// Time between two full backups, in milliseconds.
     pub interval_ms: u64,
-    /// Longest time for which a committed entry waits to be archived, in milliseconds.
+    /// Maximum time that a committed log entry waits to be archived, in milliseconds.
     pub archive_interval_ms: u64,
-    /// Bytes of log that are archived without waiting for the interval.
+    /// Amount of unarchived log, in bytes, that triggers archiving before `archive_interval_ms` has passed.
     pub archive_bytes: u64,
-    /// Most bytes of log that are kept because they are not archived.
+    /// Maximum bytes of log that a node retains only because they are not archived yet. Any more is purged, which
+    /// leaves a gap in the archive.
     pub unarchived_bytes: u64,
-    /// Most bytes per second that a full backup reads.
+    /// Maximum rate at which a full backup reads, in bytes per second.
     pub rate_bytes: u64,
-    /// The public keys for which backups and log are encrypted.
+    /// The public keys for which backups and the archived log are encrypted.
     pub recipients: Vec<String>,
-    /// A file with such keys, instead.
+    /// A file with the public keys for encryption, as an alternative to `recipients`.
     pub recipients_file: Option<PathBuf>,
-    /// Lets a node without keys write to a repository that is encrypted.
+    /// Whether a node without encryption keys may write unencrypted data to an encrypted repository.
     pub unencrypted: bool,
-    /// Which backups a prune keeps. Without a rule nothing is pruned.
+    /// Which backups are kept when the repository is pruned. If no rule is set, nothing is pruned.
     pub retention: Retention,
 }
 
 impl BackupConfig {
-    /// The defaults, with a directory as the repository.
+    /// Returns the default settings, with the directory `path` as the repository.
     #[must_use]
     pub fn to_directory(path: impl Into<PathBuf>) -> Self {
         Self {
@@ -57,7 +58,7 @@ impl BackupConfig {
         }
     }
 
-    /// Reads the section; `None` if there is none, or if its location is missing or invalid.
+    /// Reads the `[backup]` section. Returns `None` if the section is absent, or if `backup.to` is missing or invalid.
     pub(super) fn read(root: &mut Table<'_>) -> Option<Self> {
         let is_present = root.has("backup");
         let mut table = root.table("backup");
@@ -97,7 +98,7 @@ impl BackupConfig {
         })
     }
 
-    /// Checks the relations between values.
+    /// Checks that the backup settings are consistent with each other and with `data_dir`.
     pub(super) fn check(&self, data_dir: &Path, problems: &mut Vec<Problem>) {
         if let Err(error) = self.s3.check(&self.to) {
             let allowed = "settings for the bucket in backup.to";
@@ -129,17 +130,18 @@ impl BackupConfig {
         }
     }
 
-    /// Returns true if backups and log are encrypted.
+    /// Returns true if keys are configured, so that backups and the archived log are encrypted.
     pub(crate) const fn has_keys(&self) -> bool {
         self.recipients_file.is_some() || !self.recipients.is_empty()
     }
 
-    /// Returns true if nothing is encrypted, and the configuration does not say that this is intended.
+    /// Returns true if no encryption keys are configured, and `unencrypted` does not confirm that this is intended.
     pub(crate) const fn lacks_keys(&self) -> bool {
         !self.has_keys() && !self.unencrypted
     }
 
-    /// Reads the keys, credentials and CAs. The repository itself is not accessed: a node starts without it.
+    /// Checks that the encryption keys, credentials and CAs can be read. The repository itself is not accessed, because
+    /// a node starts even if the repository is unreachable.
     pub(super) fn check_files(&self, problems: &mut Vec<Problem>) {
         if let Err(error) = self.load_recipients() {
             let allowed = "a file with public keys from `ordo backup keygen`, one on each line";
@@ -158,7 +160,8 @@ impl BackupConfig {
         }
     }
 
-    /// The keys for which backups and log are encrypted; none if they are not.
+    /// Loads the public keys for which backups and the archived log are encrypted. The result is empty if encryption is
+    /// off.
     ///
     /// # Errors
     /// If the file cannot be read, or a key is invalid.
@@ -170,7 +173,7 @@ impl BackupConfig {
     }
 }
 
-/// The value is not shown as it was given, because a URL may contain credentials.
+/// Reads `backup.to`. An error never quotes the value, because a URL may contain credentials.
 fn location(table: &mut Table<'_>) -> Option<Location> {
     let text: String = table.required("to", LOCATION)?;
     let location = text.parse();
@@ -179,7 +182,8 @@ fn location(table: &mut Table<'_>) -> Option<Location> {
         .ok()
 }
 
-/// The value is never shown, because it may be a private key.
+/// Reads `backup.recipients`. An error never quotes the value, because it may be a private key that was pasted by
+/// mistake.
 fn recipients(table: &mut Table<'_>) -> Vec<String> {
     let Some(value) = table.value("recipients") else {
         return Vec::new();

@@ -1,11 +1,11 @@
-//! The memory that this process can have: the machine's, or less in a control group.
+//! Determines how much memory this process may use: the machine's total, or a lower cgroup limit.
 
 use procfs::process::{MountInfo, Process};
 use procfs::{Current, Meminfo, ProcessCGroup};
 use std::path::Path;
 
-/// The smallest of the machine's memory and the limits of the process's control groups, in bytes; `None` if the system
-/// reports none.
+/// Returns the minimum of the machine's memory and the process's cgroup limits, in bytes; `None` if the system reports
+/// neither.
 pub(super) fn bytes() -> Option<u64> {
     let machine = Meminfo::current().ok().map(|memory| memory.mem_total);
     let group = || {
@@ -15,7 +15,8 @@ pub(super) fn bytes() -> Option<u64> {
     machine.into_iter().chain(group()).min()
 }
 
-/// The smallest limit of the groups, of version 1 or 2, and of their ancestors as far as they are mounted.
+/// Returns the smallest memory limit among the process's cgroups (v1 or v2) and those of their ancestors that are
+/// mounted.
 fn group_limit(groups: &[ProcessCGroup], mounts: &[MountInfo]) -> Option<u64> {
     let mut limits = Vec::new();
     for (group, mount) in groups
@@ -29,11 +30,11 @@ fn group_limit(groups: &[ProcessCGroup], mounts: &[MountInfo]) -> Option<u64> {
             "cgroup" if has_memory => &["memory.limit_in_bytes"],
             _ => continue,
         };
-        // A container may see only its own group, at the mount point.
+        // In a container, only the process's own cgroup may be visible, directly at the mount point.
         let below = Path::new(&group.pathname).strip_prefix(&mount.root);
         for directory in below.unwrap_or(Path::new("")).ancestors() {
             let read = |file| std::fs::read_to_string(mount.mount_point.join(directory).join(file));
-            // "max" is no limit.
+            // The value "max", which means unlimited, does not parse as a number and is skipped.
             let limit = |file| read(file).ok()?.trim().parse::<u64>().ok();
             limits.extend(files.iter().filter_map(limit));
         }

@@ -7,19 +7,20 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use std::path::Path;
 
-/// Keys that are used. A token that names none is tried with all of them.
+/// Maximum number of keys taken from a key set. This bounds the work for a token without a key id, which is tried
+/// against every key.
 const KEYS_MAX: usize = 100;
 
-/// Public keys for signatures.
+/// An identity provider's public keys for verifying token signatures, each in JWK and in decoded form.
 #[derive(Default)]
 pub(crate) struct KeySet(Vec<(Jwk, DecodingKey)>);
 
-/// What a set of keys says about a signature.
+/// The result of verifying a token's signature against a key set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Valid,
     Invalid,
-    /// A newer key may have made it.
+    /// No key in the set matches the token. The provider may have used a key that is newer than the set.
     UnknownKey,
 }
 
@@ -29,7 +30,8 @@ impl KeySet {
         Self::parse(text.as_bytes()).map_err(|why| format!("{path:?}: {why}"))
     }
 
-    /// Leaves out the keys that are shared secrets, for encryption, or of an unknown type.
+    /// Parses a JSON Web Key Set, and skips shared secrets, encryption keys and keys of an unknown type. Fails if no
+    /// key remains.
     pub(crate) fn parse(json: &[u8]) -> Result<Self, String> {
         let set: Value =
             serde_json::from_slice(json).map_err(|error| format!("not JSON: {error}"))?;
@@ -55,9 +57,11 @@ impl KeySet {
         self.0.iter().map(|(jwk, _)| jwk)
     }
 
-    /// Checks the signature of a token whose algorithm is allowed. Keys that the token itself carries are ignored.
+    /// Verifies a token's signature. The caller must have checked that the algorithm is allowed. Keys embedded in the
+    /// token are ignored.
     pub(crate) fn verify(&self, token: &[u8], header: &Header) -> Verdict {
-        // The claims are checked elsewhere, by the node's clock.
+        // Validate only the signature. `OidcTokenClaims::check` and the gate check the claims, using the node's own
+        // clock.
         let mut signature_only = Validation::new(header.alg);
         signature_only.required_spec_claims.clear();
         (signature_only.validate_exp, signature_only.validate_aud) = (false, false);

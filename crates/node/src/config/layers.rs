@@ -1,9 +1,9 @@
-//! The environment and the command line as layers of the configuration.
+//! Converts environment variables and command-line flags to configuration layers that override the file.
 
 use super::Overrides;
 use ordo_server::config::{Dict, Layer, Value};
 
-/// The keys outside any table.
+/// The top-level configuration keys, which belong to no section.
 const TOP: [&str; 7] = [
     "node_id",
     "data_dir",
@@ -14,25 +14,27 @@ const TOP: [&str; 7] = [
     "peers",
 ];
 
-/// The variables `ORDO_KEY`, `ORDO_SECTION__KEY` and `ORDO_SECTION__SUBSECTION__KEY`.
+/// Builds a configuration layer from the environment variables `ORDO_KEY`, `ORDO_SECTION__KEY` and
+/// `ORDO_SECTION__SUBSECTION__KEY`.
 pub(super) fn environment(env: impl Iterator<Item = (String, String)>) -> Layer {
     let mut values = Dict::new();
     for (name, text) in env {
         let Some(key) = name.strip_prefix("ORDO_").map(str::to_lowercase) else {
             continue;
         };
-        // Infallible: anything that is nothing else is a string.
+        // Parsing cannot fail, because text that matches no other type becomes a string.
         let Ok(value) = text.parse::<Value>();
         match key.rsplit_once("__") {
-            // Refused later, with its name, when the section or key is unknown.
+            // An unknown section or key is accepted here, and reported by name when the configuration is read.
             Some((sections, inner)) => {
                 if let Some(dict) = sections.split("__").try_fold(&mut values, section) {
                     dict.insert(inner.to_owned(), value);
                 }
             }
-            // Other programs, and our own scripts, have ORDO_ variables too.
+            // Unknown top-level names are ignored, because other programs and Ordo's own scripts also use `ORDO_`
+            // variables.
             None if TOP.contains(&key.as_str()) => {
-                // A directory may be called "1": numbers and the like are meant as text here.
+                // A directory may be named "1", so never parse `data_dir` as a number or another type.
                 let value = if key == "data_dir" {
                     Value::from(text.as_str())
                 } else {
@@ -49,7 +51,8 @@ pub(super) fn environment(env: impl Iterator<Item = (String, String)>) -> Layer 
     })
 }
 
-/// The subtable `name`; `None` if another variable has given it a plain value.
+/// Returns the subtable `name`, which is created if necessary. `None` if another variable has already set `name` to a
+/// plain value.
 fn section<'a>(values: &'a mut Dict, name: &str) -> Option<&'a mut Dict> {
     let entry = values.entry(name.to_owned());
     match entry.or_insert_with(|| Value::from(Dict::new())) {
@@ -58,7 +61,7 @@ fn section<'a>(values: &'a mut Dict, name: &str) -> Option<&'a mut Dict> {
     }
 }
 
-/// The flags of `ordo serve`.
+/// Builds a configuration layer from the flags of `ordo serve`.
 pub(super) fn flags(overrides: &Overrides) -> Layer {
     let values = Value::serialize(overrides).expect("plain values serialize");
     let values = values.into_dict().expect("a struct is a dictionary");

@@ -1,6 +1,8 @@
-//! A node's configuration: a TOML file, then the environment (`ORDO_SECTION__KEY`), then flags.
+//! A node's configuration. In increasing precedence, the sources are a TOML file, the environment (`ORDO_SECTION__KEY`)
+//! and flags.
 //!
-//! Every value has a range, and every wrong one is reported, with where it came from and what is allowed.
+//! Every value has an allowed range. All invalid values are reported together, each with its source and the allowed
+//! values.
 
 mod access;
 mod backup;
@@ -33,83 +35,89 @@ use std::time::Duration;
 const MIB: u64 = 1024 * 1024;
 const MEMORY_BYTES_MIN: u64 = 64 * MIB;
 
-/// Configuration of `ordo serve`. Always valid: a value of this type comes from [`Config::load`].
+/// The configuration of `ordo serve`. [`Config::load`] returns only valid configurations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// This node's number in the cluster, from 1.
+    /// This node's id in the cluster, at least 1.
     pub node_id: u64,
-    /// The directory of IDENTITY, LOCK, log/, state/ and snapshots/.
+    /// The node's data directory, which contains `IDENTITY`, `LOCK`, `log/`, `state/` and `snapshots/`.
     pub data_dir: PathBuf,
     /// Address that clients connect to (gRPC).
     pub public: SocketAddr,
     /// Address that the other nodes connect to (gRPC).
     pub peer: SocketAddr,
-    /// Address of health and metrics (HTTP/1).
+    /// Address of the health and metrics endpoints (HTTP/1).
     pub http: SocketAddr,
-    /// Confirms that plaintext beyond loopback is intended.
+    /// Whether unencrypted connections are allowed on addresses other than loopback.
     pub allow_plaintext: bool,
-    /// The first members, this node included; `ordo cluster init` takes them from here.
+    /// The cluster's initial members, including this node. `ordo cluster init` uses this list.
     pub peers: Vec<PeerConfig>,
     /// Limits on memory, disk and connections.
     pub limits: Limits,
     /// Consensus timing and log compaction.
     pub raft: RaftTiming,
-    /// How long the files keep what the state has dropped.
+    /// How long dropped message contents may remain on disk.
     pub storage: StorageConfig,
-    /// What the status counts as a problem.
+    /// The thresholds at which `ordo status` reports a problem.
     pub status: StatusConfig,
-    /// TLS on the three ports.
+    /// TLS settings for the public, peer and HTTP ports.
     pub tls: TlsConfig,
     /// Access control on the client port.
     pub access: AccessConfig,
-    /// Scheduled backups and the log archive, if there are any.
+    /// Scheduled backups and the log archive; `None` if backups are not configured.
     pub backup: Option<BackupConfig>,
-    /// Set by [`Config::load`], so that a node can check that it would start again.
+    /// Where this configuration was loaded from. Set by [`Config::load`], so that a running node can reload the
+    /// configuration and check that it could restart.
     pub source: Option<Source>,
 }
 
-/// Where a configuration came from, besides the process's environment.
+/// The file and the flags from which a configuration was loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
     pub(crate) file: Option<PathBuf>,
-    /// True if the file was not a regular one.
+    /// True if the configuration came from a pipe or another special file, which may not be readable a second time.
     pub(crate) is_pipe: bool,
     pub(crate) overrides: Overrides,
 }
 
-/// One member of the cluster.
+/// One member of the cluster, as listed in `[[peers]]`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct PeerConfig {
-    /// Its number.
+    /// The member's node id.
     pub node_id: u64,
-    /// Address for the other nodes, `host:port`.
+    /// The address at which other nodes reach this member, as `host:port`.
     pub peer: String,
-    /// Address for clients, `host:port`.
+    /// The address at which clients reach this member, as `host:port`.
     pub public: String,
 }
 
-/// Limits on what a node may use.
+/// Limits on the connections, memory, disk space and threads that a node uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Client connections at once; fewer where the limit of file descriptors does not allow so many. Twice as many
-    /// calls and streams are served in all. One connection holds 2 MiB at most that nobody has read, and a stream 2.25
-    /// MiB, or three payloads, that its client does not read.
+    /// Maximum number of concurrent client connections. The effective limit is lower if there are not enough file
+    /// descriptors. In total, the node serves up to twice as many calls and streams.
+    ///
+    /// A connection buffers at most 2 MiB of unread input. A stream buffers at most 2.25 MiB, or three payloads, for a
+    /// client that does not read.
     pub connections: u32,
-    /// gRPC streams and calls at once on one connection.
+    /// Maximum number of concurrent gRPC streams and calls on one connection.
     pub streams_per_connection: u32,
-    /// Memory of the process above which ingest is refused, in bytes. A snapshot from the leader has to fit into it.
+    /// Process memory, in bytes, above which ingest is refused. A snapshot from the leader must also fit within this
+    /// limit.
     pub memory_bytes: u64,
-    /// Disk space that ingest has to leave free beyond the node's reserve, in bytes. A snapshot from the leader has to
-    /// leave half of it.
+    /// Disk space, in bytes, that ingest must leave free in addition to the node's reserve. A snapshot from the leader
+    /// must leave half of this amount free.
     pub disk_free_bytes: u64,
-    /// Commands proposed and not yet applied, in bytes.
+    /// Maximum total size of the commands that are proposed but not yet applied, in bytes.
     pub proposal_bytes: u64,
-    /// Recent payloads that a leader keeps in memory, in bytes.
+    /// Size of the leader's in-memory cache of recent payloads, in bytes.
     pub cache_bytes: u64,
-    /// Dead letters of all interfaces together. Near it the interfaces that have most are refused ingest.
+    /// Maximum number of dead letters across all interfaces. Near this limit, ingest is refused on the interfaces with
+    /// the most dead letters.
     pub dead_letters: u64,
-    /// Threads for connections and consensus in `ordo serve`. By default their number follows from that of the cores.
+    /// Number of threads for connections and consensus in `ordo serve`. `None` selects a default that depends on the
+    /// number of cores.
     pub threads: Option<u32>,
 }
 
@@ -118,39 +126,43 @@ pub struct Limits {
 pub struct RaftTiming {
     /// Interval between two heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
-    /// The shortest election time-out, in milliseconds.
+    /// The shortest election timeout, in milliseconds.
     pub election_ms_min: u64,
-    /// The longest election time-out and the leader's lease, in milliseconds. Another leader is chosen once this has
-    /// passed after a leader's process died, or this and then an election time-out after it fell silent.
+    /// The longest election timeout, which is also the leader's lease, in milliseconds. An election starts this long
+    /// after the leader's process dies, or one election timeout later if the leader only stops responding.
     pub election_ms_max: u64,
-    /// Log entries after which a snapshot is taken at the latest. Some nodes take theirs sooner, so that not all do at
-    /// once.
+    /// Maximum number of log entries between two snapshots. Some nodes take their snapshots sooner, so that not all
+    /// nodes do so at once.
     pub snapshot_entries: u64,
-    /// Size of the log's files, in bytes, at which a snapshot is taken as well; the log is then cut there.
+    /// Total size of the log files, in bytes, that also triggers a snapshot. The log is then truncated up to that
+    /// snapshot.
     pub log_bytes: u64,
-    /// Entries kept behind a snapshot, for followers that lag a little.
+    /// Number of log entries before a snapshot that are retained, so that a slightly lagging follower does not need the
+    /// snapshot.
     pub keep_entries: u64,
-    /// Interval between two comparisons of the replicas' states, in milliseconds; 0 if this node takes part in none.
+    /// Interval between two comparisons of the replicas' states, in milliseconds. With 0, this node takes part in no
+    /// comparison.
     pub compare_interval_ms: u64,
-    /// Time for which a leader gathers entries for a follower that the quorum does not need, in milliseconds; 0 if every
-    /// follower gets each entry at once.
+    /// How long the leader batches entries for a follower that is not needed for the quorum, in milliseconds. With 0,
+    /// every follower gets each entry immediately.
     pub batch_delay_ms: u64,
-    /// This voter hands leadership to a healthy one without this setting, and leads only if there is none.
+    /// Whether this voter transfers leadership to a healthy voter without this setting. If there is no such voter, this
+    /// node remains the leader.
     pub avoid_leadership: bool,
 }
 
-/// How long the files keep what the state has dropped.
+/// The `[storage]` section: how long dropped message contents may remain on disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StorageConfig {
-    /// Time within which dropped contents leave the log, the table files and the snapshots, in milliseconds. Without it
-    /// they stay until their space is needed.
+    /// Time within which dropped contents are erased from the log, the table files and the snapshots, in milliseconds.
+    /// If `None`, they remain until their space is needed.
     pub erase_within_ms: Option<u64>,
 }
 
-/// What the status counts as a problem.
+/// The `[status]` section: the thresholds at which `ordo status` reports a problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StatusConfig {
-    /// Time after which a waiting message is stuck or late, in milliseconds.
+    /// Time after which the status reports a waiting message as stuck or late, in milliseconds.
     pub late_after_ms: u64,
 }
 
@@ -163,7 +175,8 @@ impl Default for StatusConfig {
 }
 
 impl StorageConfig {
-    /// A follower cannot have the log archived, so it has to be able to wait for the leader's next upload.
+    /// Checks that `erase_within_ms` leaves time for archiving. Only the leader archives the log, so a follower must be
+    /// able to wait for the leader's next upload before it erases entries.
     fn check(&self, backup: &BackupConfig, problems: &mut Vec<Problem>) {
         let interval = backup.archive_interval_ms;
         if let Some(ms) = self.erase_within_ms.filter(|ms| *ms < 4 * interval) {
@@ -176,7 +189,8 @@ impl StorageConfig {
     }
 }
 
-/// The default cap of dead letters: at under 90 bytes each they take at most a third of the memory.
+/// Returns the default limit on dead letters for a memory limit. Each takes under 90 bytes, so together they use about
+/// a third of the memory at most.
 const fn dead_letters_for(memory_bytes: u64) -> u64 {
     memory_bytes / 256
 }
@@ -197,13 +211,13 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Returns true if the cap of dead letters is the one that follows from the memory.
+    /// Returns true if the limit on dead letters equals the default that is derived from `memory_bytes`.
     pub(crate) const fn has_default_dead_letters(&self) -> bool {
         self.dead_letters == dead_letters_for(self.memory_bytes)
     }
 
-    /// The defaults for a process that can have so many bytes of memory. A quarter stays for what a node takes after it
-    /// has begun to refuse ingest, and for the system.
+    /// Returns the default limits for a process with `available` bytes of memory. A quarter is left for the operating
+    /// system, and for the memory that a node still allocates after it has begun to refuse ingest.
     fn for_memory(available: Option<u64>) -> Self {
         let default = Self::default();
         let share = available.map_or(u64::MAX, |bytes| bytes / 4 * 3 / MIB * MIB);
@@ -218,8 +232,8 @@ impl Limits {
 
 impl Default for RaftTiming {
     fn default() -> Self {
-        // openraft's own 150 to 300 ms are too tight for three busy nodes on two cores. With these a killed leader is
-        // replaced after 0.7 s, and one that fell silent after 1.0 to 1.2 s.
+        // openraft's default election timeout of 150 to 300 ms is too tight for three busy nodes on two cores. With the
+        // values below, a killed leader is replaced after 0.7 s, and an unresponsive one after 1.0 to 1.2 s.
         Self {
             heartbeat_ms: 100,
             election_ms_min: 400,
@@ -234,7 +248,7 @@ impl Default for RaftTiming {
     }
 }
 
-/// Values from the command line; they win over the file and the environment.
+/// Configuration values from command-line flags, which override the file and the environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Overrides {
     /// See [`Config::node_id`].
@@ -258,15 +272,15 @@ pub struct Overrides {
 }
 
 impl Config {
-    /// Reads the file (if one is named), the process's environment and the flags.
+    /// Loads the configuration from the file (if one is named), the process's environment and the flags.
     ///
-    /// Of the environment only known names count, and names with a double underscore, which can't belong to another
-    /// program.
+    /// An `ORDO_` variable is used only if it names a known top-level key or contains a double underscore. Any other
+    /// variable may belong to another program.
     ///
     /// # Errors
-    /// Every wrong value, with its origin and the allowed values.
+    /// Lists every invalid value, with its source and the allowed values.
     pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Self, ConfigErrors> {
-        // Variables that aren't valid Unicode can't be ours.
+        // Skip variables that are not valid Unicode, which cannot be Ordo settings.
         let env = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
@@ -312,7 +326,7 @@ impl Config {
         }
     }
 
-    /// One node on loopback with free ports and the defaults, for tests and demonstrations.
+    /// Returns the default configuration for a single node on free loopback ports, for tests and demonstrations.
     #[must_use]
     pub fn local(node_id: u64, data_dir: PathBuf) -> Self {
         let free = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
@@ -335,10 +349,10 @@ impl Config {
         }
     }
 
-    /// Checks the relations between values; [`Config::load`] has done so already.
+    /// Checks that the values are consistent with each other. [`Config::load`] already does this.
     ///
     /// # Errors
-    /// Every wrong combination, with what is allowed.
+    /// Lists every invalid combination, with the allowed values.
     pub fn check(&self) -> Result<(), ConfigErrors> {
         let mut problems = Vec::new();
         self.check_addresses(&mut problems);
@@ -357,10 +371,12 @@ impl Config {
         }
     }
 
-    /// Reads the certificates, keys, the first admin's token and the credentials for backups, as a node does when it starts.
+    /// Reads the certificates, keys, the first admin's token and the credentials for backups, as a node does when it
+    /// starts.
     ///
     /// # Errors
-    /// Every file that cannot be used, under its key, and a first admin who could not authenticate.
+    /// Lists every unusable file under its configuration key. Also fails if the first admin would be unable to
+    /// authenticate.
     pub fn check_files(&self) -> Result<(), ConfigErrors> {
         self.load_files().map(drop)
     }
@@ -380,7 +396,7 @@ impl Config {
         }
     }
 
-    /// The files that it names.
+    /// Returns the paths of all certificate, key and credential files that the configuration names.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
         let tls = Port::ALL.map(|port| self.tls.of(port));
         let mut files = vec![&self.access.admin_token_file];
@@ -398,7 +414,7 @@ impl Config {
         files.into_iter().flatten().cloned().collect()
     }
 
-    /// What is allowed but leaves the node unprotected, in sentences. A node logs them when it starts.
+    /// Returns human-readable warnings about settings that are valid but unsafe. A node logs them when it starts.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
@@ -502,14 +518,16 @@ impl Config {
         }
     }
 
-    /// Address at which clients reach this node: its entry among the peers, else the address it listens on.
+    /// Returns the address at which clients reach this node: the one in this node's `[[peers]]` entry, or else the
+    /// listen address.
     #[must_use]
     pub fn public_address(&self) -> String {
         let own = self.peers.iter().find(|peer| peer.node_id == self.node_id);
         own.map_or_else(|| self.public.to_string(), |peer| peer.public.clone())
     }
 
-    /// Address at which other nodes reach this one, in the same way. `None` if it listens on no particular address.
+    /// Returns the address at which other nodes reach this node: the one in this node's `[[peers]]` entry, or else the
+    /// listen address. `None` if there is no entry, and the listen address has a wildcard IP or port 0.
     pub(crate) fn peer_address(&self) -> Option<String> {
         let own = self.peers.iter().find(|peer| peer.node_id == self.node_id);
         let is_vague = self.peer.ip().is_unspecified() || self.peer.port() == 0;

@@ -1,4 +1,4 @@
-//! The table `[access.oidc]`.
+//! The `[access.oidc]` section of a node's configuration.
 
 use super::{KeySet, Problem};
 use jsonwebtoken::{Algorithm, AlgorithmFamily};
@@ -7,27 +7,27 @@ use ordo_server::oidc::{CA_ALLOWED, ISSUER_ALLOWED, ProviderClient, is_issuer};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 
-/// What the key `jwks_file` names.
+/// Describes the allowed values of `jwks_file` in error messages.
 const JWKS_ALLOWED: &str = "a file with the provider's public keys, as a JSON Web Key Set";
 const ALGORITHMS_ALLOWED: &str =
     "a list of some of RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 and EdDSA";
-/// Leaves space for a subject in an identity.
+/// Maximum length of the issuer. An identity contains both issuer and subject, so this leaves space for the subject.
 const ISSUER_BYTES_MAX: usize = 200;
 
 /// The OpenID Connect provider whose tokens are accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OidcConfig {
-    /// Its identifier, exactly as in the claim `iss`.
+    /// The provider's identifier, which must equal a token's `iss` claim exactly.
     pub issuer: String,
-    /// A token's claim `aud` must have one of these.
+    /// The accepted audiences. A token's `aud` claim must contain at least one of them.
     pub audience: Vec<String>,
-    /// The signature algorithms that are accepted. None has a shared secret.
+    /// The accepted signature algorithms. Algorithms with a shared secret (HMAC) are not allowed.
     pub algorithms: Vec<Algorithm>,
-    /// The claim that lists the holder's groups.
+    /// The name or dotted path of the claim that lists the token holder's groups.
     pub groups_claim: String,
-    /// PEM file with the CAs of the provider's certificate, instead of the system's.
+    /// PEM file with the CAs that verify the provider's TLS certificate. If `None`, the system's CAs are used.
     pub ca: Option<PathBuf>,
-    /// File with the provider's public keys, which are then not fetched.
+    /// File with the provider's public keys. If set, the keys are not fetched from the provider.
     pub jwks_file: Option<PathBuf>,
 }
 

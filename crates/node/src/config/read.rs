@@ -1,4 +1,4 @@
-//! The keys of a node's configuration, with their ranges.
+//! Reads the keys of a node's configuration, and checks their ranges.
 
 use super::{
     AccessConfig, BackupConfig, Config, Limits, MEMORY_BYTES_MIN, MIB, PeerConfig, RaftTiming,
@@ -9,8 +9,8 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// Reads all keys, with defaults in place of invalid values; the reader has those as problems. `None` if a required
-/// value is missing or invalid.
+/// Reads all configuration keys. An invalid value is recorded as a problem in the reader, and replaced with its
+/// default. Returns `None` if a required value is missing or invalid.
 pub(super) fn config(mut root: Table<'_>, default_limits: &Limits) -> Option<Config> {
     let node_id = root.required_if("node_id", "a number (at least 1)", |id: &u64| *id >= 1);
     let data_dir = root.required_if("data_dir", "a directory", |path: &String| !path.is_empty());
@@ -52,7 +52,7 @@ fn address(root: &mut Table<'_>, name: &'static str, default_port: u16) -> Socke
     root.get(name, allowed).unwrap_or(default)
 }
 
-/// One table `[[peers]]`.
+/// One `[[peers]]` entry of the configuration file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 struct PeerTable {
@@ -72,7 +72,8 @@ impl PeerTable {
     }
 }
 
-/// The list of members, empty when there is none, and the names that their certificates have.
+/// Reads `[[peers]]`. Returns the members (empty if the key is absent) and their configured certificate names by node
+/// id.
 fn peers(root: &mut Table<'_>) -> (Vec<PeerConfig>, BTreeMap<u64, String>) {
     let allowed = "tables with node_id (at least 1), peer (host:port) and public (host:port), and optionally \
                    certificate_name (a DNS name)";

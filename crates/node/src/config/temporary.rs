@@ -1,16 +1,19 @@
-//! Recognizes directories that the system empties.
+//! Detects temporary directories, which the operating system may empty, so that the node can warn about keeping data or
+//! backups there.
 
 use super::Config;
 use ordo_backup::Location;
 use std::path::{Path, PathBuf};
 
 impl Config {
-    /// The directory of the backups, if its name is temporary. It is not accessed, because a share may hang.
+    /// Returns the backup directory if its path is under `/tmp` or `/var/tmp` while the data directory is not. The
+    /// backup directory is not accessed, because a network share may hang.
     pub(super) fn temporary_backups(&self) -> Option<&Path> {
         self.lasting_backups().filter(|path| is_temporary(path))
     }
 
-    /// The directory of the backups, unless the data itself is temporary, as that of a demo is.
+    /// Returns the backup directory if its backups are meant to be durable. `None` for an S3 repository, and if the
+    /// data directory is itself temporary, as in a demo.
     pub(crate) fn lasting_backups(&self) -> Option<&Path> {
         match &self.backup.as_ref()?.to {
             Location::Directory(path) if !is_temporary(&existing_part(&self.data_dir)) => {
@@ -25,7 +28,7 @@ fn is_temporary(path: &Path) -> bool {
     path.starts_with("/tmp") || path.starts_with("/var/tmp")
 }
 
-/// Returns true if `path` is in a directory that systemd has made for `PrivateTmp`. It blocks.
+/// Returns true if `path` is in a directory that systemd has created for `PrivateTmp`. Does blocking file I/O.
 pub(crate) fn is_private_tmp(path: &Path) -> bool {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     mounted_root(&existing_part(path), &mounts)
@@ -38,7 +41,8 @@ fn existing_part(path: &Path) -> PathBuf {
         .unwrap_or_default()
 }
 
-/// The directory of a file system that is mounted nearest above `path`.
+/// Finds the mount that contains `path` in the mountinfo text `mounts`, and returns its root field: the directory of
+/// the source file system that is mounted there.
 fn mounted_root<'a>(path: &Path, mounts: &'a str) -> Option<&'a str> {
     let mounts = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ');

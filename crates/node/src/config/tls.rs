@@ -1,4 +1,5 @@
-//! The table `[tls]` and its subtables, and the files that they name.
+//! The `[tls]` section of a node's configuration with its per-port subsections, and the loading of the files that they
+//! name.
 
 use super::{PeerConfig, Problem};
 use ordo_server::config::{Table, TlsKey, TlsTable, file_problem};
@@ -9,14 +10,14 @@ use ordo_tls::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// One of a node's ports.
+/// One of the three ports on which a node listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Port {
-    /// For clients.
+    /// The gRPC port for clients.
     Public,
-    /// For other nodes.
+    /// The gRPC port for the other nodes.
     Peer,
-    /// For health and metrics.
+    /// The HTTP port for health checks and metrics.
     Http,
 }
 
@@ -24,7 +25,7 @@ impl Port {
     /// All ports.
     pub const ALL: [Self; 3] = [Self::Public, Self::Peer, Self::Http];
 
-    /// Its name in the configuration, the metrics and the status.
+    /// Returns the port's name in the configuration, the metrics and the status.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -35,20 +36,22 @@ impl Port {
     }
 }
 
-/// TLS on the three ports, with the defaults of `[tls]` applied.
+/// The TLS settings of the three ports, with the defaults from `[tls]` applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsConfig {
-    /// The client port.
+    /// TLS settings for the client port.
     pub public: Settings,
-    /// The peer port, and connections to other nodes. Client certificates are always required.
+    /// TLS settings for the peer port and for outgoing connections to other nodes. Client certificates are always
+    /// required.
     pub peer: Settings,
-    /// The port of health and metrics.
+    /// TLS settings for the health and metrics port.
     pub http: Settings,
-    /// The name that a member's peer certificate must have, with `{id}` for its number.
+    /// The pattern of the name that a member's peer certificate must have, in which `{id}` stands for the node id.
     pub node_name: String,
-    /// The members whose certificates have another name: `certificate_name` in `[[peers]]`.
+    /// Certificate names that override `node_name`, by node id. They come from `certificate_name` in `[[peers]]`.
     pub certificate_names: BTreeMap<u64, String>,
-    /// The files that a port takes from `[tls]`, so that a problem names the key that was written.
+    /// The (port, key) pairs for which a port inherits a file from `[tls]`. An error message uses this to name the key
+    /// that the operator actually wrote.
     inherited: BTreeSet<(Port, &'static str)>,
 }
 
@@ -65,16 +68,16 @@ impl Default for TlsConfig {
     }
 }
 
-/// The loaded files of the ports that use TLS.
+/// The TLS acceptors and the connector, built from the certificate files of the ports that use TLS.
 #[derive(Debug, Default)]
 pub(crate) struct TlsFiles {
     pub(crate) acceptors: BTreeMap<Port, Arc<Acceptor>>,
-    /// For connections to other nodes.
+    /// The TLS connector for outgoing connections to other nodes; `None` if the peer port does not use TLS.
     pub(crate) connector: Option<Arc<Connector>>,
 }
 
 impl TlsConfig {
-    /// The settings of a port.
+    /// Returns the TLS settings of a port.
     #[must_use]
     pub const fn of(&self, port: Port) -> &Settings {
         match port {
@@ -84,7 +87,7 @@ impl TlsConfig {
         }
     }
 
-    /// The name that this member's peer certificate must have.
+    /// Returns the name that the peer certificate of the node `node_id` must have.
     #[must_use]
     pub fn name_of(&self, node_id: u64) -> String {
         let own = self.certificate_names.get(&node_id).cloned();
@@ -144,7 +147,7 @@ impl TlsConfig {
         settings
     }
 
-    /// Refuses a name that two members share: either could act as the other.
+    /// Checks that no two members share a certificate name, because either could then impersonate the other.
     pub(super) fn check(&self, peers: &[PeerConfig], problems: &mut Vec<Problem>) {
         for (i, peer) in peers.iter().enumerate() {
             let Some(name) = self.certificate_names.get(&peer.node_id) else {
@@ -163,14 +166,16 @@ impl TlsConfig {
         }
     }
 
-    /// Returns true if a port's own table names a CA although the port asks for no client certificates.
+    /// Returns true if a port's own subsection names a CA that has no effect, because the port does not ask for client
+    /// certificates.
     pub(super) fn has_unused_ca(&self, port: Port) -> bool {
         let settings = self.of(port);
         let is_own = settings.ca.is_some() && !self.inherited.contains(&(port, "ca"));
         is_own && settings.mode != Mode::Off && settings.client_certificate == Mode::Off
     }
 
-    /// Reads the files of the node with this number, among `peers`. What fails is recorded in `problems`.
+    /// Loads the certificates and keys of every port that uses TLS, for the node `node_id`. Errors are added to
+    /// `problems`.
     pub(super) fn load(
         &self,
         node_id: u64,
@@ -196,7 +201,8 @@ impl TlsConfig {
         files
     }
 
-    /// Why some clients or nodes may refuse the certificates, in sentences. It reads the files.
+    /// Returns human-readable reasons why some clients or nodes may reject this node's certificates. Reads the
+    /// certificate files.
     pub(super) fn warnings(&self, node_id: u64, peers: &[PeerConfig]) -> BTreeSet<String> {
         let files = self.load(node_id, peers, &mut Vec::new());
         let acceptors = files.acceptors.values();

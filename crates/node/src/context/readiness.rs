@@ -1,4 +1,5 @@
-//! Whether a node takes part in a working cluster: one answer for `/readyz`, `grpc.health.v1` and the cluster's status.
+//! Decides whether a node is ready, meaning that it takes part in a working cluster. `/readyz`, `grpc.health.v1` and
+//! the cluster status all use this one check.
 
 use super::Context;
 use crate::membership::NOT_A_MEMBER;
@@ -10,14 +11,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A node has caught up once it applies what was committed within this time. Under load it is never exactly level.
+/// A node has caught up once the applied index reaches a commit index that was seen at most this long ago. Under load,
+/// the applied index may never equal the latest commit index.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(1);
 
 impl Context {
     /// Checks that this node takes part in a working cluster.
     ///
     /// # Errors
-    /// What is missing.
+    /// A human-readable reason why the node is not ready.
     pub fn ready(&self) -> Result<(), String> {
         if self.stopping.is_cancelled() {
             return Err("this node is stopping".to_owned());
@@ -104,7 +106,8 @@ impl Context {
         }
     }
 
-    /// The leader's commit index. It is not saved, so it may be too low until the leader has committed an entry of its own.
+    /// Returns the leader's commit index, or `None` until an entry of the current term is committed. The commit index
+    /// is not persisted, and so may be too low until then.
     fn committed(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
         let announced = self.peers.histories.announced_commit();
         let id = metrics.cluster_committed.max(announced)?;

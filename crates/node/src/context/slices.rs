@@ -1,4 +1,4 @@
-//! Long queries, which give the machine thread back after each millisecond.
+//! Runs long queries in slices of one millisecond, so that the machine thread can apply entries in between.
 
 use super::Context;
 use crate::leader::LeaderView;
@@ -8,23 +8,23 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time for which one step of a long query runs.
+/// Time budget for one step of a long query.
 const SLICE: Duration = Duration::from_millis(1);
 
-/// The time of one step.
+/// The start time of one step of a long query, with which the step checks its time budget.
 #[derive(Clone, Copy)]
 pub(crate) struct Slice(Instant);
 
 impl Slice {
-    /// Returns true if the step should return.
+    /// Returns true if the step has used up its time budget and should return.
     pub(crate) fn is_over(self) -> bool {
         self.0.elapsed() >= SLICE
     }
 }
 
 impl Context {
-    /// Runs `step` on the machine thread until it returns true; entries are applied in between. `None` where this node is
-    /// stopping.
+    /// Runs `step` on the machine thread repeatedly until it returns true, and then returns `work`. Log entries are
+    /// applied between the steps. Returns `None` if this node is shutting down.
     pub(crate) async fn in_slices<T: Send + 'static>(
         &self,
         mut work: T,
@@ -43,7 +43,7 @@ impl Context {
         }
     }
 
-    /// Visits all interfaces in order of their names, in slices.
+    /// Calls `visit` for every interface in name order, in time slices on the machine thread.
     pub(crate) async fn visit_interfaces<T: Send + 'static>(
         &self,
         work: T,
@@ -64,7 +64,7 @@ impl Context {
         self.in_slices(work, step).await
     }
 
-    /// The messages that have failed in outages.
+    /// Collects, in time slices, the messages that failed during the outages which the circuit breakers have detected.
     pub(crate) async fn casualties(&self) -> Option<Casualties> {
         let casualties = self.ask(|view| Casualties::begin(&view)).await?;
         let step = |casualties: &mut Casualties, view: &LeaderView<'_>, slice: Slice| {
@@ -78,11 +78,13 @@ impl Context {
         self.in_slices(casualties, step).await
     }
 
-    /// A recent survey that reflects every operator action applied so far; `None` where this node does not lead.
+    /// Returns a recent survey of all interfaces that reflects every operator action applied so far. Reuses the cached
+    /// survey if it is still valid. `None` if this node is not the leader.
     pub(crate) async fn survey(&self) -> Option<Arc<Survey>> {
         let count_decisions = |view: LeaderView<'_>| view.leads().then(|| view.decision_count());
         let decision_count = self.ask(count_decisions).await??;
-        // Callers that wait for a slow survey share it.
+        // Take the time before waiting for the lock, so that callers queued behind a slow survey accept its result as
+        // recent.
         let asked = tokio::time::Instant::now();
         let mut last = self.overview.survey.lock().await;
         if let Some(survey) = last
@@ -98,7 +100,7 @@ impl Context {
             .await?;
         survey.casualties = self.casualties().await?;
         let survey = self.visit_interfaces(survey, Survey::add).await?;
-        // Without the leader's loops every stage would seem to lack workers.
+        // Check that this node still leads. Without the leader loops, every stage would appear to have no workers.
         self.ask(count_decisions).await??;
         let outdated = last.take();
         let finish = move |_: &_| {

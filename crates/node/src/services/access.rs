@@ -1,5 +1,5 @@
-//! The Access service: tokens, grants and denied certificates. Only admins on all interfaces get here, except to
-//! `GetCaller`.
+//! The Access service, which manages tokens, grants and denied certificates. Every RPC except `GetCaller` requires an
+//! admin on all interfaces.
 
 use super::admin::{Answer, Operator};
 use super::authorize::first_admins;
@@ -25,9 +25,9 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, PoisonError};
 use tonic::{Request, Response};
 
-/// Lifetimes of a token: 1 s to 10 years, however many of them are leap years.
+/// The allowed lifetimes of a token, in milliseconds: from 1 s to 10 years of 366 days.
 const VALID_FOR_MS: RangeInclusive<u64> = 1_000..=3_660 * 24 * 3_600_000;
-/// Interfaces that one question to the machine thread compares with a grant.
+/// Maximum number of interfaces that one query on the machine thread compares with a grant.
 const MATCHED_AT_ONCE: usize = 2_000;
 
 /// Implements `AccessService`.
@@ -46,7 +46,7 @@ impl AccessControl {
         self.reader.context.gate.now()
     }
 
-    /// The tokens and grants with every change that was acknowledged before.
+    /// Reads the tokens and grants linearizably, so that they include every change acknowledged before this call.
     async fn access(&self) -> Result<Arc<Access>, Failure> {
         let read = self
             .reader
@@ -54,13 +54,15 @@ impl AccessControl {
         read.await
     }
 
-    /// Prepares a change by the caller of `request`.
+    /// Prepares an access change by the caller of `request`: checks the feature level, and stores the bootstrap admins
+    /// if the state has no admin yet.
     async fn admin<T>(&self, request: &Request<T>) -> Result<Operator, Failure> {
         let admin = Operator::of(&self.reader, request)?;
         admin
             .require_level_3("changing tokens, roles or the audit retention")
             .await?;
-        // Otherwise granting admin to someone else would end the configured admin's access.
+        // Store the configured admins first. They count only while the state has no admin, so granting admin to someone
+        // else would otherwise lock them out.
         let context = &self.reader.context;
         if let Some(command) = first_admins(context) {
             propose(context, None, command, Vec::new()).await?;
@@ -75,7 +77,7 @@ impl AccessControl {
             .await
     }
 
-    /// Makes a change. Returns false if it was already so.
+    /// Applies an access change. Returns false if the state already matched, so that nothing changed.
     async fn change(&self, admin: &Operator, change: AccessChange) -> Result<bool, Failure> {
         match self.propose(admin, change).await? {
             Reply::AccessChanged { changed } => Ok(changed),
@@ -83,7 +85,8 @@ impl AccessControl {
         }
     }
 
-    /// Counts the interfaces with a grant's prefix, and those of them that have its stage or destination.
+    /// Returns the number of interfaces that have the grant's prefix, and how many of those also have the grant's stage
+    /// or destination.
     async fn count_matches(&self, grant: &RoleGrant) -> Result<(u64, u64), Failure> {
         let mut counts = (0, 0);
         let mut next = Some(Arc::<str>::from(""));
@@ -110,7 +113,7 @@ impl AccessControl {
         Ok(counts)
     }
 
-    /// The grant by which an identity has all that is `wanted`, or why there is none.
+    /// Returns the grant of `identity` that covers `wanted`, or a human-readable reason why the identity is denied.
     fn explain(
         &self,
         access: &Access,
@@ -333,7 +336,7 @@ impl AccessControl {
         let given = &request.get_ref().serial;
         let denied = request.get_ref().denied;
         let serial: Serial = given.parse().map_err(|allowed| {
-            // Anything longer could be a secret that was pasted by mistake.
+            // Quote only a short value, because a longer one could be a secret that was pasted by mistake.
             let value = match given.len() {
                 ..32 => format!("is {given:?}"),
                 bytes => format!("has {bytes} bytes"),
@@ -400,7 +403,8 @@ fn has_part(interface: &Interface, grant: &RoleGrant) -> bool {
     }
 }
 
-/// The refusal of a grant that matches nothing, although `with_prefix` interfaces have its prefix.
+/// Builds the failure for a grant that matches no interface. `with_prefix` is the number of interfaces that match at
+/// least the grant's prefix.
 fn unmatched(grant: &RoleGrant, with_prefix: u64) -> Failure {
     let RoleGrant { role, prefix, part } = grant;
     let (reason, what) = match role {

@@ -1,8 +1,8 @@
-//! The Admin service, and in modules of their own the Order, Search, Status and Backup services.
+//! The Admin service. Submodules implement the Order, Search, Status and Backup services.
 //!
-//! A service first checks that the call's interface is in the caller's scope. It then passes a query to the [`Reader`]
-//! of `crate::queries`, and a change to the [`Operator`], [`Producer`] or [`Consumer`] in `actions`. Contents leave
-//! only through a [`Disclosure`].
+//! A service first checks that the call's interface is in the caller's scope. A query then goes to the [`Reader`] of
+//! `crate::queries`, and a change to [`OperatorActions`], [`ProducerActions`] or [`ConsumerActions`] in `actions`.
+//! Message contents are returned only through a [`Disclosure`], which checks and audits the access.
 
 mod actions;
 mod backup;
@@ -37,7 +37,8 @@ use ordo_wire::v1;
 use std::sync::Arc;
 use tonic::Request;
 
-/// Implements `AdminService`. An [`Operator`] is made for each call, since the call names it.
+/// Implements `AdminService`. Each call gets a new [`OperatorActions`], which holds that call's caller and audit
+/// details.
 pub(super) struct Admin {
     reader: Reader,
     consumer: Consumer,
@@ -52,7 +53,7 @@ impl Admin {
         }
     }
 
-    /// The operator of a call about `interface`, which must be in its scope.
+    /// Checks that `interface` is in the caller's scope, and returns the [`OperatorActions`] for the call.
     fn operator<T>(&self, request: &Request<T>, interface: &str) -> Result<Operator, Failure> {
         Caller::of(request).check(interface)?;
         Operator::of(&self.reader, request)
@@ -61,7 +62,8 @@ impl Admin {
 
 ordo_wire::unary_methods!(AdminService, methods, Admin);
 
-/// Implements RPCs by a method of [`Operator`]. `Request.field` names an interface that must be in the caller's scope.
+/// Generates RPC handlers that each delegate to a method of [`OperatorActions`]. In `Request.field`, the optional field
+/// names an interface that must be in the caller's scope.
 macro_rules! operator_calls {
     ($($rpc:ident($request:ident $(.$interface:ident)?) -> $response:ident = $method:ident;)*) => {$(
         async fn $rpc(&self, request: Request<v1::$request>) -> Answer<v1::$response> {
@@ -365,7 +367,7 @@ impl Admin {
         let context = &self.reader.context;
         let actor = Actor::if_audited(&request)?;
         let reclaimed = context.resources.disk.reclaim_now().await?;
-        // Afterward, since a full disk may take no row.
+        // Write the audit row after reclaiming, because a full disk may have no space for the row.
         if let Some(actor) = actor {
             let detail = format!("disk of node {}", context.config.node_id);
             actor.record_if_possible(context, "reclaim", detail).await;

@@ -1,4 +1,5 @@
-//! The layer in front of all public services: admits a call, and attaches its [`Caller`] and its tracing span.
+//! The middleware in front of all public services, which authenticates and authorizes each call, and attaches the
+//! [`Caller`] and a tracing span.
 
 mod rechecked;
 
@@ -26,12 +27,14 @@ use tonic::body::Body;
 use tower::{Layer, Service};
 use tracing::{Instrument as _, Span, field};
 
-/// Time that a node waits, before it refuses a caller, to learn of a token or a grant that was just made.
+/// How long a node waits to catch up with the leader before denying a caller, whose token or grant may have just been
+/// created.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(1);
-/// Calls at once that need no credentials, where roles are required. Strangers could otherwise take all of the node's.
+/// Maximum number of concurrent calls that need no credentials, when roles are required. Without a limit,
+/// unauthenticated clients could use up all of the node's calls.
 const OPEN_CALLS_MAX: usize = 1_024;
 
-/// A layer of the public server.
+/// The tower layer that authenticates and authorizes every call to the public port.
 #[derive(Clone)]
 pub(crate) struct Authorize {
     context: Arc<Context>,
@@ -62,7 +65,7 @@ impl<S> Layer<S> for Authorize {
     }
 }
 
-/// A service behind [`Authorize`].
+/// A service wrapped by [`Authorize`], which passes on only the calls that are admitted.
 #[derive(Clone)]
 pub(crate) struct Authorized<S> {
     inner: S,
@@ -95,7 +98,7 @@ where
             let response = self.inner.call(request);
             return Box::pin(async { Ok(holding(response.await?, permit)) });
         }
-        // The service that is ready goes with the call.
+        // Move the service that `poll_ready` was called on into the future, and keep the clone, which may not be ready.
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
         let context = Arc::clone(&self.layer.context);
@@ -114,7 +117,8 @@ where
             }
             let admitted = admit(&context, &mut caller, rpc, has_credential).await;
             Span::current().record("caller", field::display(caller.name()));
-            // A node that sends a caller to the leader may not have looked at its credentials.
+            // Record the call for the status's list of insecure clients. Skip a refused caller whose credentials are
+            // unverified, because a node may redirect to the leader without checking them.
             if caller.identity().is_some() || !has_credential || admitted.is_ok() {
                 remote.saw_call(caller.identity());
             }
@@ -142,14 +146,14 @@ where
     }
 }
 
-/// Returns true if the response sends the client to this address.
+/// Returns true if the response redirects the client to a leader at `address`.
 fn redirects_to(response: &Response<Body>, address: &HeaderValue) -> bool {
     let status = Status::from_header_map(response.headers());
     let leader = status.and_then(|status| Failure::from_status(&status).leader);
     leader.is_some_and(|leader| *address == leader)
 }
 
-/// Keeps `permit` until the response is dropped, which is when its call ends.
+/// Attaches `permit` to the response body, so that the permit is released only when the call ends.
 fn holding(response: Response<Body>, permit: impl Send + 'static) -> Response<Body> {
     let hold = move |status| {
         let _held = &permit;
@@ -158,7 +162,8 @@ fn holding(response: Response<Body>, permit: impl Send + 'static) -> Response<Bo
     response.map(|body| Body::new(body.map_err(hold)))
 }
 
-/// Decides by tokens and grants that are recent enough for the RPC.
+/// Authenticates and authorizes a call, after making sure that this node's copy of the tokens and grants is recent
+/// enough for the RPC.
 async fn admit(
     context: &Context,
     caller: &mut Caller,
@@ -170,10 +175,11 @@ async fn admit(
     if has_credential && rpc.permission == Permission::AccessControl {
         lead(context).await?;
     }
-    // Without credentials the answer does not depend on the state.
+    // A call without credentials gets the same result whatever the tokens and grants are.
     let needs_state = gate.mode == AccessMode::Required && has_credential;
     let needs_leader = needs_state && !rpc.is_served_without_leader();
-    // A new leader does not wait for the next periodic confirmation.
+    // A newly elected leader confirms its copy on demand, instead of refusing calls until the next periodic
+    // confirmation.
     if needs_leader && !gate.is_current() && !(leads(context) && catch_up(context, arrived).await) {
         return Err(behind(context));
     }
@@ -183,8 +189,8 @@ async fn admit(
     if needs_state && failure.reason == Reason::IdentityProviderUnavailable {
         return Err(failure);
     }
-    // Clients give up on a denial, so it must not come from a copy that lacks a new token or grant. They retry a call
-    // that is rate-limited.
+    // Clients do not retry a denial, so catch up before denying: this node's copy may lack a new token or grant. A
+    // rate-limited call needs no catch-up, because clients retry it.
     let is_limited = failure.reason == Reason::Unauthenticated && gate.is_limited(caller.address());
     if !needs_state || is_limited {
         return caller.deny(|| failure);
@@ -199,7 +205,7 @@ fn leads(context: &Context) -> bool {
     context.proposer.run().is_some() && context.proposer.has_quorum()
 }
 
-/// Waits briefly until this node has every change that was acknowledged before `at`. Returns true if it has.
+/// Waits briefly until this node has applied every change that was acknowledged before `at`. Returns false on timeout.
 async fn catch_up(context: &Context, at: Instant) -> bool {
     let caught_up = async {
         if leads(context) {
@@ -211,7 +217,8 @@ async fn catch_up(context: &Context, at: Instant) -> bool {
     timeout(CATCH_UP_WITHIN, caught_up).await.is_ok()
 }
 
-/// The refusal of a node whose copy of the tokens and grants may be out of date, with a hint at the leader.
+/// Builds the failure for a call to a node whose copy of the tokens and grants may be stale, with a redirect to the
+/// leader.
 fn behind(context: &Context) -> Failure {
     let hint = not_leader(context);
     match hint.reason {
@@ -223,7 +230,8 @@ fn behind(context: &Context) -> Failure {
     }
 }
 
-/// The command that stores the admins of the configuration, if the state has none yet and can have them.
+/// Returns the command that stores the configuration's bootstrap admins in the replicated state. `None` if none are
+/// configured, the state already has an admin, or the feature level is below 3.
 pub(crate) fn first_admins(context: &Context) -> Option<Command> {
     let gate = &context.gate;
     let is_due = !gate.first_admins.is_empty()

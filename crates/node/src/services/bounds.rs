@@ -1,20 +1,23 @@
-//! Bounds of the streams' frames, queues and waits.
+//! Limits and timeouts for the frames and queues of client streams.
 
 use std::time::Duration;
 
-/// Items after which a frame to a client is sent.
+/// Number of items at which a frame to a client counts as full.
 pub(super) const FRAME_ITEMS: usize = 1_024;
-/// Bytes that are reserved in a frame for each item; those with a large body take more.
+/// Bytes to preallocate in a frame's buffer for each item. An item with a large body needs more.
 pub(super) const ITEM_BYTES: usize = 512;
-/// Most frames to a client that may wait for the network.
+/// Maximum number of frames per stream that are queued for sending to the client.
 pub(super) const FRAMES_WAITING: usize = 2;
-/// Most results in one response; while as many wait for the client, no frame is read from it.
+/// Maximum number of results in one response. While this many are queued for a client, its stream reads no further
+/// frames.
 pub(super) const RESULTS: usize = 8_192;
-/// Time that a client has to read what is sent to it. Then its stream ends, and the messages it held go to others.
+/// How long a client may leave responses unread. After that the stream ends, and the client's messages go to other
+/// clients.
 pub(super) const READ_WITHIN: Duration = Duration::from_secs(30);
-/// Events of one stream after which it waits for the machine to handle them.
+/// Number of events that a stream may send to the machine thread before waiting for them to be handled.
 pub(super) const EVENTS_AHEAD: usize = 256;
-/// Extended leases that count as one event.
+/// Number of lease extensions that count as one event toward `EVENTS_AHEAD`.
 pub(super) const HOLDS_PER_EVENT: usize = 64;
-/// Time that a stream waits, before it ends, for the results of its proposals.
+/// How long a closing stream waits for the results of its proposals in flight, and for the client to accept the final
+/// status.
 pub(super) const ENDS_WITHIN: Duration = Duration::from_secs(1);

@@ -1,4 +1,5 @@
-//! The Delivery service: sends what the releaser releases and takes answers, one proposal per frame.
+//! The Delivery service, which sends the releaser's deliveries to consumers and receives their answers. Each frame of
+//! answers becomes one proposal.
 
 mod answer;
 mod audit;
@@ -41,7 +42,7 @@ use subscribe::Claims;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Most frames of answers from one stream that may be on their way.
+/// Maximum number of answer frames per stream whose proposals are in flight.
 const ANSWER_FRAMES: usize = 64;
 
 /// Implements [`DeliveryService`].
@@ -90,7 +91,7 @@ impl Deliver {
     }
 }
 
-/// The task behind one stream.
+/// The task that serves one consumer's delivery stream.
 struct Pump {
     stream: Stream,
     row: SessionRow,
@@ -98,18 +99,21 @@ struct Pump {
     push: mpsc::UnboundedSender<DeliverPush>,
     last_seen: Arc<LastSeen>,
     heartbeats: Heartbeats,
-    /// Grant and progress of each subscription; `None` until it is granted.
+    /// The grant and progress of each subscription, by subscription number. The value is `None` until the subscription
+    /// is granted.
     subscriptions: BTreeMap<u32, Option<Granted>>,
     claims: Claims,
-    /// The number of queries for positions that were sent and are not answered, and when they were sent.
+    /// The number of unanswered queries for the receiver's stored positions, and when they were sent. `None` if no
+    /// query is open.
     open_queries: Option<(usize, tokio::time::Instant)>,
-    /// Pushes from the releaser that are not written yet.
+    /// Deliveries and state changes from the releaser that have not been written to the stream yet.
     out: VecDeque<DeliverPush>,
-    /// Subscriptions with deliveries in `out`, and some that had any there since it was last empty.
+    /// The subscriptions that may have deliveries queued in `out`. This is a superset, which is cleared when `out`
+    /// becomes empty.
     delivering: BTreeSet<u32>,
-    /// Answers that were proposed, oldest first.
+    /// Frames of answers whose proposals are in flight, oldest first.
     pending: Outstanding<Answers>,
-    /// The next response, apart from deliveries.
+    /// The parts of the next response that have accumulated so far, except for deliveries.
     next: v1::DeliverResponse,
 }
 
@@ -131,25 +135,28 @@ impl Pump {
         if self.stream.is_excused {
             self.last_seen.excuse();
         }
-        // The consumer is notified first: it may have another leader to find, and the machine may be busy.
+        // Notify the consumer before the machine thread, which may be busy, so that the consumer can start looking for
+        // another leader.
         if let Err(failure) = ended {
             end(&responses, &failure).await;
         }
         let numbers: Vec<u32> = self.subscriptions.keys().copied().collect();
-        // Open queries can outlast the last subscription.
+        // Send one event even without subscriptions, because position queries may still be open after the last
+        // subscription ended.
         let none = numbers.is_empty().then_some(&[][..]);
-        // There may be one for each interface: the machine has to get to something else in between.
+        // There may be a subscription for every interface, so send them in chunks and let the machine thread do other
+        // work in between.
         for numbers in numbers.chunks(EVENTS_AHEAD).chain(none) {
             let left = Event::ConsumerLeft {
                 session: self.stream.session,
                 numbers: numbers.to_vec(),
             };
-            // A machine that has ended needs no word of it.
+            // This fails only if the machine thread has stopped, which then needs no notification.
             let _ = self.stream.tell(left, numbers.len()).await;
         }
     }
 
-    /// Serves the stream until the consumer leaves or the stream has to end.
+    /// Serves the stream until the consumer disconnects or a failure ends the stream.
     async fn serve(
         &mut self,
         incoming: &mut Streaming<v1::DeliverRequest>,
@@ -158,7 +165,8 @@ impl Pump {
     ) -> Result<(), Failure> {
         let context = Arc::clone(&self.stream.context);
         loop {
-            // Results that the client does not read would pile up without limit if its answers were still read.
+            // Backpressure: stop reading answers while too many results are unsent, or they would pile up without
+            // limit.
             let waits = self.next.results.len() + self.next.states.len() + self.out.len();
             let reads = self.pending.has_capacity() && waits < RESULTS;
             let may_deliver = self.may_deliver();
@@ -177,7 +185,8 @@ impl Pump {
                 number = self.heartbeats.next(&context) => self.next.heartbeat = number,
                 Some(push) = pushes.recv() => {
                     self.queue(push);
-                    // One turn for all: with many interfaces they come with a delivery each, which costs less than a turn.
+                    // Drain all queued pushes at once. With many interfaces each push has a single delivery, which
+                    // costs less than an iteration of the outer loop.
                     while let Ok(push) = pushes.try_recv() {
                         self.queue(push);
                     }
@@ -204,13 +213,15 @@ impl Pump {
         !self.row.is_pending() && self.stream.context.may_deliver()
     }
 
-    /// Queues a push. Unwritten deliveries under a lower epoch are dropped: they need not be sent any more.
+    /// Queues a push from the releaser for sending. A new grant or the end of a subscription drops that subscription's
+    /// unsent deliveries, whose epoch is over.
     fn queue(&mut self, push: DeliverPush) {
         match push {
             DeliverPush::Deliveries { number, .. } => {
                 self.delivering.insert(number);
             }
-            // After a change of leader thousands of them come at once.
+            // Scan the queue only if the subscription may have queued deliveries, because thousands of grants arrive at
+            // once after a leader change.
             DeliverPush::Granted { number, .. } | DeliverPush::Ended { number, .. }
                 if self.delivering.remove(&number) =>
             {
@@ -222,15 +233,16 @@ impl Pump {
         self.out.push_back(push);
     }
 
-    /// Handles one frame of the client.
+    /// Handles one request frame from the consumer.
     async fn frame(&mut self, frame: v1::DeliverRequest) -> Result<(), Failure> {
         let bytes = frame.encoded_len();
         let context = Arc::clone(&self.stream.context);
-        // Handled before the rest of the frame: a consumer that subscribes is alive.
+        // Record the consumer as alive before handling the rest of the frame. A subscription counts as a heartbeat.
         if frame.heartbeat != 0 || !frame.subscribe.is_empty() {
             self.last_seen.touch();
         }
-        // Proposed before the grants, so that deliveries hardly ever wait for it.
+        // Propose the session's audit row before the subscriptions' grants, so that deliveries rarely have to wait for
+        // the row.
         if self.row.is_due(&self.stream.caller) {
             self.row = audit::propose_row(&self.stream, &frame.subscribe);
         }
@@ -282,7 +294,8 @@ impl Pump {
         Ok(())
     }
 
-    /// Handles the replies to the oldest frame of answers.
+    /// Converts the state machine's replies for the oldest frame of answers to results, and queues them for the
+    /// consumer.
     fn answered(&mut self, answers: Answers, proposed: Proposed) -> Result<(), Failure> {
         let context = &self.stream.context;
         let replies = proposed.map_err(|error| failed(context, error))?;
@@ -292,7 +305,7 @@ impl Pump {
         Ok(())
     }
 
-    /// Loads the bodies for the next frame into memory.
+    /// Prefetches the message bodies for the next frame into memory.
     async fn read_ahead(&self) {
         let deliveries = self.out.iter().filter_map(|push| match push {
             DeliverPush::Deliveries {
@@ -318,7 +331,8 @@ impl Pump {
         read_ahead(&self.stream.context, &bodies).await;
     }
 
-    /// Builds the next response, up to a frame's size; bodies are read here.
+    /// Builds the next response frame from the queued items, up to the frame size limit. Message bodies are read from
+    /// the store here.
     fn response(&mut self, may_deliver: bool) -> Result<Encoded, Failure> {
         let pushes = self.out.len().min(FRAME_ITEMS);
         let mut frame = Encoded(Vec::with_capacity(pushes * ITEM_BYTES));
@@ -335,8 +349,8 @@ impl Pump {
         let mut items = 0;
         while !size.is_full() && items < FRAME_ITEMS {
             let Some(push) = self.out.front() else { break };
-            // A client handles states before deliveries, so a state that came later than deliveries goes into the next
-            // frame.
+            // A client handles a frame's states before its deliveries. To keep the order, a state that was queued after
+            // deliveries must wait for the next frame.
             let fits = if is_delivery(push) {
                 may_deliver
             } else {
@@ -373,7 +387,9 @@ impl Pump {
                 }
                 DeliverPush::Update(update) => {
                     if let Some(Some(granted)) = self.subscriptions.get_mut(&update.subscription) {
-                        // The relay may have begun it under an earlier epoch, and a hold keeps it from being sent again.
+                        // Allow an answer for the head even if that message was not sent under this epoch. The relay
+                        // may have started the delivery under an earlier epoch, and a hold prevents sending the message
+                        // again.
                         granted.sent = granted.sent.max(granted.checkpoint.next());
                     }
                     size.add(&update);
@@ -412,7 +428,8 @@ impl Pump {
         Ok(frame)
     }
 
-    /// Writes deliveries until the frame is full. Returns their number and the remaining ones.
+    /// Encodes one subscription's deliveries until the frame is full. Returns the number written, and the deliveries
+    /// left for the next frame.
     fn write(
         &mut self,
         number: u32,
@@ -438,7 +455,8 @@ impl Pump {
                 Written::Yes => {}
                 Written::NextFrame => break,
                 Written::Gone => {
-                    // Acknowledged under another epoch in the meantime: nothing behind it may be sent under this one.
+                    // The body is gone because the message was acknowledged under another epoch meanwhile. No later
+                    // message may be sent under this epoch.
                     tracing::debug!(interface = %granted.interface, %sequence, %epoch, "a delivery was already acknowledged under another epoch");
                     granted.broken = true;
                     return Ok((sent, Vec::new()));
@@ -529,7 +547,7 @@ const fn is_delivery(push: &DeliverPush) -> bool {
     matches!(push, DeliverPush::Deliveries { .. })
 }
 
-/// Adds a delivery to `Deliveries`, if the frame admits its body.
+/// Reads a delivery's body and encodes the delivery into `to`, unless the body is missing or too large for this frame.
 fn write_delivery(
     context: &Context,
     interface: InterfaceId,
@@ -560,7 +578,7 @@ fn write_delivery(
     Ok(written.unwrap_or(Written::Gone))
 }
 
-/// Adds a `Delivery` to `Deliveries`.
+/// Appends one encoded `Delivery` to the protobuf message `Deliveries` in `to`.
 fn encode(to: &mut Encoded, delivery: &Delivery, payload: &[u8], headers: &[Header]) {
     let message_id = delivery.message_id.0;
     let content = match &delivery.content {

@@ -1,5 +1,5 @@
-//! The outermost layer of the public server: refuses a client that has seen a higher incarnation than this node's, and
-//! every client of a superseded cluster. It adds the node's incarnation to every response.
+//! The outermost middleware of the public server. This layer refuses a client that has seen a higher incarnation than
+//! this node's, and every client of a superseded cluster. It also adds the node's incarnation to every response.
 
 use crate::access::Gate;
 use futures_util::future::BoxFuture;
@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use tonic::body::Body;
 use tower::{Layer, Service};
 
-/// A layer of the public server.
+/// The tower layer that refuses calls if this node belongs to an outdated incarnation or a superseded cluster.
 #[derive(Clone)]
 pub(crate) struct Fence(Arc<Gate>);
 
@@ -30,7 +30,7 @@ impl<S> Layer<S> for Fence {
     }
 }
 
-/// A service behind a [`Fence`].
+/// A service wrapped by [`IncarnationFence`], which checks the client's incarnation before passing on a call.
 #[derive(Clone)]
 pub(crate) struct Fenced<S> {
     inner: S,
@@ -60,7 +60,8 @@ where
                 Err(failure) => failure.to_status().into_http(),
             };
             let mut own = gate.restores.incarnation().0;
-            // After a recovery is undone, the cluster that serves has the lower incarnation, and clients must accept it.
+            // A superseded cluster must not raise the incarnation that clients have seen. If a recovery is undone, the
+            // cluster that serves has the lower incarnation, and clients must still accept it.
             if gate.restores.superseded().is_some() {
                 own = own.min(known);
             }

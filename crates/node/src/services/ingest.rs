@@ -1,4 +1,5 @@
-//! The Ingest service: frames in, one proposal per frame, results in order.
+//! The Ingest service, which receives frames of messages from producers. Each frame becomes one proposal, and the
+//! results are returned in order.
 
 mod accept;
 mod originals;
@@ -31,9 +32,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Most frames of one stream that may be on their way.
+/// Maximum number of frames per ingest stream whose proposals are in flight.
 const STREAM_FRAMES: usize = 256;
-/// Time without a response after which a waiting producer gets an empty one. The libraries wait twice as long.
+/// Time without a response after which a waiting producer gets an empty keep-alive response. The client libraries time
+/// out after twice as long.
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(5);
 
 /// Implements [`IngestService`].
@@ -65,15 +67,16 @@ impl Ingest {
     }
 }
 
-/// The task behind one stream.
+/// The task that serves one producer's ingest stream.
 struct Pump {
     stream: Stream,
     acceptor: Acceptor,
-    /// Frames that have no results yet.
+    /// Frames that are waiting for their results, oldest first.
     pending: Outstanding<Frame>,
-    /// Results that are not written yet. Their messages no longer use capacity of their interface.
+    /// Results that have not been written to the stream yet. Their messages no longer hold an admission permit.
     results: VecDeque<v1::IngestResult>,
-    /// Reason for the stream to end once its results are written, and the time at which it ends without them.
+    /// Set once the stream is closing: the failure to send after the remaining results, and the deadline after which
+    /// those results are dropped.
     ends: Option<(Failure, Instant)>,
 }
 
@@ -125,7 +128,8 @@ impl Pump {
                         tracing::debug!("an ingest client disconnected before it received its results");
                         return;
                     };
-                    // Without their results, the producer sends these messages to the new cluster.
+                    // Withhold the results on a superseded cluster, so that the producer sends these messages again to
+                    // the new cluster.
                     if let Some(failure) = context.gate.restores.superseded() {
                         return permit.send(Err(failure.to_status()));
                     }
@@ -168,7 +172,8 @@ impl Pump {
         self.ends = Some((failure, Instant::now() + ENDS_WITHIN));
     }
 
-    /// Ends the run for this stream: results from it are still sent, but nothing more is read.
+    /// Begins to close the stream because the leader's run has ended. Pending results are still sent, but no further
+    /// frame is read.
     fn lose(&mut self) {
         let leads = matches!(
             *self.stream.leadership.borrow(),
@@ -189,7 +194,7 @@ impl Pump {
         Ok(())
     }
 
-    /// Handles the replies to the oldest frame.
+    /// Converts the state machine's replies for the oldest frame to results, and queues them for the producer.
     async fn answered(&mut self, frame: Frame, proposed: Proposed) {
         let context = &self.stream.context;
         let results = match proposed {
@@ -203,7 +208,7 @@ impl Pump {
                 }
                 self.results.extend(results);
             }
-            // Messages sent later must not be answered before this one.
+            // Drop all later frames too, because their results must not reach the producer before this frame's.
             Err(failure) => {
                 self.pending.clear();
                 self.end(failure);
@@ -211,15 +216,15 @@ impl Pump {
         }
     }
 
-    /// Takes the results for one response.
+    /// Removes and returns as many queued results as fit in one response.
     fn next_results(&mut self) -> Vec<v1::IngestResult> {
         let count = ResponseSize::frame().count(self.results.iter().take(RESULTS));
         self.results.drain(..count).collect()
     }
 }
 
-/// Sends empty responses while a slow link replicates, and never returns. The producer would otherwise give up and send
-/// its messages again, whose copies would then wait for the same link.
+/// Sends empty keep-alive responses while replication is slow but progressing. Never returns. Without them the producer
+/// would time out and resend its messages, adding load to the same slow link.
 async fn keep_alive<T>(
     context: &Context,
     responses: &Responses<v1::IngestResponse>,
@@ -229,15 +234,15 @@ async fn keep_alive<T>(
         tokio::time::sleep_until(*silent_since + KEEP_ALIVE_AFTER).await;
         *silent_since = Instant::now();
         if context.peers.liveness.replicates() {
-            // If the channel is full, the producer has responses to read.
+            // If the channel is full, the producer already has responses to read and needs no keep-alive.
             let _ = responses.try_send(Ok(v1::IngestResponse::default()));
         }
     }
 }
 
-/// Waits until `run` is no longer the leader's current run.
+/// Waits until `run` is no longer this leader's current run.
 async fn run_over(leadership: &mut watch::Receiver<LeadershipStatus>, run: RunId) {
-    // The proposer disappears with the node, and the run with it.
+    // An error means that the proposer was dropped at shutdown, which also ends the run.
     let _ = leadership
         .wait_for(|leadership| leadership.run() != Some(run))
         .await;

@@ -1,12 +1,13 @@
-//! Frames that one stream has proposed and that have no results yet.
+//! The queue of one stream's frames whose proposals are in flight.
 
 use crate::proposer::{Pending, Proposed};
 use std::collections::VecDeque;
 
-/// Bytes on their way after which a stream's next frame has to wait; a single frame may be larger.
+/// Number of bytes in flight at which a stream stops reading frames. A single frame may exceed this.
 const STREAM_BYTES: usize = 4 * 1024 * 1024;
 
-/// One stream's frames on their way, oldest first, limited in number and bytes: a client that sends more has to wait.
+/// One stream's frames whose proposals are in flight, oldest first. The limits on their number and size apply
+/// backpressure to the client.
 pub(super) struct Outstanding<T> {
     frames: VecDeque<InFlightFrame<T>>,
     frames_max: usize,
@@ -15,7 +16,7 @@ pub(super) struct Outstanding<T> {
 
 struct InFlightFrame<T> {
     frame: T,
-    /// The replies to its commands; `None` if it had none to propose.
+    /// The future replies to the frame's commands; `None` if the frame had no commands to propose.
     proposed: Option<Pending>,
     bytes: usize,
 }
@@ -47,7 +48,8 @@ impl<T> Outstanding<T> {
         });
     }
 
-    /// Waits for the replies to the oldest frame and takes it; for ever while there is none.
+    /// Waits for the replies to the oldest frame, and removes that frame from the queue. Never returns if the queue is
+    /// empty.
     pub(super) async fn next(&mut self) -> (T, Proposed) {
         let proposed = match self.frames.front_mut().map(|oldest| &mut oldest.proposed) {
             Some(Some(pending)) => pending.await,

@@ -1,5 +1,6 @@
-//! Shared parts of the services' streams. Each service has a task per stream that waits for whatever comes first: the
-//! end of the lead, replies, something to write, a frame of the client. What comes before what is its own affair.
+//! Code that the streaming services share. Each stream is served by one task, which waits for the loss of leadership,
+//! replies to its proposals, a chance to write, or a frame from the client. Each service chooses its own priorities
+//! among these.
 
 pub(super) mod session_row;
 
@@ -19,32 +20,33 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 use tracing::Instrument as _;
 
-/// Channel for the responses of one stream.
+/// The sending end of the channel for one stream's responses.
 pub(super) type Responses<T> = mpsc::Sender<Result<T, Status>>;
-/// The responses of one stream, as the client gets them.
+/// The receiving end of the channel for one stream's responses, which tonic sends to the client.
 pub(super) type ResponseStream<T> = ReceiverStream<Result<T, Status>>;
 
-/// State common to all kinds of streams.
+/// The state that the ingest, work and delivery streams have in common.
 pub(super) struct Stream {
     pub(super) context: Arc<Context>,
     pub(super) caller: Caller,
-    /// True once the stream has to end for its caller's access. What it holds is then given up without counting a loss.
+    /// True if the stream is ending because its caller's access has ended. The messages that the client holds are then
+    /// taken back without counting a loss.
     pub(super) is_excused: bool,
     pub(super) session: SessionId,
     pub(super) leadership: watch::Receiver<LeadershipStatus>,
     pub(super) run: RunId,
-    /// See [`LeadershipStatus::first_run`].
+    /// The first run of the period of leadership in which this stream opened. See [`LeadershipStatus::first_run`].
     first_run: RunId,
-    /// Events sent since the machine was last waited for.
+    /// The number of events that this stream has sent since last waiting for the machine thread to catch up.
     ahead: usize,
-    /// Time that the client has to read what waits for it.
+    /// How long the client may leave a response unread before the stream ends.
     pub(super) patience: Duration,
-    /// Time since which something has been waiting for the client to read.
+    /// The time since which a response has been waiting for the client to read; `None` after the timeout was reset.
     unread_since: Option<Instant>,
 }
 
 impl Stream {
-    /// Opens a stream, as soon as this node leads.
+    /// Opens a stream. Fails unless this node is the leader, after waiting briefly if it was just elected.
     pub(super) async fn open(context: &Arc<Context>, caller: Caller) -> Result<Self, Status> {
         let leadership = context.proposer.leadership();
         let (run, first_run) = lead(context).await?;
@@ -62,9 +64,9 @@ impl Stream {
         })
     }
 
-    /// Puts an event into the machine's queue, which has no limit of its own: now and then this waits until the machine
-    /// has handled it, so that no client fills the queue faster than it is emptied. `size` is 1 for all but long
-    /// events.
+    /// Sends an event to the machine thread. That queue is unbounded, so after every `EVENTS_AHEAD` events this waits
+    /// until the machine thread has caught up, which keeps a client from flooding the queue. `size` is the event's
+    /// weight, which is 1 except for large events.
     pub(super) async fn tell(&mut self, event: Event, size: usize) -> Result<(), Failure> {
         self.context.machine.send(event);
         self.ahead += size;
@@ -76,7 +78,8 @@ impl Stream {
         reached.map_err(|_| stopped(&self.context))
     }
 
-    /// Deadline for the client to read something, while something `waits` for it.
+    /// Returns the deadline by which the client must read a response. `waits` says whether a response is ready to be
+    /// sent; while none is, the deadline keeps moving.
     pub(super) fn read_by(&mut self, waits: bool) -> Instant {
         if !waits {
             self.unread_since = None;
@@ -84,12 +87,12 @@ impl Stream {
         *self.unread_since.get_or_insert_with(Instant::now) + self.patience
     }
 
-    /// Gives the client its full time to read again: it has taken something, or nothing was there for it before.
+    /// Restarts the client's read timeout, because the client has read a response or had none to read until now.
     pub(super) const fn renew_patience(&mut self) {
         self.unread_since = None;
     }
 
-    /// The failure of a client that does not read.
+    /// Builds the failure that ends the stream of a client that has not read its responses in time.
     pub(super) fn unread(&self) -> Failure {
         let text = format!(
             "the client did not read its responses for {} s: reconnect and resend unacknowledged requests",
@@ -98,8 +101,9 @@ impl Stream {
         Failure::new(Reason::Superseded, text)
     }
 
-    /// Waits until this node no longer leads, or has begun to lead again: its loops do not know the stream then. Also
-    /// returns when the caller's access ends, and follows its grants until then.
+    /// Waits until the stream must end, and returns the reason: the node shuts down, the caller's access ends, or the
+    /// period of leadership is over. After a re-election, the leader loops no longer know the stream. Keeps the
+    /// caller's grants up to date meanwhile.
     pub(super) async fn lost(&mut self) -> Failure {
         let stop = self.context.stop.clone();
         let first = self.first_run;
@@ -114,15 +118,16 @@ impl Stream {
         }
     }
 
-    /// Notes that the stream ends with this failure of its caller's access.
+    /// Records that the stream ends because its caller's access has ended, so that no loss is counted. Returns
+    /// `failure` unchanged.
     pub(super) const fn excuse(&mut self, failure: Failure) -> Failure {
         self.is_excused = true;
         failure
     }
 }
 
-/// Runs `task` until the caller's access ends, whatever it is waiting for then. This follows a copy of the caller: the
-/// task has to refresh the one that it checks against.
+/// Runs `task`, which is cancelled at any await point if the caller's access ends. This function watches a clone of
+/// `caller`, so the task must still refresh the `Caller` that the task's own checks use.
 pub(super) async fn while_permitted<T>(
     caller: &Caller,
     task: impl Future<Output = T>,
@@ -138,7 +143,7 @@ pub(super) async fn while_permitted<T>(
     }
 }
 
-/// Starts a stream's task, and answers the call with the responses that it sends.
+/// Spawns a stream's task, and returns the gRPC response that streams whatever the task sends.
 pub(super) fn spawn<T, F>(task: impl FnOnce(Responses<T>) -> F) -> Response<ResponseStream<T>>
 where
     F: Future<Output = ()> + Send + 'static,
@@ -148,28 +153,30 @@ where
     Response::new(ReceiverStream::new(receiver))
 }
 
-/// Lets other tasks run. A stream that always has another frame ready would otherwise keep the node's thread for as
-/// long as its buffers last.
+/// Yields to other tasks. A stream that always has another frame ready would otherwise occupy the runtime's thread
+/// until its buffers are empty.
 pub(super) async fn others_turn() {
     tokio::task::yield_now().await;
 }
 
-/// Ends a stream with its reason. A client that does not read can't keep it open.
+/// Ends a stream by sending `failure` as its final status. A timeout keeps a client that does not read from holding the
+/// stream open.
 pub(super) async fn end<T>(responses: &Responses<T>, failure: &Failure) {
     let sent = responses.send(Err(failure.to_status()));
-    // A client that has left needs no reason.
+    // Errors are ignored, because a client that has disconnected needs no status.
     let _ = tokio::time::timeout(ENDS_WITHIN, sent).await;
 }
 
-/// Ends a stream that can't be read any further: the client is gone, or has sent something that is not a frame and is
-/// sent the error.
+/// Ends a stream after a read error, and sends the error to the client. The client has either disconnected or sent an
+/// invalid frame.
 pub(super) async fn broken<T>(responses: &Responses<T>, status: Status) {
     tracing::debug!(code = ?status.code(), "a client's stream broke");
     let sent = responses.send(Err(status));
     let _ = tokio::time::timeout(ENDS_WITHIN, sent).await;
 }
 
-/// The client's next frame as it was read; `None` when there are no more, or the stream is [`broken`].
+/// Unwraps the result of reading the client's next frame. Returns `None` at the end of the stream, and after a read
+/// error, which is passed to [`end_after_read_error`].
 pub(super) async fn received<Q, T>(
     frame: Result<Option<Q>, Status>,
     responses: &Responses<T>,

@@ -1,4 +1,4 @@
-//! Serves the services that have only unary calls, with one server type for all: see [`ordo_wire::unary`].
+//! Serves all services that have only unary calls through a single server type. See [`ordo_wire::unary`].
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -10,7 +10,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use tower::service_fn;
 
-/// A call that has been started.
+/// The future of a unary call, which resolves to the encoded response.
 pub(super) type Started<'a> = BoxFuture<'a, Result<Response<Bytes>, Status>>;
 
 /// A service that has only unary calls.
@@ -22,7 +22,8 @@ pub(super) trait Methods: Send + Sync {
     fn call(&self, path: &str, request: Request<Bytes>) -> Result<Started<'_>, Status>;
 }
 
-/// Implements [`Methods`] by the type's own `async fn` of each method's name. [`ordo_wire::unary_methods`] calls it.
+/// Implements [`Methods`] for a type by dispatching each RPC to the type's `async fn` of the same name.
+/// [`ordo_wire::unary_methods`] invokes this macro.
 macro_rules! methods {
     ($type:ty, $name:literal $(, $method:ident($request:ident))*) => {
         impl $crate::services::unary::Methods for $type {
@@ -66,7 +67,8 @@ pub(super) fn encoded<Q: Rpc>(response: Response<Q::Response>) -> Response<Bytes
     Response::from_parts(metadata, message.to_frame(), extensions)
 }
 
-/// Most bytes of a request and of a response. `None` is tonic's default: 4 MiB for a request, and any response.
+/// Maximum sizes of a request and of a response, in bytes. `None` selects tonic's default: 4 MiB for a request, and no
+/// limit for a response.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Limits {
     pub(super) request: Option<usize>,

@@ -1,4 +1,4 @@
-//! Finds the view of an interface that admission control keeps.
+//! Looks up an `InterfaceView`, the cached summary of an interface that admission control keeps.
 
 use crate::calls::leadership::stopped;
 use crate::context::Context;
@@ -7,7 +7,7 @@ use ordo_core::{Interface, InterfaceId, State};
 use ordo_wire::status::Failure;
 use std::sync::Arc;
 
-/// The view of an interface by its name; `None` when there is no such interface.
+/// Returns admission control's view of the interface with this name; `None` if there is no such interface.
 pub(super) async fn view_named(
     context: &Context,
     name: &str,
@@ -19,7 +19,7 @@ pub(super) async fn view_named(
     learn(context, move |state| state.interface_named(&name)).await
 }
 
-/// The view of an interface by its id; `None` when there is no such interface.
+/// Returns admission control's view of the interface with this id; `None` if there is no such interface.
 pub(super) async fn view_of(
     context: &Context,
     id: InterfaceId,
@@ -30,8 +30,8 @@ pub(super) async fn view_of(
     learn(context, move |state| state.interface(id)).await
 }
 
-/// Asks the machine thread for an interface without a view. Only the state knows that there is none: views are gone as
-/// soon as another node leads.
+/// Handles a cache miss, by looking the interface up on the machine thread and caching its view. A miss does not prove
+/// that the interface is unknown, because all views are dropped when another node becomes the leader.
 async fn learn(
     context: &Context,
     find: impl for<'a> FnOnce(&'a State) -> Option<&'a Interface> + Send + 'static,

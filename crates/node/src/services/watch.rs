@@ -1,5 +1,5 @@
-//! The Watch service: reports what became of messages. Apply left that in the store, in the log's order and on every
-//! node, so any node answers, and none has to remember who watches.
+//! The Watch service, which streams the outcomes of messages. Apply writes these events to the store in log order on
+//! every node, so any node can serve a watch, and no node has to track the watchers.
 
 use super::bounds::{FRAME_ITEMS, READ_WITHIN};
 use super::stream::{ResponseStream, Responses, end, others_turn, spawn, while_permitted};
@@ -31,15 +31,16 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::{Request, Response, Status};
 
-/// Rows read at once: together they have at most a few megabytes.
+/// Number of watch rows that are read from the store at once. Together they have at most a few megabytes.
 const ROWS: usize = 16;
-/// Time in which more may happen before it is sent: a busy log would be read once for each of its entries.
+/// How long a watch waits for further events before reading them. Without the delay, a busy log would cause one read
+/// per entry.
 const GATHERS: Duration = Duration::from_millis(10);
-/// Time after which a stream with nothing to send says that it is alive.
+/// Interval at which an idle watch sends an empty response as a keep-alive.
 const SAYS_SO: Duration = Duration::from_secs(1);
-/// Time that a follower waits for the entries before a cursor.
+/// How long a follower waits to apply the log up to a client's cursor before redirecting the client to the leader.
 const APPLIED_WITHIN: Duration = Duration::from_secs(1);
-/// Upper bound for an encoded event: two names, and its id, cursor and numbers.
+/// Upper bound for the encoded size of an event: the interface and destination names, plus the id, cursor and numbers.
 const EVENT_BYTES_MAX: usize = INTERFACE_NAME_BYTES_MAX + NAME_BYTES_MAX + 256;
 
 const _: () = assert!(
@@ -82,7 +83,8 @@ impl Watch {
         };
         let looked = context.machine.query(look).await;
         let (checked, incarnation, began_empty) = looked.map_err(|_| stopped(context))?;
-        // An empty node does not know the cluster's incarnation yet.
+        // A node that has applied nothing does not know the cluster's incarnation and cannot judge the cursor, so
+        // redirect the client.
         checked.map_err(|failure| {
             if began_empty {
                 not_leader(context)
@@ -110,7 +112,7 @@ impl Watch {
     }
 }
 
-/// Refuses a prefix under which the caller could never see an interface.
+/// Refuses a watch prefix under which the caller's grants cover no interface.
 fn check_prefix(caller: &Caller, prefix: &str) -> Result<(), Failure> {
     let overlaps = |grant: &RoleGrant| {
         (grant.role.includes(Role::Producer) || grant.role.includes(Role::Viewer))
@@ -129,19 +131,20 @@ fn check_prefix(caller: &Caller, prefix: &str) -> Result<(), Failure> {
     })
 }
 
-/// A place between two events, written `INDEX.EVENT`, or `INCARNATION:INDEX.EVENT` from the first restore on.
+/// A position between two watch events. Its text form is `INDEX.EVENT`, or `INCARNATION:INDEX.EVENT` after the first
+/// restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Cursor {
-    /// A restored cluster gives the indexes of lost entries to new ones.
+    /// The incarnation in which the cursor was issued. A restored cluster reuses the indexes of lost log entries.
     incarnation: Incarnation,
-    /// The log entry of the next event.
+    /// The index of the log entry that has the next event.
     index: u64,
-    /// The next event's number in that entry.
+    /// The next event's number within its log entry.
     event: u32,
 }
 
 impl Cursor {
-    /// The place behind everything that this node has applied.
+    /// Returns the cursor just after the last entry that this node has applied.
     fn behind(context: &Context, incarnation: Incarnation) -> Self {
         Self {
             incarnation,
@@ -173,7 +176,7 @@ impl Cursor {
         }
     }
 
-    /// Fails if a restore has lost events before this place.
+    /// Fails if a restore has discarded events before this cursor.
     fn check(self, state: &State) -> Result<(), Failure> {
         let shared = |restore: Option<&RestorePoint>| {
             (restore.map_or(0, |restore| restore.log_index + 1), 0)
@@ -182,8 +185,9 @@ impl Cursor {
         cursors::check(state, "cursor", given, shared, Self::at)
     }
 
-    /// Fails if the log has not come this far, so that the watch would leave out all events until it has. A follower
-    /// may only be behind the node that returned the cursor: it waits a moment, and then refers to the leader.
+    /// Fails if the cursor is beyond the end of the log, because the watch would then skip all events up to the cursor.
+    /// A follower may merely lag behind the node that issued the cursor, so it waits briefly and then redirects to the
+    /// leader.
     async fn check_reached(
         self,
         context: &Arc<Context>,
@@ -224,22 +228,23 @@ impl fmt::Display for Cursor {
     }
 }
 
-/// The task behind one stream.
+/// The task that serves one watch stream.
 struct Watcher {
     context: Arc<Context>,
     caller: Caller,
-    /// Beginning of the names of interfaces that are of interest.
+    /// The name prefix of the interfaces whose events are sent.
     prefix: String,
     place: Reached,
-    /// The node had applied nothing when the stream began.
+    /// True if the node had applied no log entry when the stream began.
     began_empty: bool,
 }
 
-/// How far a watcher is. A client's cursor may be in the middle of a row.
+/// A watcher's position in the stored events. There are two cursors, because a client's cursor may point into the
+/// middle of a row.
 struct Reached {
     /// The next event to be sent.
     next: Cursor,
-    /// Where to look for the row that has it.
+    /// The position from which the store is read to find the row that contains the next event.
     row: Cursor,
 }
 
@@ -254,7 +259,8 @@ impl Watcher {
         }
     }
 
-    /// Sends everything that is there, and then what comes, until the client leaves or the node stops.
+    /// Sends all stored events after the cursor, and then new events as they occur, until the client disconnects or the
+    /// node stops.
     async fn serve(&mut self, responses: &Responses<v1::WatchResponse>) -> Result<(), Failure> {
         let mut say_at = Instant::now();
         let stop = self.context.stop.clone();
@@ -262,7 +268,7 @@ impl Watcher {
             if stop.is_cancelled() {
                 return Err(stopped(&self.context));
             }
-            // This refreshes the grants by which events are filtered.
+            // Polling this also refreshes the grants by which events are filtered.
             if let Some(failure) = self.caller.ended().now_or_never() {
                 return Err(failure);
             }
@@ -270,7 +276,8 @@ impl Watcher {
             let (events, more) = self.read().await?;
             self.check_incarnation().await?;
             if !events.is_empty() || say_at <= Instant::now() {
-                // It would say that it is alive, and never send an event.
+                // A node that is cut off from the cluster would send keep-alives forever but no events, so redirect the
+                // client.
                 if self.context.resources.is_apart(&self.context.raft) {
                     return Err(not_leader(&self.context));
                 }
@@ -287,7 +294,7 @@ impl Watcher {
                 };
                 match sent {
                     Ok(Ok(())) => say_at = Instant::now() + SAYS_SO,
-                    // The client has left.
+                    // The client has disconnected.
                     Ok(Err(_)) => return Ok(()),
                     Err(_) => return Err(unread(before)),
                 }
@@ -306,11 +313,13 @@ impl Watcher {
         }
     }
 
-    /// Ends the stream if this node has joined a restored cluster since it began: its cursor has to be checked again.
+    /// Fails if this node has joined a restored cluster since the stream began, because the client's cursor must then
+    /// be validated again.
     async fn check_incarnation(&self) -> Result<(), Failure> {
         let context = &self.context;
         let incarnation = if self.began_empty {
-            // The store has the events of a snapshot before the machine has loaded its state.
+            // Ask the machine thread, because while a snapshot is installed, the store has its events before the gate
+            // knows its incarnation.
             let asked = context.machine.query(|view| view.state.incarnation());
             asked.await.map_err(|_| stopped(context))?
         } else {
@@ -323,18 +332,19 @@ impl Watcher {
         Err(Failure::new(Reason::Superseded, text))
     }
 
-    /// Waits until this node has applied entries that were not read yet.
+    /// Waits until this node has applied log entries that the watch has not read yet.
     async fn applied(&self) {
         let mut data = self.context.raft.data_metrics();
         while self.context.store.applied().index() < self.place.next.index {
             if data.changed().await.is_err() {
-                // Consensus has stopped, and the node is about to.
+                // Raft has stopped, so the node is shutting down. Wait here until the caller notices the shutdown.
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// Reads the next events, and moves on behind them. Returns true if there are more already.
+    /// Reads the next events, and advances the watcher's position past them. The flag is true if more events may be
+    /// available immediately.
     async fn read(&mut self) -> Result<(Vec<v1::WatchEvent>, bool), Failure> {
         let context = &self.context;
         let behind = Cursor::behind(context, self.place.next.incarnation);
@@ -342,10 +352,12 @@ impl Watcher {
         let row = self.place.row;
         let look = move |store: &StateStore| {
             let rows = store.watched((row.index, row.event), ROWS)?;
-            // Asked afterwards, so that nothing can have gone between.
+            // Read the start of the retained events after the rows, so that a trim between the two reads cannot go
+            // unnoticed.
             Ok::<_, StoreError>((rows, store.watched_from()?))
         };
-        // Whoever follows the log reads what was written a moment ago, and is in memory. Others may wait for the disk.
+        // A watcher near the end of the log reads recent rows, which are in memory. Any other may have to wait for the
+        // disk, and so uses a blocking thread.
         let follows = behind.index.saturating_sub(row.index) <= ROWS as u64;
         let found = if follows {
             look(&context.store)
@@ -386,7 +398,8 @@ impl Reached {
         Self { next, row }
     }
 
-    /// Takes the next row, and returns its events that are to be sent.
+    /// Advances past one row, and returns the row's events that are not before the cursor and whose interface `wants`
+    /// accepts. `index` and `first` give the position of the row's first event.
     fn take(
         &mut self,
         index: u64,
@@ -442,7 +455,7 @@ fn event_to_proto(group: &WatchGroup, event: &WatchEvent) -> v1::WatchEvent {
     }
 }
 
-/// The failure of a client that does not read.
+/// Builds the failure that ends the watch of a client that has not read its events in time.
 fn unread(at: Cursor) -> Failure {
     let text = format!(
         "the client did not read its events for {} s: resume from cursor {at}",

@@ -1,4 +1,5 @@
-//! The Work service: sends the dispatcher's assignments and takes reports, one proposal per frame.
+//! The Work service, which sends the dispatcher's assignments to workers and receives their reports. Each frame of
+//! reports becomes one proposal.
 
 mod claims;
 mod hello;
@@ -42,14 +43,14 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 use turns::TurnOffset;
 
-/// Most frames of reports from one stream that may be on their way.
+/// Maximum number of report frames per stream whose proposals are in flight.
 const REPORT_FRAMES: usize = 64;
-/// Time for which results wait for assignments to go with. No worker is in a hurry to receive them, and a frame costs more
-/// than they do.
+/// How long results are delayed so that they can share a frame with assignments. Workers do not need results urgently,
+/// and a separate frame costs more than the results themselves.
 const RESULTS_WAIT: Duration = Duration::from_millis(2);
-/// Time between two signs of life of a stream that is not read because its earlier reports are not committed yet.
+/// Interval between keep-alives while a stream is not being read because too many of its reports are uncommitted.
 const HELD_BACK_EVERY: Duration = Duration::from_secs(1);
-/// Time that a new stream has to send its hello.
+/// How long a new stream may take to send its hello.
 const HELLO_WITHIN: Duration = Duration::from_secs(10);
 
 /// Implements [`WorkService`].
@@ -93,25 +94,27 @@ impl Work {
     }
 }
 
-/// The task behind one stream.
+/// The task that serves one worker's stream.
 struct Pump {
     stream: Stream,
     turns: TurnOffset,
     row: SessionRow,
-    /// Credits that the dispatcher gets once the row is committed. Until then it assigns nothing, so no lease runs.
+    /// The worker's credits, which are passed to the dispatcher only once the session's audit row is committed. Until
+    /// then nothing is assigned, so no lease runs.
     withheld_credits: u32,
-    /// The length of the worker's prefix.
+    /// The length of the worker's interface prefix, in bytes.
     prefix_bytes: u8,
     sent: Sent,
-    /// Set by the dispatcher when this worker loses a lease: it gets nothing more until it sends a frame.
+    /// Set by the dispatcher when one of this worker's leases expires. The worker then gets no assignments until it
+    /// sends a frame.
     silent: Arc<AtomicBool>,
-    /// Assignments from the dispatcher that are not written yet.
+    /// Assignments from the dispatcher that have not been written to the stream yet.
     assignments: VecDeque<Assignment>,
-    /// Reports that were proposed, oldest first.
+    /// Frames of reports whose proposals are in flight, oldest first.
     pending: Outstanding<Reports>,
-    /// The next response, apart from assignments.
+    /// The parts of the next response that have accumulated so far, except for assignments.
     next: v1::WorkResponse,
-    /// Time at which the results in it go without assignments.
+    /// The deadline at which the results in `next` are sent even if there are no assignments to send with them.
     results_due: Option<Instant>,
 }
 
@@ -137,7 +140,7 @@ impl Pump {
         }
     }
 
-    /// Serves the stream until the worker leaves or the stream has to end.
+    /// Serves the stream until the worker disconnects or a failure ends the stream.
     async fn serve(
         &mut self,
         incoming: &mut Streaming<v1::WorkRequest>,
@@ -149,7 +152,8 @@ impl Pump {
         let mut attended_at = Instant::now();
         loop {
             let is_held_back = !self.pending.has_capacity();
-            // Results that the client does not read would pile up without limit if its reports were still read.
+            // Backpressure: stop reading reports while too many results are unsent, or they would pile up without
+            // limit.
             let reads = !is_held_back && self.next.results.len() < RESULTS;
             let now = Instant::now();
             let waits_for = self.results_due.filter(|due| {
@@ -180,7 +184,7 @@ impl Pump {
                         let text = "this stream was replaced by a newer stream with the same worker_id";
                         return Err(Failure::new(Reason::Replaced, text));
                     }
-                    // The loops drop their streams when this node no longer leads.
+                    // The leader loops close the channel when this node stops being the leader.
                     None => return Err(not_leader(&self.stream.context)),
                 },
                 permit = responses.reserve(), if writes => {
@@ -207,11 +211,12 @@ impl Pump {
         }
     }
 
-    /// Stands in for the heartbeats and extensions that a held-back stream does not read. Otherwise the worker would
-    /// reconnect and repeat its reports, and its messages would be run again, all of which waits for the same slow link.
+    /// Sends a keep-alive and extends the worker's leases, in place of the heartbeats and extensions that go unread
+    /// under backpressure. Otherwise the worker would reconnect and repeat the reports, and the messages would run
+    /// again, adding load to the same slow link.
     async fn keep_waiting(&mut self, responses: &Responses<Encoded>) -> Result<(), Failure> {
         if self.stream.context.peers.liveness.replicates() {
-            // If the channel is full, the worker has responses to read.
+            // If the channel is full, the worker already has responses to read and needs no keep-alive.
             let _ = responses.try_send(Ok(Encoded::default()));
         }
         let event = Event::WorkerHeldBack {
@@ -265,7 +270,7 @@ impl Pump {
         self.frame(frame, responses).await
     }
 
-    /// Adds the worker to the dispatcher, if its grants permit that.
+    /// Registers the worker with the dispatcher, if the caller's grants permit the requested stages and prefix.
     async fn join(&mut self, mut hello: WorkerHello) -> Result<(), Failure> {
         let stream = &self.stream;
         hello::check_stages(&stream.caller, &hello)?;
@@ -278,12 +283,13 @@ impl Pump {
             hello.holds = holds.iter().map(|(_, hold)| hold.clone()).collect();
         }
         stream.context.machine.send(Event::WorkerJoined(hello));
-        // The dispatcher leaves a message with its holder, so this only counts denials, and need not delay the join.
+        // The dispatcher never takes a message from its current holder, so this check only records denials and can run
+        // after the join.
         claims::check_holders(stream, holds).await?;
         Ok(())
     }
 
-    /// Handles one frame of the client.
+    /// Handles one request frame from the worker.
     async fn frame(
         &mut self,
         mut frame: v1::WorkRequest,
@@ -318,13 +324,14 @@ impl Pump {
             let others = is_checked.then(|| self.sent.others_among(&holds));
             let event = Event::WorkerExtends { session, holds };
             self.stream.tell(event, size).await?;
-            // The dispatcher extends only this stream's leases, and extensions have no results: this counts denials.
+            // This check only records denials. The dispatcher extends only this stream's leases anyway, and extensions
+            // have no results.
             claims::check(&self.stream, others.unwrap_or_default()).await?;
         }
         if frame.drain {
             self.stream.tell(Event::WorkerDrains { session }, 1).await?;
         }
-        // A leader that may have been replaced must not keep workers waiting for it.
+        // Respond to a heartbeat only with a quorum, so that workers leave a leader that may have been replaced.
         if frame.heartbeat != 0 && self.stream.context.proposer.has_quorum() {
             self.next.heartbeat = frame.heartbeat;
         }
@@ -349,7 +356,8 @@ impl Pump {
         Ok(())
     }
 
-    /// Waits until the disk has space for the payloads that these reports replace, which admission does not see.
+    /// Waits until the disk has space for the replacement payloads in these reports, which do not pass through
+    /// admission control.
     async fn wait_for_disk(
         &mut self,
         reports: &[v1::WorkReport],
@@ -372,12 +380,13 @@ impl Pump {
             biased;
             () = context.resources.disk.wait_for_payloads(bytes) => Ok(()),
             failure = self.stream.lost() => Err(failure),
-            // A worker that has reconnected sends these reports again.
+            // The reports can be dropped, because the worker sends them again after reconnecting.
             () = responses.closed() => Err(Failure::new(Reason::Superseded, "the worker disconnected")),
         }
     }
 
-    /// Handles the replies to the oldest frame of reports.
+    /// Converts the state machine's replies for the oldest frame of reports to results, and tells the dispatcher which
+    /// assignments have ended.
     fn reported(&mut self, reports: Reports, proposed: Proposed) -> Result<(), Failure> {
         let context = &self.stream.context;
         let replies = proposed.map_err(|error| failed(context, error))?;
@@ -394,15 +403,15 @@ impl Pump {
         Ok(())
     }
 
-    /// Loads the bodies for the next frame into memory.
+    /// Prefetches the message bodies for the next frame into memory.
     async fn read_ahead(&self) {
         let next = self.assignments.iter().take(FRAME_ITEMS);
         let bodies: Vec<_> = next.map(body_of).collect();
         read_ahead(&self.stream.context, &bodies).await;
     }
 
-    /// Builds the next response, up to a frame's size. Bodies are read here, which may be long after the assignment was
-    /// made: a payload that its stage has replaced since then is not sent.
+    /// Builds the next response frame, up to the frame size limit. Bodies are read here, possibly long after their
+    /// assignments were made, so an assignment is dropped if its stage has replaced the payload meanwhile.
     fn response(&mut self) -> Result<Encoded, Failure> {
         let context = Arc::clone(&self.stream.context);
         let items = self.assignments.len().min(FRAME_ITEMS);
@@ -452,7 +461,7 @@ impl Pump {
                     self.assignments.push_front(assignment);
                     break;
                 }
-                // Finished by another worker in the meantime.
+                // Another worker has completed the stage or the message in the meantime.
                 Written::Gone => gone.push(Freed {
                     message,
                     turn: assignment.turn,
@@ -480,7 +489,7 @@ const fn body_of(assignment: &Assignment) -> BodyLocation {
     }
 }
 
-/// Adds a `WorkAssignment` to a `WorkResponse`.
+/// Appends one encoded `WorkAssignment` to the `WorkResponse` in `frame`.
 fn assign(
     frame: &mut Encoded,
     assignment: &Assignment,

@@ -1,4 +1,4 @@
-//! What a token says about its holder.
+//! Validates the claims of an OpenID Connect token, and extracts the holder's identity and groups.
 
 use crate::config::OidcConfig;
 use ordo_core::WallTime;
@@ -8,29 +8,30 @@ use ordo_wire::access::identity_of;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// Time by which the provider's clock may be ahead of this node's.
+/// How far the provider's clock may be ahead of this node's when the `nbf` claim is checked.
 const CLOCK_SKEW_MS: u64 = 60_000;
-/// Characters of a name, and of a claim that an error quotes.
+/// Maximum length, in characters, of a display name and of a claim that an error message quotes.
 const SHOWN_CHARS_MAX: usize = 100;
 const GROUPS_LEFT_OUT: &str = "the identity provider has left the groups out of the token (`_claim_names`), as Microsoft \
                                Entra ID does for members of more than 200 groups; assign application roles to the \
                                groups and set access.oidc.groups_claim = \"roles\", or send only the groups that are \
                                assigned to the application";
 
-/// The holder of a token.
+/// The validated claims of an OpenID Connect token, which describe its holder.
 pub(crate) struct Claims {
-    /// `oidc:ISSUER#SUBJECT`.
+    /// The holder's identity, in the form `oidc:ISSUER#SUBJECT`.
     pub(crate) identity: Arc<str>,
     pub(crate) display_name: String,
-    /// `group:NAME` for each of its groups, sorted.
+    /// The holder's groups, each in the form `group:NAME`, sorted.
     pub(crate) groups: Vec<String>,
-    /// Set if the provider has left the groups out of the token: the cause and the remedy.
+    /// A warning with cause and remedy, if the provider has left the groups out of the token.
     pub(crate) groups_warning: Option<&'static str>,
     pub(crate) expires: WallTime,
 }
 
 impl Claims {
-    /// Checks that a token's claims are meant for this cluster. The error says why not.
+    /// Checks that a token's claims are meant for this cluster and are already valid, and extracts the holder. The
+    /// error is a human-readable reason.
     pub(super) fn check(
         claims: &Value,
         config: &OidcConfig,
@@ -50,7 +51,8 @@ impl Claims {
                 "its audience is {found}, and access.oidc.audience is {wanted:?}"
             ));
         }
-        // A logout token has the issuer, the audience and the subject of an ID token.
+        // Reject logout tokens, which have the same issuer, audience and subject as an ID token and differ by the
+        // `events` claim.
         if claims.get("events").is_some() {
             return Err("it reports an event, and is no credential".to_owned());
         }
@@ -77,7 +79,8 @@ impl Claims {
         let mut groups: Vec<_> = groups.map(|name| format!("{GROUP_PREFIX}{name}")).collect();
         groups.sort_unstable();
         groups.dedup();
-        // OpenID Connect Core, section 5.6.2: the token only refers to the claim. Entra has a shorter form as well.
+        // The token may only point to the groups claim instead of containing it (OpenID Connect Core, section 5.6.2).
+        // Microsoft Entra also signals this with `hasgroups`.
         let is_elsewhere = !claims["_claim_names"][&config.groups_claim].is_null()
             || (config.groups_claim == "groups" && !claims["hasgroups"].is_null());
         Ok(Self {
@@ -91,13 +94,14 @@ impl Claims {
     }
 }
 
-/// The claim with this name, which may be a URL with dots, or else the one at this path.
+/// Looks up a claim by its literal name, which may be a URL with dots. If there is no such claim, treats `name` as a
+/// dotted path.
 fn nested<'a>(claims: &'a Value, name: &str) -> &'a Value {
     let at_path = || name.split('.').fold(claims, |value, part| &value[part]);
     claims.get(name).unwrap_or_else(at_path)
 }
 
-/// The strings of a claim that is one, or a list of them.
+/// Returns the strings of a claim whose value is either a single string or a list of strings.
 fn strings(claim: &Value) -> impl Iterator<Item = &str> {
     let list = claim.as_array().into_iter().flatten();
     list.chain([claim]).filter_map(Value::as_str)
@@ -114,7 +118,7 @@ fn shown(text: &str) -> String {
     printable.take(SHOWN_CHARS_MAX).collect()
 }
 
-/// Quotes a claim of a token that anyone may have made.
+/// Quotes an untrusted claim for an error message, truncated and without control characters.
 fn quoted(claim: &Value) -> String {
     let first = strings(claim).next();
     first.map_or_else(|| "missing".to_owned(), |text| format!("{:?}", shown(text)))

@@ -1,4 +1,4 @@
-//! The provider's public keys, and the loop that fetches them.
+//! The OpenID Connect provider's public keys, and the loop that fetches them.
 
 use crate::checks::Checks;
 use crate::config::{KeySet, OidcConfig, Problem};
@@ -12,21 +12,24 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-/// Time between two fetches: at least, after a failure, and at most. The first is all that strangers can cause.
+/// Minimum interval between two fetches of the keys, which limits the fetches that unauthenticated callers can trigger.
 const PAUSE_MIN: Duration = Duration::from_secs(3);
+/// Interval before the next fetch after a failed one.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// Interval between two fetches while they succeed and no call requests one.
 const FETCH_EVERY: Duration = Duration::from_secs(60);
-/// Time that a call with an unknown key waits for the next fetch. After that its client retries.
+/// How long a call whose token has an unknown key waits for the next fetch. After that the call fails, and the client
+/// retries.
 const FETCHED_WITHIN: Duration = Duration::from_secs(1);
 
 static RELOAD: Notify = Notify::const_new();
 
-/// Has the nodes of this process fetch the identity provider's keys again.
+/// Makes every node in this process fetch the identity provider's keys again.
 pub fn reload_provider_keys() {
     RELOAD.notify_waiters();
 }
 
-/// The keys that were last fetched. They stay in use while the provider is unreachable.
+/// The provider's signing keys from the last successful fetch. They stay in use while the provider is unreachable.
 pub(super) struct Keys {
     source: Source,
     wanted: Notify,
@@ -41,7 +44,7 @@ enum Source {
 #[derive(Default)]
 struct Fetched {
     keys: Arc<KeySet>,
-    /// Why the last fetch failed.
+    /// The error from the last fetch; `None` after a successful fetch.
     error: Option<String>,
 }
 
@@ -66,7 +69,8 @@ impl Keys {
         Arc::clone(&self.fetched.borrow().keys)
     }
 
-    /// Asks for another fetch, and waits briefly for it. Without one, the token's validity is unknown.
+    /// Requests another fetch of the keys, and waits briefly for the result. If no fetch succeeds in time, the token
+    /// can be neither accepted nor rejected, so the failure tells the client to retry.
     pub(super) async fn fetch_again(&self) -> Result<Arc<KeySet>, Failure> {
         let mut fetches = self.fetched.subscribe();
         self.wanted.notify_one();
@@ -82,7 +86,7 @@ impl Keys {
         Err(Failure::new(Reason::IdentityProviderUnavailable, text).retry_after(FETCHED_WITHIN))
     }
 
-    /// Fetches the keys regularly, and when a call wants that. It never returns.
+    /// Fetches the keys periodically, and earlier when a call or a reload requests it. Never returns.
     pub(super) async fn follow(&self, checks: &Checks) {
         let mut throttle = LogThrottle::default();
         loop {
@@ -125,7 +129,7 @@ impl Keys {
 }
 
 impl Fetched {
-    /// Why the last fetch failed, and what follows from that.
+    /// Describes why the last fetch failed and how that affects this node; `None` if the fetch succeeded.
     fn problem(&self) -> Option<String> {
         let effect = match self.keys.jwks().next() {
             Some(_) => {

@@ -1,4 +1,4 @@
-//! Dead letters in the protocol.
+//! Converts dead letters to protocol types.
 
 use super::interfaces::{instance_of, stage_names};
 use crate::calls::ids::bytes_of;
@@ -23,7 +23,7 @@ pub(crate) fn dead_letter_to_proto(
     v1::DeadLetter {
         interface: interface.name.to_string(),
         sequence: key.sequence.0,
-        // Past the last stage if a destination rejected it.
+        // If a destination rejected the message, the stage number is past the last stage and the name is empty.
         stage: interface.stage_name(dead_letter.stage).to_owned(),
         stages_left: stage_names(&interface.config, interface.stages_left_of(dead_letter)),
         destination: destination.unwrap_or_default(),

@@ -1,15 +1,17 @@
-//! Puts a message's history together from its event rows and from what its slot, record or dead letter says.
+//! Assembles a message's history from the stored event rows and from the times in the message's slot, record or dead
+//! letter.
 
 use ordo_core::{BodyId, DeadLetter, Details, EventKind, EventRow, Record, Sequence, Slot};
 use ordo_wire::v1::{self, MessageEventKind};
 
-/// The parts of a message's history that are in its slot, record or dead letter.
+/// The parts of a message's history that are kept in its slot, record or dead letter, and not in event rows.
 pub(crate) struct Past<'a> {
     accepted_at: u64,
-    /// The sequence as which it was accepted, in words; empty if that is its own.
+    /// The text "as sequence N" if the message was first accepted under another sequence, and otherwise empty.
     accepted_as: String,
     stage_times: &'a [u32],
-    /// Time at which every destination was done with it, and its outcome.
+    /// When the last destination was done with the message, in Unix milliseconds, and whether the message was delivered
+    /// or skipped. `None` if unfinished or unknown.
     finished: Option<(u64, MessageEventKind)>,
 }
 
@@ -52,8 +54,8 @@ impl<'a> Past<'a> {
     }
 }
 
-/// Names the sequence that was accepted, where the system has made this message from it: the time is that one's, unless
-/// this is a resend.
+/// Returns the text of the `Accepted` event. A copy keeps its origin's time of acceptance, so the text names the
+/// origin's sequence. The text is empty for the origin itself, and for a resend, which has its own time.
 fn accepted_as(sequence: Sequence, body: BodyId, details: Option<&Details>) -> String {
     if body.origin() == sequence || details.is_some_and(|details| details.resend_of.is_some()) {
         String::new()
@@ -62,10 +64,11 @@ fn accepted_as(sequence: Sequence, body: BodyId, details: Option<&Details>) -> S
     }
 }
 
-/// All events of a message, in the order in which they happened. `stages` has the names of its stages, if known.
+/// Returns all events of a message, in the order in which they happened. `stages` has the names of the message's
+/// stages, if known.
 ///
-/// Rows are in the order of the log. The others have only times, which may be equal or from a wrong clock, so a time
-/// chooses only among the places at which its event can have happened.
+/// `rows` are in log order. The events derived from `past` have only timestamps, which may be equal or come from a
+/// wrong clock. A timestamp therefore only chooses among the positions at which the event is logically possible.
 pub(crate) fn history(
     past: &Past<'_>,
     stages: &[String],
@@ -91,7 +94,7 @@ pub(crate) fn history(
         let code = row.code().to_owned();
         let mut reason = row.reason;
         if row.kind == EventKind::RejectedLate {
-            // Programs that know only notes still find its text.
+            // Also emit a note with the text, for older clients that know notes but not late rejections.
             let text = std::mem::take(&mut reason);
             events.push(v1::MessageEvent {
                 code: code.clone(),
@@ -103,7 +106,8 @@ pub(crate) fn history(
             code,
             ..event(kind_of(row.kind), row.at.0, row.place, reason)
         };
-        // Its row is written only when the destination is done with the message.
+        // A `DeliveryUnavailable` row is written only when the destination is done with the message, so move the event
+        // back before any that happened later.
         let is_later = |other: &&v1::MessageEvent| {
             event.kind() == MessageEventKind::DeliveryUnavailable
                 && other.at_ms >= event.at_ms
@@ -113,7 +117,7 @@ pub(crate) fn history(
         let later = events.iter().rev().take_while(is_later).count();
         events.insert(events.len() - later, event);
     }
-    // An edit may have taken the message back to its first stage.
+    // An edit may have sent the message back to its first stage, so the stage completions go after the last such edit.
     let first_completed =
         past.accepted_at + u64::from(past.stage_times.first().copied().unwrap_or(0));
     let edited = |event: &v1::MessageEvent| {
@@ -169,7 +173,7 @@ fn after_last(events: &[v1::MessageEvent], fits: impl Fn(&v1::MessageEvent) -> b
     events.iter().rposition(fits).map_or(0, |at| at + 1)
 }
 
-/// True for what happens to a message while it is in a stage.
+/// Returns true for the kinds of event that happen while a message is in a stage.
 const fn is_of_stage(kind: MessageEventKind) -> bool {
     use MessageEventKind::{
         Deferred, Expired, Filtered, Lost, Rejected, Retried, TimedOut, Unavailable,
@@ -180,7 +184,7 @@ const fn is_of_stage(kind: MessageEventKind) -> bool {
     )
 }
 
-/// True for what happens after its stages, and before it is finished.
+/// Returns true for the kinds of event that happen after a message's last stage and before the message is finished.
 const fn is_of_delivery(kind: MessageEventKind) -> bool {
     use MessageEventKind::{
         DeliveryHeld, DeliveryRejected, DeliveryRepeated, DeliveryRetried, DeliveryUnavailable,
@@ -191,7 +195,7 @@ const fn is_of_delivery(kind: MessageEventKind) -> bool {
     )
 }
 
-/// True for what is nearly always about a message that was skipped or delivered before.
+/// Returns true for the kinds of event that nearly always happen after the message was delivered or skipped.
 const fn follows_the_end(kind: MessageEventKind) -> bool {
     use MessageEventKind::{
         Corrected, Discarded, Dismissed, Noted, RejectedLate, Reprocessed, Resent,

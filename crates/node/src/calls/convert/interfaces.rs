@@ -1,4 +1,4 @@
-//! Interfaces and their destinations in the protocol.
+//! Converts interfaces and their destinations to protocol types.
 
 use crate::calls::ids::bytes_of;
 use crate::leader::{DestinationKey, LeaderView};
@@ -12,7 +12,7 @@ use ordo_wire::instance::Instance;
 use ordo_wire::migration::operator_hold_to_proto;
 use ordo_wire::v1;
 
-/// The interface's id with the cluster's incarnation.
+/// Formats the interface's instance as `ID@INCARNATION`.
 pub(crate) fn instance_of(interface: &Interface) -> String {
     Instance::new(interface.id.0, interface.incarnation.0).to_string()
 }
@@ -68,13 +68,14 @@ fn rejections_in_stages(interface: &Interface) -> impl Iterator<Item = v1::Stage
     })
 }
 
-/// See [`Interface::silent_for`].
+/// Returns how long the interface has been silent, in milliseconds; `None` if the interface is not silent. See
+/// [`Interface::silent_for`].
 pub(crate) fn silent_for_ms(interface: &Interface, view: &LeaderView<'_>) -> Option<u64> {
     let silent_for = interface.silent_for(|at| view.age_ms(at))?;
     u64::try_from(silent_for.as_millis()).ok()
 }
 
-/// The stages of an interface that wait for the end of an outage.
+/// Returns the interface's stages that are suspended because of an outage.
 fn suspensions(
     interface: &Interface,
     view: &LeaderView<'_>,
@@ -194,7 +195,8 @@ pub(super) const fn branch_to_proto(branch: &Branch) -> v1::Branch {
     }
 }
 
-/// The position for which a destination is held, if its receiver is ahead.
+/// Describes the receiver's stored position if the destination is held because that position is ahead of the cluster's
+/// history.
 pub(crate) fn ahead_to_proto(destination: &Destination) -> Option<v1::ReceiverAhead> {
     let ahead = destination.ahead()?;
     let kept_through = ahead
@@ -213,7 +215,7 @@ pub(crate) fn ahead_to_proto(destination: &Destination) -> Option<v1::ReceiverAh
     })
 }
 
-/// What a destination's receiver lacks, if it is behind.
+/// Returns the range of sequences that the destination's receiver is missing; `None` if the receiver is not behind.
 pub(crate) fn behind_to_proto(destination: &Destination) -> Option<v1::ReceiverBehind> {
     let (from_sequence, through_sequence) = destination.missing()?.into_inner();
     Some(v1::ReceiverBehind {
@@ -222,7 +224,8 @@ pub(crate) fn behind_to_proto(destination: &Destination) -> Option<v1::ReceiverB
     })
 }
 
-/// Says why a destination is held, if its receiver is ahead, and what ends that.
+/// Explains to an operator that the destination is held because its receiver is ahead, and how to end the hold. `None`
+/// if the receiver is not ahead.
 pub(crate) fn ahead_text(destination: &Destination) -> Option<String> {
     let ahead = destination.ahead()?;
     let seen = match ahead.branch {

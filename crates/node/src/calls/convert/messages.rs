@@ -1,4 +1,4 @@
-//! Messages in the protocol, from their slots, records and dead letters.
+//! Converts a message's slot, record or dead letter to the protocol's `Message`.
 
 use super::interfaces::instance_of;
 use crate::calls::ids::bytes_of;
@@ -11,7 +11,7 @@ use ordo_core::{
 use ordo_wire::convert::key_to_proto;
 use ordo_wire::v1::{self, MessageStatus};
 
-/// Describes a message that some destination is not done with.
+/// Converts the slot of an unfinished message, which at least one destination has not passed yet.
 pub(crate) fn unfinished(
     interface: &Interface,
     sequence: Sequence,
@@ -72,10 +72,11 @@ pub(crate) fn unfinished(
     message
 }
 
-/// A message's status for all its destinations together: it may have been cancelled for one after the other.
+/// Returns a message's overall status. A released message that was cancelled separately for each of its destinations
+/// counts as cancelled.
 fn status_for_all(interface: &Interface, sequence: Sequence, slot: &Slot) -> Status {
     let numbers = (0u8..).map(DestinationNumber);
-    // A removed destination counts for the messages that it has got.
+    // A removed destination counts only for the messages that it has acknowledged.
     let mut numbers = numbers
         .zip(&interface.destinations)
         .filter(|(_, destination)| {
@@ -91,7 +92,7 @@ fn status_for_all(interface: &Interface, sequence: Sequence, slot: &Slot) -> Sta
     }
 }
 
-/// Says what a message was made from, and what it shares with others.
+/// Fills in the message's origin, edit count and key, and the fields that describe a resent or reprocessed copy.
 fn describe_origin(message: &mut v1::Message, body: BodyId, details: Option<&Details>) {
     message.origin = body.origin().0;
     message.edits = body.edits().into();
@@ -137,7 +138,8 @@ pub(crate) fn describe_record(
     describe_origin(message, record.body_of(Sequence(message.sequence)), details);
 }
 
-/// Describes the failure that a dead letter is about. An operator may have edited it since.
+/// Fills in the stage and the failure counters from the message's dead letter. The edit count includes edits that an
+/// operator made after the failure.
 pub(crate) fn describe_dead_letter(
     message: &mut v1::Message,
     dead_letter: &DeadLetter,
@@ -153,17 +155,17 @@ pub(crate) fn describe_dead_letter(
     message.outages = dead_letter.outages;
 }
 
-/// Returns true if a destination accepted it: a message that all of them rejected was not delivered. Of those that were
-/// there then, `destinations` are there still, under the same numbers.
+/// Returns true if at least one destination accepted the message. `destinations` has those of the record's destinations
+/// that still exist, by the numbers that the record uses.
 pub(crate) fn was_delivered(record: &Record, destinations: DestinationSet) -> bool {
     let numbers = || (0..DESTINATIONS_MAX as u8).map(DestinationNumber);
     let accepted = |number| was_delivered_to(record, number);
     let mut all = numbers().filter(|number| record.destinations.contains(*number));
-    // Where all accepted it, nothing depends on what has become of them since.
+    // If every destination accepted the message, it does not matter which of them have been removed since.
     all.all(accepted) || numbers().any(|number| destinations.contains(number) && accepted(number))
 }
 
-/// True if a destination accepted a message.
+/// Returns true if `destination` accepted the message.
 pub(crate) fn was_delivered_to(record: &Record, destination: DestinationNumber) -> bool {
     let details = record.details.as_deref();
     record.status == Status::Ready

@@ -1,7 +1,8 @@
-//! The result of one sequence at each destination. Lists, their filters and a message's page all take it from here.
+//! Computes the delivery result of one sequence at each destination. Message lists, their filters and the view of a
+//! single message all use this module.
 //!
-//! Who decided, the kind of the reply and the attempts are in the slot or the record. Only what came after the delivery,
-//! and the texts, are in the message's events.
+//! Who decided the result, the kind of reply and the attempts are in the message's slot or record. Only the texts, and
+//! anything that happened after the delivery, come from the message's events.
 
 use ordo_core::{
     Attempts, Decider, Destination, DestinationNumber, Details, EventKind, EventRow, FailCause,
@@ -10,41 +11,43 @@ use ordo_core::{
 };
 use ordo_wire::v1::{self, DeliveryState};
 
-/// The HL7 code with which a receiver commits a message to its storage, before its application has seen it.
+/// The HL7 code with which a receiver confirms that a message is stored, before the application has processed the
+/// message.
 const COMMIT: &str = "CA";
 
-/// What the state says of a destination that existed when a sequence was released.
+/// The state of one destination with respect to one sequence. The destination existed when that sequence was released.
 pub(crate) struct Recipient {
     pub(crate) name: String,
-    /// The number that it had then.
+    /// The number that the destination had when the sequence was released.
     pub(crate) number: DestinationNumber,
     is_done: bool,
-    /// The attempts so far and the last one's reason, if it waits for this sequence.
+    /// The delivery attempts so far and the reason of the last failure, if the sequence is the destination's head.
     head: Option<(Attempts, String)>,
     needs_operator: bool,
 }
 
-/// An unfinished or a finished message.
+/// The stored form of a message: a slot while unfinished, and a record once finished.
 #[derive(Clone, Copy)]
 pub(crate) enum Kept<'a> {
     Slot(&'a Slot),
     Record(&'a Record),
 }
 
-/// A reply that is in a message's history, as a note.
+/// A receiver's reply that was recorded in a message's history as a note or a late rejection.
 pub(crate) struct Note<'a> {
     code: &'a str,
     text: &'a str,
     is_rejection: bool,
 }
 
-/// True for the HL7 codes that refuse a message. A consumer of version 0.3 reports a late rejection only by its code.
+/// Returns true for the HL7 codes that refuse a message. A consumer of version 0.3 marks a late rejection only by such
+/// a code.
 pub(crate) fn is_rejection_code(code: &str) -> bool {
     matches!(code, "AE" | "AR" | "CE" | "CR")
 }
 
 impl Recipient {
-    /// The destinations that existed for a sequence.
+    /// Returns the interface's destinations that existed when `sequence` was released.
     pub(crate) fn all(interface: &Interface, sequence: Sequence) -> Vec<Self> {
         let of = |(now, destination): (DestinationNumber, &Destination)| {
             let is_head =
@@ -62,12 +65,13 @@ impl Recipient {
         interface.numbered_destinations().filter_map(of).collect()
     }
 
-    /// False if a message with these events cannot have a stored reply from it.
+    /// Returns false if the store cannot have a reply from this destination for a message with these events, so the
+    /// caller can skip the read.
     pub(crate) fn may_have_replied(&self, events: &[EventRow]) -> bool {
         self.head.is_some() || events.iter().any(|event| event.place == self.name)
     }
 
-    /// Its result; `None` if the message is not meant for it.
+    /// Computes the message's result at this destination; `None` if the message is not routed to this destination.
     pub(crate) fn result(
         &self,
         message: Kept<'_>,
@@ -144,7 +148,7 @@ impl Recipient {
         }
         result.is_committed = result.reply() == v1::ReplyKind::Accepted && result.code == COMMIT;
         if result.is_committed && result.text.is_empty() {
-            // Clients take an acceptance with a code for a remark.
+            // Hide the bare commit code, because clients treat an acceptance with a code as a remark from the receiver.
             result.code.clear();
         }
         Some(result)
@@ -175,14 +179,15 @@ impl Recipient {
         }
     }
 
-    /// A delivery from below feature level 5.
+    /// Fills in the result of a delivery that was made below feature level 5, where the reply and the decider were not
+    /// recorded.
     fn describe_unrecorded(&self, result: &mut v1::DeliveryResult, events: &[EventRow]) {
         result.set_reply(v1::ReplyKind::Unknown);
         result.set_decided_by(v1::Decider::Unknown);
         let mut own = events.iter().filter(|event| event.place == self.name);
         if let Some(event) = own.find(|event| event.kind == EventKind::DeliveryRejected) {
             result.decided_at_ms = event.at.0;
-            // Such a record has only this text to say who decided.
+            // In such an old record, this reason text is the only sign that an operator decided.
             if event.reason == GIVEN_UP {
                 result.set_decided_by(v1::Decider::Operator);
             }
@@ -190,7 +195,8 @@ impl Recipient {
         }
     }
 
-    /// The reason of the last attempt that failed; with `is_refusal`, of the last one that the receiver refused.
+    /// Returns the reason of the last failed delivery attempt. If `is_refusal` is set, ignores attempts at which the
+    /// receiver was unavailable.
     fn last_reason(&self, events: &[EventRow], by: v1::Decider, is_refusal: bool) -> String {
         use EventKind::{DeliveryHeld, DeliveryRejected, DeliveryRetried, DeliveryUnavailable};
         let attempts = events.iter().filter(|event| match event.kind {
@@ -199,14 +205,15 @@ impl Recipient {
             DeliveryRetried | DeliveryHeld => true,
             kind => kind == DeliveryUnavailable && !is_refusal,
         });
-        // The rows of attempts without a reply are written last.
+        // Order by time and not by row, because the rows of attempts without a reply are written last.
         let last = attempts.max_by_key(|event| (event.at, event.kind != DeliveryUnavailable));
         last.map(|event| event.reason.clone()).unwrap_or_default()
     }
 }
 
 impl<'a> Note<'a> {
-    /// A destination's last note, or its last rejection if there is one.
+    /// Returns the most significant reply that is noted for a destination: a late rejection, then an application reply,
+    /// then a commit. Among equals the latest wins.
     pub(crate) fn of(events: &'a [EventRow], destination: &str) -> Option<Self> {
         let is_note =
             |event: &&EventRow| matches!(event.kind, EventKind::Noted | EventKind::RejectedLate);
@@ -226,7 +233,8 @@ impl<'a> Note<'a> {
         notes.max_by_key(|note| (note.is_rejection, note.code != COMMIT))
     }
 
-    /// The attempts at a message, with this note as their last reply where it changes that.
+    /// Returns `attempts` with its last reply updated by this note. A late rejection replaces any reply, and another
+    /// note turns "no reply" into an acceptance.
     pub(crate) fn after(&self, attempts: Attempts) -> Attempts {
         let reply = match attempts.reply {
             _ if self.is_rejection => ReplyKind::Rejected,
@@ -265,7 +273,7 @@ fn describe_attempts(result: &mut v1::DeliveryResult, attempts: Attempts) {
     result.set_reply(kind_of(attempts.reply));
 }
 
-/// A message that the destination gets as a skip marker.
+/// Fills in who decided, when and why, for a message that the destination gets only as a skip marker.
 fn describe_unsent(
     result: &mut v1::DeliveryResult,
     status: Status,
@@ -280,7 +288,7 @@ fn describe_unsent(
     let has = |kind| events.iter().any(|event| event.kind == kind);
     let (by, kinds): (_, &[EventKind]) = match (result.state(), status) {
         (DeliveryState::Cancelled, _) => (v1::Decider::Operator, &[Cancelled]),
-        // A repair has withdrawn or moved it.
+        // The message was not parked by a key hold: an operator's repair withdrew or moved it.
         (DeliveryState::Parked, _)
             if !has(Parked) && (status == Status::Ready || has(Reprocessed)) =>
         {

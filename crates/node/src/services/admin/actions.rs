@@ -1,8 +1,8 @@
-//! Calls that change something. Each checks its request, looks up what it needs through a [`Reader`], proposes a
+//! The calls that change the state. Each validates its request, reads the state through a [`Reader`], proposes a
 //! command and waits for the reply.
 //!
-//! [`Operator`] makes the changes that leave an audit row, and most modules here add the actions of one subject to it.
-//! Producers and consumers have objects of their own.
+//! [`OperatorActions`] makes the changes that write an audit row, and most submodules add a group of related methods to
+//! that type. The calls of producers and consumers have separate types.
 
 mod change_interfaces;
 mod cluster;
@@ -33,17 +33,17 @@ use ordo_wire::instance::{self, Instance};
 use ordo_wire::status::Failure;
 use tonic::Request;
 
-/// Serves one call of an operator.
+/// Carries out one operator's call, and attributes its changes to that operator in the audit trail.
 pub(crate) struct Operator {
     reader: Reader,
     caller: Caller,
     actor: Actor,
-    /// The instance that the call is meant for.
+    /// The interface instance (`ID@INCARNATION`) that the caller expects to change; `None` if the call names none.
     instance: Option<Instance>,
 }
 
 impl Operator {
-    /// The operator who makes `request`.
+    /// Creates the operator for `request`, from its caller and metadata.
     pub(crate) fn of<T>(reader: &Reader, request: &Request<T>) -> Result<Self, Failure> {
         let instance = request.metadata().get(instance::METADATA).map(|value| {
             let text = String::from_utf8_lossy(value.as_encoded_bytes());
@@ -57,13 +57,14 @@ impl Operator {
         })
     }
 
-    /// Proposes one change in the operator's name and waits for its reply.
+    /// Proposes one command on the operator's behalf, with an audit row, and waits for the reply.
     pub(crate) async fn change(&self, command: Command) -> Result<Reply, Failure> {
         self.check_instance(&command).await?;
         propose(&self.reader.context, Some(&self.actor), command, Vec::new()).await
     }
 
-    /// Returns true if a message that is about to be skipped or canceled has to count as sent.
+    /// Returns true if a relay may be writing this message to its receiver right now. If the message is then skipped or
+    /// cancelled, it must still count as sent.
     async fn is_in_flight(
         &self,
         interface: InterfaceId,
@@ -84,8 +85,9 @@ impl Operator {
         self.reader.read(true, is_in_flight).await
     }
 
-    /// Refuses a command about another instance than the call names. Nothing can come between this check and apply: the
-    /// command names the id, which no later interface has, and a restore needs stopped nodes.
+    /// Refuses a command for a different interface instance than the one that the call names. The check cannot become
+    /// stale before apply: the command carries the interface's id, which is never reused, and a restore requires
+    /// stopped nodes.
     async fn check_instance(&self, command: &Command) -> Result<(), Failure> {
         let Some(expected) = &self.instance else {
             return Ok(());
@@ -100,20 +102,21 @@ impl Operator {
         ids.try_for_each(|id| expected.check(&Instance::new(id.0, incarnation)))
     }
 
-    /// Refuses a feature of level 3 below that level. This has to happen before it is proposed: a node of version 0.1
-    /// would apply the command without the fields that it does not know.
+    /// Fails if the cluster's feature level is below 3, naming `feature` in the error. The check must precede the
+    /// proposal, because a node of version 0.1 would apply the command and ignore the fields that it does not know.
     pub(crate) async fn require_level_3(&self, feature: &str) -> Result<(), Failure> {
         let level = self.reader.read(false, |view| view.state.level()).await?;
         check_level_3(level, feature)
     }
 
-    /// The same for a feature of level 5.
+    /// Fails if the cluster's feature level is below 5, naming `feature` in the error.
     async fn require_level_5(&self, feature: &str) -> Result<(), Failure> {
         let level = self.reader.read(false, |view| view.state.level()).await?;
         check_level(level, FeatureLevel::V5, feature)
     }
 
-    /// Leaves an audit row about a change of the cluster, before it is made: there is none without a row.
+    /// Commits an audit row for a change to the cluster. Call this before making the change, so that no change goes
+    /// unaudited.
     async fn record(&self, action: &str, detail: String) -> Result<(), Failure> {
         let record = self.actor.records(action, "", detail);
         propose(&self.reader.context, None, record, Vec::new()).await?;
@@ -121,7 +124,7 @@ impl Operator {
     }
 }
 
-/// Refuses a feature if `level` is below 3.
+/// Fails if `level` is below 3, naming `feature` in the error.
 fn check_level_3(level: FeatureLevel, feature: &str) -> Result<(), Failure> {
     check_level(level, FeatureLevel::V3, feature)
 }

@@ -1,4 +1,5 @@
-//! The Backup service: sends the files of a fresh snapshot to an admin, who uploads them.
+//! The Backup service, which streams the files of a fresh snapshot to an admin's client. The client uploads them to the
+//! repository.
 
 use crate::access::Caller;
 use crate::backup::BackupSnapshot;
@@ -18,17 +19,19 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Most backups that clients read from a node at once.
+/// Maximum number of backups that a node streams to clients concurrently.
 const BACKUPS_MAX: usize = 2;
 const CHUNK_BYTES: usize = 256 << 10;
-/// Time for which a caller may neither ask nor read. It may be retrying an upload meanwhile.
+/// How long a client may go without requesting or reading anything before its backup stream ends. The timeout is long
+/// because the client may be retrying an upload.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
 /// Implements [`BackupService`].
 pub(crate) struct Backups {
     context: Arc<Context>,
     slots: Arc<Semaphore>,
-    /// Backups do not take the threads that answer clients' questions.
+    /// Limits the file reads of backups. The semaphore is separate so that backups do not use up the permits for client
+    /// queries.
     readers: Arc<Semaphore>,
 }
 
@@ -41,7 +44,7 @@ impl Backups {
         }
     }
 
-    /// Commits the audit row, and returns an index that covers it.
+    /// Commits the backup's audit row through the leader, and returns a log index at or after that row.
     async fn record(&self, actor: &Actor) -> Result<u64, Failure> {
         let node_id = self.context.config.node_id;
         let detail = format!("the whole state, from node {node_id}");
@@ -95,7 +98,7 @@ impl Backups {
     }
 }
 
-/// The task behind one stream.
+/// The task that serves one `ReadBackup` stream.
 struct Sender {
     context: Arc<Context>,
     readers: Arc<Semaphore>,
@@ -115,7 +118,8 @@ impl Sender {
         end(&self.responses, &failure).await;
     }
 
-    /// Sends the list of files, and then each file that is asked for, until the client closes its side.
+    /// Sends the snapshot's list of files, and then each file that the client requests, until the client closes its
+    /// side of the stream.
     async fn serve(
         &self,
         index: u64,

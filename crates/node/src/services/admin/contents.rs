@@ -1,30 +1,32 @@
-//! Which fields of the Admin and Order responses are contents: payloads, keys, headers and the items of orders.
+//! Classifies which fields of the Admin and Order responses are contents: payloads, keys, headers and the items of
+//! multipart orders.
 //!
-//! Every field is named here, so a new one does not compile until it is classified. No response has a digest or a defer
-//! state. These are deliberately not contents:
-//! - Reasons and notes that workers, consumers and receivers wrote, and the sentences that quote them. A new field
-//!   that has one must be added to `reasons`, which hides them where the node is configured to.
+//! Every field is listed here, so a new field does not compile until it is classified. No response has a digest or a
+//! defer state. The following are deliberately not contents:
+//! - Reasons and notes that workers, consumers and receivers wrote, and the sentences that quote them. A new field with
+//!   such a text must be added to `calls::reasons`, which redacts it if `access.hide_reasons` is set.
 //! - Sizes, and the ids that producers gave to messages and orders.
 //! - Counts of messages that share a key, such as `behind` and `overtaken_by_key`. They name no key, and an operator
-//!   needs them to keep the order.
+//!   needs them to preserve the order.
 //!
-//! The parameters in the audit rows of searches are withheld in `audit`.
+//! The search parameters in audit rows are withheld separately, in `audit`.
 
 use bytes::Bytes;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use tonic::{Response, Status};
 
-/// A response, or a part of one.
+/// A response, or a part of one, from which message contents (payloads, keys and headers) can be withheld.
 pub(crate) trait Contents {
-    /// Returns true if it has any contents.
+    /// Returns true if this value contains any payload, key or header.
     fn has_contents(&self) -> bool;
 
-    /// Removes its contents, and sets `withheld`.
+    /// Removes all payloads, keys and headers from this value, and sets the `withheld` flag if there is one.
     fn withhold(&mut self);
 }
 
-/// Implements [`Contents`] for messages. The fields in brackets are contents or have some.
+/// Implements [`HasContents`] for protobuf messages. Every field must be listed. The fields in brackets are contents,
+/// contain some, or are the `withheld` flag.
 macro_rules! classify {
     ($($message:ident { $($other:ident)* $([$($contents:ident)+])? })*) => {$(
         impl Contents for v1::$message {
@@ -224,7 +226,7 @@ classify! {
     DeliveryTry { kind at_ms reason }
 }
 
-/// Implements [`Contents`] for types that are contents as a whole.
+/// Implements [`HasContents`] for types whose whole value is contents. Withholding clears the value.
 macro_rules! entirely {
     ($($type:ty),*) => {$(
         impl Contents for $type {
@@ -241,7 +243,7 @@ macro_rules! entirely {
 
 entirely!(Bytes, String, Vec<v1::Header>);
 
-/// The field `withheld`.
+/// Lets a response's `withheld` flag be listed among its contents, so that withholding sets the flag.
 impl Contents for bool {
     fn has_contents(&self) -> bool {
         false
@@ -274,7 +276,8 @@ impl<T: Contents> Contents for Option<T> {
 
 pub(crate) type Answer<T> = Result<Response<T>, Status>;
 
-/// The bound makes sure that the fields of every response are classified.
+/// Converts a result to a gRPC response. The `HasContents` bound ensures at compile time that the fields of every
+/// response are classified.
 pub(super) fn respond<T: Contents>(result: Result<T, Failure>) -> Answer<T> {
     result.map(Response::new).map_err(Status::from)
 }

@@ -1,5 +1,7 @@
-//! Calls that return contents or search messages. Contents are withheld from a caller who is no reader. Otherwise the
-//! audit row is committed before the response is returned, and without the row there is no response.
+//! Checks and audits the calls that return message contents or search messages.
+//!
+//! Contents are withheld from a caller without the role `reader`. For a reader, the audit row is committed before the
+//! response is returned, and the call fails if the row cannot be committed.
 
 use super::contents::Contents;
 use super::parameters::{dead_letter_parameters, find_parameters};
@@ -17,26 +19,26 @@ use std::fmt::Display;
 use tonic::Request;
 use uuid::Uuid;
 
-/// Length at which a row's detail is cut.
+/// Maximum length of an audit row's detail, in bytes. A longer detail is truncated.
 const DETAIL_BYTES_MAX: usize = 2_048;
-/// Metadata of a call that asks for no contents, with its only value.
+/// The gRPC metadata key with which a caller asks for a response without contents. Its only valid value is `WITHHOLD`.
 const CONTENTS: &str = "ordo-contents";
 const WITHHOLD: &str = "withhold";
 
-/// Serves one such call.
+/// Serves one call that may return message contents: withholds what the caller may not see, and audits the rest.
 pub(crate) struct Disclosure {
     reader: Reader,
     caller: Caller,
-    /// Empty for a list across interfaces.
+    /// The interface that the call is about; empty for a list across interfaces.
     interface: String,
-    /// `None` if the call leaves no row.
+    /// The actor for the call's audit row; `None` if the caller's reads are not audited.
     actor: Option<Actor>,
-    /// The caller has asked for no contents.
+    /// True if the caller has asked for a response without contents.
     withholds: bool,
 }
 
 impl Disclosure {
-    /// For a call about `interface`, which must be in the caller's scope.
+    /// Creates the disclosure for a call about one interface, and checks that `interface` is in the caller's scope.
     pub(super) fn on<T>(
         reader: &Reader,
         request: &Request<T>,
@@ -49,7 +51,7 @@ impl Disclosure {
         })
     }
 
-    /// For a list that is filtered by the caller's scope.
+    /// Creates the disclosure for a call that lists items across interfaces, filtered by the caller's scope.
     pub(super) fn across_interfaces<T>(
         reader: &Reader,
         request: &Request<T>,
@@ -130,7 +132,8 @@ impl Disclosure {
             .await
     }
 
-    /// Checks that the caller may use a filter. Returns its parameters for the audit row, if it needs one.
+    /// Checks that the caller may use a dead letter filter. Returns the filter's parameters if the call must be audited
+    /// as a search.
     pub(super) fn dead_letter_search(
         &self,
         filter: Option<&v1::DeadLetterFilter>,
@@ -141,13 +144,15 @@ impl Disclosure {
         Ok(filter.and_then(|filter| self.audited_parameters(filter)))
     }
 
-    /// Returns true if the answer to a filter would tell the caller what it may not see.
+    /// Returns true if the filter matches on a key or on hidden reason texts, so that its results would reveal data
+    /// that only a reader may see.
     pub(super) fn is_by_contents(&self, filter: &v1::DeadLetterFilter) -> bool {
         !filter.key.is_empty()
             || !filter.reason.is_empty() && self.caller.needs_reader_for_reasons()
     }
 
-    /// A filter's parameters, unless it is empty, or neither the request nor the response has contents.
+    /// Returns the filter's parameters if using the filter must be audited as a search. `None` if the filter is empty,
+    /// or if it has no key and the caller has declined contents.
     pub(super) fn audited_parameters(&self, filter: &v1::DeadLetterFilter) -> Option<String> {
         let is_search = if self.withholds {
             !filter.key.is_empty()
@@ -162,7 +167,7 @@ impl Disclosure {
         !self.withholds && self.caller.may(Role::Reader, interface)
     }
 
-    /// The interfaces of which [`Self::shows_contents_of`] is true.
+    /// Returns the scope of the interfaces for which [`Self::shows_contents_of`] is true.
     pub(super) fn shown(&self) -> Scope {
         if self.withholds {
             Scope::empty()
@@ -171,7 +176,8 @@ impl Disclosure {
         }
     }
 
-    /// Releases a response with dead letters. `search` is the result of [`Self::dead_letter_search`].
+    /// Withholds or audits the contents of a response with dead letters. `search` is the result of
+    /// [`Self::dead_letter_search`].
     pub(super) async fn disclose_dead_letters<T: Contents>(
         &self,
         response: T,
@@ -193,7 +199,7 @@ impl Disclosure {
         self.release(response, action, detail).await
     }
 
-    /// Leaves the row of a search whose response has no contents.
+    /// Commits the audit row for a search whose response has no contents.
     pub(super) async fn record_search(&self, parameters: String) -> Result<(), Failure> {
         self.record(SEARCH, &self.interface, parameters).await
     }
@@ -204,7 +210,7 @@ impl Disclosure {
     ) -> Result<v1::ListHeldResponse, Failure> {
         let caller = &self.caller;
         if !request.after_key.is_empty() {
-            // Keys could be found by bisection.
+            // With a key as the page cursor, a caller could discover the held keys by bisection.
             caller.require(Role::Reader, &request.after, "")?;
         }
         let scope = Scope::seen_by(caller, &request.prefix);
@@ -263,7 +269,8 @@ impl Disclosure {
         self.release(response, LIST, detail).await
     }
 
-    /// A producer reads items in order to continue after a crash. That needs no further role, and leaves no row.
+    /// Withholds or audits the items of a multipart order. A producer that is not also a reader gets them without an
+    /// audit row, because producers read their own items to resume after a crash.
     pub(super) async fn items(
         &self,
         response: v1::ListItemsResponse,
@@ -287,12 +294,14 @@ impl Disclosure {
         self.release(response, READ, detail).await
     }
 
-    /// The answer to a request with contents would tell whether a message has them.
+    /// Requires the role `reader` for a search by contents, because the results would reveal whether a message has
+    /// those contents.
     fn require_reader(&self) -> Result<(), Failure> {
         self.caller.require(Role::Reader, &self.interface, "")
     }
 
-    /// Withholds what the caller may not see, and leaves a row for a search or for the contents that remain.
+    /// Withholds the contents that the caller may not see, and commits an audit row if the call is a search or the
+    /// response still has contents.
     pub(super) async fn release<T: Contents>(
         &self,
         mut response: T,
@@ -328,7 +337,7 @@ impl Disclosure {
         let record = actor.records(action, interface, detail);
         match propose(context, None, record, Vec::new()).await {
             Ok(_) => Ok(()),
-            // Nothing but the row can have changed, so the call can be repeated.
+            // Only the audit row can have been written, so report a failure that the client can safely retry.
             Err(failure) if failure.reason == v1::Reason::OutcomeUnknown => Err(Failure {
                 text: "no quorum has confirmed the audit row for this call; retry".to_owned(),
                 ..Failure::not_leader(None)
@@ -338,7 +347,7 @@ impl Disclosure {
     }
 }
 
-/// "sequence 4", or "3 from sequence 4 to 17".
+/// Summarizes a list of ids for an audit row, as in "sequence 4" or "3 from sequence 4 to 17".
 pub(super) fn summary(kind: &str, ids: impl Iterator<Item = impl Display>) -> String {
     match &ids.collect::<Vec<_>>()[..] {
         [] => "none".to_owned(),

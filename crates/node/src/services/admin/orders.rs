@@ -1,4 +1,4 @@
-//! The Order service: orders that come in parts.
+//! The Order service, with which producers build multipart orders over several calls.
 
 use super::actions::producer::Producer;
 use super::contents::{Answer, respond};
@@ -37,7 +37,8 @@ impl Producer {
         let order = request.get_ref();
         caller.require(role_to_end(order.expired), &order.interface, "")?;
         if order.expired && !(order.digest.is_empty() && order.headers.is_empty()) {
-            // A digest tests a guess of the payloads, and headers are an edit.
+            // An operator needs the role `reader` here, because a digest would confirm a guess of the payloads, and
+            // setting headers amounts to an edit.
             caller.require(Role::Reader, &order.interface, "")?;
         }
         let producer = self.for_ending(&request, order.expired)?;
@@ -76,7 +77,7 @@ impl Producer {
     }
 }
 
-/// The role that finishes or abandons an order.
+/// Returns the role that is needed to finish or abandon an order.
 const fn role_to_end(expired: bool) -> Role {
     if expired {
         Role::Operator

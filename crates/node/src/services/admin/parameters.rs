@@ -1,4 +1,5 @@
-//! The parameters of a search, as its audit row quotes them. The longest come last, where the detail may be cut.
+//! Formats the parameters of a search for its audit row. The longest parameters come last, because the row's detail may
+//! be truncated.
 
 use ordo_wire::request::quoted;
 use ordo_wire::v1;
@@ -60,7 +61,8 @@ pub(super) fn search_parameters(request: &v1::SearchMessagesRequest) -> String {
     listed("messages", parameters)
 }
 
-/// Names only the kinds of filter: the audit log is kept for longer than the messages that a value would identify.
+/// Describes a `BrowseMessages` request for its audit row. Names only the kinds of filter and not their values, because
+/// the audit trail is kept longer than the messages that a value would identify.
 pub(super) fn browse_parameters(request: &v1::BrowseMessagesRequest) -> String {
     let v1::BrowseMessagesRequest {
         prefix: _,

@@ -1,5 +1,5 @@
-//! The Search service: queries across interfaces, and the contents of a message. It decides what the caller may ask, and
-//! withholds or audits contents; the queries only read.
+//! The Search service: queries across interfaces, and reading a message's contents. This module checks the caller's
+//! permissions, and withholds or audits contents. The queries themselves only read.
 
 use super::contents::{Answer, Contents, respond};
 use super::disclosure::{Disclosure, summary};
@@ -29,7 +29,7 @@ pub(crate) struct Searches {
     browser: Browser,
 }
 
-/// One call about the interfaces with a prefix, or about a single one.
+/// The state of one Search call, which covers either the interfaces with a prefix or a single interface.
 struct Call {
     caller: Caller,
     disclosure: Disclosure,
@@ -70,13 +70,14 @@ impl Searches {
 }
 
 impl Call {
-    /// The answer to a request with contents would tell whether a message has them.
+    /// Requires the role `reader` on every interface that the call covers. A search by contents needs this, because the
+    /// results would reveal whether a message has those contents.
     fn require_reader(&self) -> Result<(), Failure> {
         let mut prefixes = self.walk.scope().prefixes();
         prefixes.try_for_each(|prefix| self.caller.require(Role::Reader, prefix, ""))
     }
 
-    /// A request's filter, if the caller may use it.
+    /// Returns the request's dead letter filter, after checking that the caller may use such a filter.
     fn filter(
         &self,
         given: Option<&v1::DeadLetterFilter>,
@@ -88,7 +89,8 @@ impl Call {
         Ok(filter)
     }
 
-    /// Withholds the contents of items on interfaces where the caller does not get them. Returns true if there are any.
+    /// Withholds the contents of the items on interfaces whose contents the caller does not get. Returns true if there
+    /// was such an item.
     fn withhold<T: Contents>(&self, items: &mut [T], interface_of: fn(&T) -> &str) -> bool {
         let mut withheld = false;
         for item in items {
@@ -100,7 +102,7 @@ impl Call {
         withheld
     }
 
-    /// Leaves the call's one audit row.
+    /// Commits the call's audit row. For a call across interfaces, the detail also names the prefix.
     async fn record(&self, action: &str, detail: String) -> Result<(), Failure> {
         let detail = if self.interface.is_empty() {
             with_scope(&self.prefix, &detail)
@@ -113,7 +115,7 @@ impl Call {
     }
 }
 
-/// Says for an audit row which messages a page has.
+/// Summarizes the messages of a page by interface, for an audit row.
 fn listed(messages: &[v1::Message]) -> String {
     let mut by_interface = BTreeMap::<&str, Vec<u64>>::new();
     for message in messages.iter().rev() {
@@ -130,7 +132,7 @@ fn listed(messages: &[v1::Message]) -> String {
     match count {
         0 => "none".to_owned(),
         1 => parts,
-        // The totals come first, since a long detail is cut.
+        // Put the totals first, because a long detail is truncated.
         _ => format!("{} in {count} interfaces: {parts}", messages.len()),
     }
 }

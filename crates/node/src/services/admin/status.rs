@@ -1,4 +1,5 @@
-//! The Status service: views of the whole cluster. The machine thread only copies; other threads filter, sort and group.
+//! The Status service, which provides views of the whole cluster. The machine thread only copies the data; other
+//! threads filter, sort and group it.
 
 use super::contents::{Answer, respond};
 use crate::access::Caller;

@@ -1,6 +1,7 @@
-//! A request's body that checks its caller again with every part, and at its end.
+//! A request body that rechecks the caller's permissions for every frame, and at the end of the body.
 //!
-//! A call is admitted when its headers arrive. Without this a client could hold back the rest until after a revocation.
+//! A call is admitted when its headers arrive. Without the recheck, a client could delay the body until after its
+//! access was revoked.
 
 use crate::access::Caller;
 use bytes::Bytes;

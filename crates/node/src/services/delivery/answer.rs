@@ -1,4 +1,4 @@
-//! Converts a consumer's answers to commands, and the replies to results.
+//! Converts a consumer's answers to commands, and the state machine's replies to results for the consumer.
 
 use crate::context::Context;
 use ordo_core::limits::{HOLD_MS, NOTE_CODE_BYTES_MAX, NOTE_TEXT_BYTES_MAX};
@@ -12,38 +12,45 @@ use ordo_wire::status::{Failure, reason_of};
 use ordo_wire::v1::{self, Reason};
 use std::collections::BTreeMap;
 
-/// A grant as it was sent to the consumer, and the progress under it.
+/// A subscription's grant as announced to the consumer, and the delivery progress under that grant.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Granted {
     pub(super) interface: InterfaceId,
     pub(super) destination: DestinationNumber,
     pub(super) epoch: Epoch,
-    /// The last sequence written.
+    /// The last sequence that was written to the stream under this grant.
     pub(super) sent: Sequence,
-    /// The checkpoint at the time of the grant, or the highest sequence acknowledged under it.
+    /// The destination's checkpoint at the time of the grant, raised to the highest sequence that was acknowledged
+    /// under the grant.
     pub(super) checkpoint: Sequence,
-    /// True once nothing more may be sent under this epoch.
+    /// True if nothing more may be sent under this epoch, because a message was already acknowledged under another one.
     pub(super) broken: bool,
-    /// The applied log index when the try of the first unacknowledged delivery began: when it was written, or when the
-    /// one before it was acknowledged. It is 0 while there is none.
+    /// The applied log index at which the delivery attempt for the first unacknowledged message began: when that
+    /// message was written to the stream, or when the previous one was acknowledged. 0 while no delivery is
+    /// unacknowledged.
     pub(super) began_index: u64,
 }
 
-/// One frame of answers.
+/// One frame of a consumer's answers that is waiting for its results. Each entry has the subscription number and how
+/// the answer was handled.
 pub(super) struct Answers {
     plan: Vec<(u32, AnswerHandling)>,
 }
 
-/// Handling of one answer.
+/// How one answer was handled: refused immediately, or proposed as a command.
 enum AnswerHandling {
     Refused(Box<Failure>),
-    /// Proposed: the reply with this number holds the result. Several acks may share one.
+    /// The answer was proposed. The fields are the index of the reply with its result, which merged acks share, and the
+    /// answer's metric label.
     Proposed(usize, &'static str),
 }
 
 impl Answers {
-    /// Refuses invalid answers and turns the others into commands. Consecutive acks of one subscription are merged into
-    /// one, up to the first that has a reply. The code and text of an ack become a note behind it, whose refusal does not concern the ack.
+    /// Refuses invalid answers, and converts the others to commands.
+    ///
+    /// Consecutive acks of one subscription are merged into one command, except for an ack that carries a receiver's
+    /// reply. An ack's code and text become a separate note command after the answers, so a refusal of the note does
+    /// not affect the ack.
     pub(super) fn check(
         rules: &dyn Rules,
         level: FeatureLevel,
@@ -90,7 +97,8 @@ impl Answers {
         (Self { plan }, commands)
     }
 
-    /// The results, in order.
+    /// Converts the state machine's replies to one result per answer, in the order of the answers, and updates the
+    /// metrics.
     pub(super) fn results(self, context: &Context, replies: Vec<Reply>) -> Vec<v1::AnswerResult> {
         let mut recorded = BTreeMap::<_, u64>::new();
         let result = |(subscription, plan): (u32, AnswerHandling)| {
@@ -178,7 +186,7 @@ fn command_of(
     let reply = answer.reply.map(reply_of).transpose()?;
     if let Some(v1::answer::Answer::Ack(ack)) = &mut answer.answer {
         check_reply(ack)?;
-        // Only a message's first ack adds a note, which bounds them without a read of the store.
+        // Only the first ack of a message adds a note. This bounds the number of notes without reading the store.
         if sequence > granted.checkpoint && !ack.code.is_empty() {
             let v1::AnswerAck { code, text } = std::mem::take(ack);
             notes.push(Command::NoteDelivery(NoteDelivery {

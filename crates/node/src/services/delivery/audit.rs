@@ -8,8 +8,8 @@ use ordo_core::access::Role;
 use ordo_wire::request::{destination_or_default, quoted};
 use ordo_wire::v1;
 
-/// Proposes the row for the first frame that has a permitted subscription. Later subscriptions leave no row, so it
-/// also names the grants that they are limited to.
+/// Proposes the session's audit row if the frame has a subscription that the caller is permitted to make. Later
+/// subscriptions get no row of their own, so the row also lists the role grants that limit them.
 pub(super) fn propose_row(stream: &Stream, subscriptions: &[v1::Subscribe]) -> SessionRow {
     let caller = &stream.caller;
     let is_permitted = |subscribe: &&v1::Subscribe| {

@@ -1,13 +1,14 @@
-//! Decides when a consumer's heartbeats are answered (guarantee 6).
+//! Decides when the leader responds to a consumer's heartbeats (guarantee 6).
 //!
-//! A new leader waits for a silent holder from its own election on. So an answer may only say that no other leader was
-//! elected before the heartbeat was sent: it waits until a quorum has confirmed that.
+//! A new leader measures the timeout for a silent grant holder from its own election. A heartbeat response must
+//! therefore prove that no other leader was elected before the heartbeat was sent, so the response waits until a quorum
+//! has confirmed that.
 
 use crate::context::Context;
 use tokio::time::Instant;
 
-/// The unanswered heartbeats of one stream, each with the time of its arrival. Those between the oldest and the newest
-/// are answered with the newest.
+/// The oldest and the newest unanswered heartbeat of one stream, each as (number, arrival time). The response to the
+/// newest also covers those in between.
 #[derive(Default)]
 pub(super) struct Heartbeats {
     oldest: Option<(u64, Instant)>,
@@ -23,7 +24,8 @@ impl Heartbeats {
         }
     }
 
-    /// Waits until the oldest one may be answered, and returns its number; never if there is none. Cancel safe.
+    /// Waits until a quorum has confirmed this leader since the oldest heartbeat arrived, and returns that heartbeat's
+    /// number. Never returns if no heartbeat is unanswered. Cancel safe.
     pub(super) async fn next(&mut self, context: &Context) -> u64 {
         let Some((number, at)) = self.oldest else {
             return std::future::pending().await;

@@ -1,4 +1,4 @@
-//! Checks what a stream says about its receiver's positions, and passes that on to the leader's loops.
+//! Validates the stored positions that a consumer reports for its receiver, and forwards them to the leader loops.
 
 use super::Pump;
 use crate::leader::{Event, StoredPosition};
@@ -7,7 +7,7 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, answer::Answer};
 use std::time::Duration;
 
-/// Time after which unanswered queries end the stream.
+/// How long a consumer may leave position queries unanswered before its stream ends.
 const ANSWER_WITHIN: Duration = Duration::from_secs(120);
 
 impl Pump {

@@ -1,4 +1,4 @@
-//! Checks a stream's subscriptions, and passes them on to the leader's loops.
+//! Validates a delivery stream's subscriptions, and forwards them to the leader loops.
 
 use super::Pump;
 use crate::access::Caller;
@@ -14,15 +14,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Least `idle_ms` other than 0, which bounds how often the leader checks a destination.
+/// Minimum nonzero `idle_ms` of a subscription, which bounds how often the leader has to check a destination.
 const IDLE_MS_MIN: u32 = 1_000;
 
-/// A stream's subscriptions to prefixes.
+/// A delivery stream's claims, which are subscriptions to all interfaces with a name prefix.
 #[derive(Default)]
 pub(super) struct Claims {
-    /// What each has asked for, by its number.
+    /// The destination and prefix that each subscription requested, by subscription number.
     pub(super) requested: BTreeMap<u32, PrefixKey>,
-    /// The roles to which all of them were last narrowed.
+    /// The caller's role grants at the time the subscriptions were last narrowed to them, for detecting new grants.
     roles: Vec<RoleGrant>,
 }
 
@@ -40,7 +40,8 @@ impl Pump {
             Ok(event) => return self.stream.tell(event, 1).await,
             Err(failure) => failure,
         };
-        // Not through the queue: a subscription with the same number may be open.
+        // Report the refusal directly. An `Ended` push in the queue would also close an open subscription with the same
+        // number.
         let ended = v1::SubscriptionEnded {
             reason: refused.reason.into(),
             text: refused.text,
@@ -133,7 +134,8 @@ impl Pump {
         Ok(())
     }
 
-    /// Extends the claims to the roles that the caller has gained. The loss of a role ends the stream.
+    /// Widens the prefix subscriptions to the role grants that the caller has gained. Lost grants need no handling
+    /// here, because they end the stream.
     pub(super) async fn follow_roles(&mut self) -> Result<(), Failure> {
         let caller = &self.stream.caller;
         if !caller.is_enforced() || self.claims.roles == caller.grants() {
@@ -169,7 +171,7 @@ fn check_claim(event: &SubscribeEvent, prefix: &str, level: FeatureLevel) -> Res
     check("destination", &event.destination, NAME_BYTES_MAX)
 }
 
-/// The parts of a prefix on which the caller has the role `consumer`.
+/// Narrows a requested prefix to the prefixes within it on which the caller has the role `consumer`.
 pub(super) fn narrowed(caller: &Caller, requested: &PrefixKey) -> Vec<PrefixKey> {
     let (destination, prefix) = requested.parts();
     if caller.has(Role::Consumer, prefix, destination) {

@@ -1,4 +1,4 @@
-//! Turns a frame into a proposal: refuses messages for good or for now, and proposes the others.
+//! Converts an ingest frame to a proposal. Each message is either proposed, or refused permanently or transiently.
 
 use super::super::views::view_named;
 use super::originals::{self, Duplicate, KeyHash};
@@ -23,67 +23,73 @@ use std::ops::Range;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Size of a message beside its payload and headers, in bytes.
+/// Estimated size of a message without its payload and headers, in bytes.
 const MESSAGE_BYTES: usize = 128;
 
-/// Turns one stream's frames into proposals.
+/// Validates and admits the frames of one ingest stream, and proposes their messages.
 pub(super) struct Acceptor {
     context: Arc<Context>,
     run: RunId,
     /// Number of transient refusals on this stream so far.
     refusals: u64,
-    /// Latest refusal of each interface, until a frame names it. It holds for the name: the interface may be deleted and
-    /// created again in between, and the messages must still come in order.
+    /// The number of the latest transient refusal, by interface name. The interface stays refused on this stream until
+    /// a batch acknowledges that number in `after_refusal`. The key is the name and not the id, so that messages stay
+    /// in order even if the interface is deleted and created again.
     refused: BTreeMap<Arc<str>, u64>,
-    /// The producer session that the client named last, and what it is mapped to. A stream normally has only one.
+    /// A one-entry cache for `own_session`: the client's latest producer session, and the mapped id. A stream normally
+    /// has only one session.
     session: (u64, u64),
 }
 
-/// A frame whose results are not written yet.
+/// An ingest frame that is waiting for results, with how each message was handled.
 pub(super) struct Frame {
     plan: Vec<MessageHandling>,
 }
 
-/// Handling of one message.
+/// How one message of an ingest frame was handled, which determines where its result comes from.
 enum MessageHandling {
-    /// Refused: the result is known.
+    /// The message was refused without a proposal, so its result is already known.
     Refused(Box<IngestRefused>),
-    /// Proposed: the next reply is the result.
+    /// The message was proposed, and the next reply from the state machine is its result.
     Proposed {
         payload_bytes: u64,
         interface: InterfaceId,
         key: KeyHash,
     },
-    /// Refused for good: the next reply says if its producer sequence was used up.
+    /// The message was refused permanently, and a command was proposed to use up its producer sequence. The next reply
+    /// says whether that succeeded.
     Consumed(Box<IngestRefused>),
 }
 
-/// A message that is proposed if there is capacity for it.
+/// A validated message, which is proposed if admission control has capacity for it.
 struct Candidate {
     ingest: Ingest,
-    /// Set if the message exceeds a limit: it is accepted only if its id is known.
+    /// The refusal to return if the message exceeds a limit. Such a message is still proposed if the id is already
+    /// known, so that a duplicate gets its original result.
     refused: Option<Box<IngestRefused>>,
-    /// True if it exceeds a limit of the state machine itself: then it is not accepted even if its id is known.
+    /// True if the message exceeds a hard limit of the state machine, and so is refused even if its id is known.
     impossible: bool,
-    /// True if its id is looked up in the store, and gets a row there.
+    /// True if the message's id is looked up in the store's id index, and added to the index when the message is
+    /// accepted.
     stores_id: bool,
-    /// Index in the plan.
+    /// The message's index in the frame's `plan`.
     at: usize,
 }
 
-/// A batch for an interface that exists, whose messages were checked.
+/// A batch whose interface exists and whose messages have been validated.
 struct CheckedBatch {
     view: Arc<InterfaceView>,
     config: Arc<InterfaceConfig>,
     after_refusal: u64,
-    /// Its messages' indexes in the plan.
+    /// The indexes of the batch's messages in the frame's `plan`.
     places: Range<usize>,
-    /// How many of them are candidates.
+    /// The number of the batch's messages that passed validation and became candidates.
     candidates: usize,
 }
 
 impl Frame {
-    /// The results, in the order of the messages.
+    /// Converts the state machine's replies to one result per message, in the order of the messages, and updates the
+    /// metrics.
     pub(super) async fn results(
         self,
         context: &Context,
@@ -155,8 +161,8 @@ fn result_of(reply: Reply) -> Result<ingest_result::Result, Failure> {
             ..Default::default()
         })),
         Reply::Refused(Refusal::Superseded) => Err(run_ended()),
-        // This ends the stream. With an ordinary refusal, later messages could be accepted after a repair or a switch
-        // and so overtake this one; on the next stream they are refused before they are proposed.
+        // These refusals end the stream. Otherwise, later messages could be accepted after a repair or a switch, and
+        // overtake this one. On the next stream, the messages are refused before they are proposed.
         Reply::Refused(
             refusal @ (Refusal::Quarantined { .. }
             | Refusal::SwitchedBack
@@ -197,8 +203,8 @@ impl Acceptor {
         }
     }
 
-    /// Checks a frame and proposes the messages that pass. Returns the frame, the replies to come, if any message
-    /// passed, and the bytes that it takes up until it has its results.
+    /// Validates a frame, and proposes the messages that are admitted. Returns the pending frame, the future replies
+    /// (`None` if nothing was proposed), and the bytes that the frame occupies until the results arrive.
     pub(super) async fn accept(
         &mut self,
         caller: &Caller,
@@ -212,7 +218,7 @@ impl Acceptor {
         accepted.candidates.reserve_exact(messages);
         let mut batches = Vec::with_capacity(frame.batches.len());
         for batch in &mut frame.batches {
-            // As with an unknown interface, the refusal is final and leaves a transient one in force.
+            // As for an unknown interface, this refusal is permanent, and does not clear an earlier transient refusal.
             if let Err(denied) = caller.check(&batch.interface) {
                 accepted.refuse_all(batch, &permanent(denied.reason, denied.text));
                 continue;
@@ -232,7 +238,8 @@ impl Acceptor {
                 self.admit(&batch, &mut candidates, &mut accepted).await?;
             }
         }
-        // Without a permit, nothing is proposed.
+        // The first permit holds the claim on the ids. If there is no permit, nothing is proposed and the claim can be
+        // dropped.
         if let Some(permit) = accepted.permits.first_mut() {
             permit.claim = claim;
         }
@@ -243,7 +250,7 @@ impl Acceptor {
             mut bytes,
             ..
         } = accepted;
-        // Refused messages count as well: their results wait until the frames before them are answered.
+        // Count refused messages too, because their results stay in memory until all earlier frames are answered.
         bytes += plan.len() * MESSAGE_BYTES;
         let proposed = if commands.is_empty() {
             None
@@ -258,7 +265,7 @@ impl Acceptor {
         Ok((Frame { plan }, proposed, bytes))
     }
 
-    /// Maps a producer session to one that only the caller's identity can have. 0 means none, and stays 0.
+    /// Maps a client-chosen producer session to an id that no other identity can use. 0 means no session, and stays 0.
     fn own_session(&mut self, caller: &Caller, session: u64) -> u64 {
         if session == 0 {
             return 0;
@@ -297,7 +304,8 @@ impl Acceptor {
         }))
     }
 
-    /// Looks a frame's ids up in the store. The stream reads no further frame meanwhile, which keeps its order.
+    /// Claims the frame's message ids, and looks them up in the store to detect duplicates. The stream reads no further
+    /// frame meanwhile, which preserves the order of its messages.
     async fn look_up(&self, candidates: &mut [Candidate]) -> Result<Option<IdClaim>, Failure> {
         let stored = candidates
             .iter_mut()
@@ -328,7 +336,8 @@ impl Acceptor {
         Ok(Some(claim))
     }
 
-    /// The reason to refuse a whole batch for now. A batch that names its interface's latest refusal ends that one.
+    /// Returns the transient refusal that applies to a whole batch: its interface is quarantined, or was refused
+    /// earlier on this stream. A batch that acknowledges the latest refusal in `after_refusal` clears that refusal.
     fn refusal_of(&mut self, batch: &CheckedBatch) -> Option<Transient> {
         if let Some(latest) = self.refused.get(&batch.view.name).copied() {
             if !self
@@ -343,8 +352,8 @@ impl Acceptor {
         batch.view.quarantined()
     }
 
-    /// Proposes as many messages as there is capacity for. Of the others, those with a known id get their first answer,
-    /// and the rest are refused.
+    /// Adds to the proposal as many of the batch's messages as there is capacity for. Messages with a known id are
+    /// added regardless, so that they get their original result. The rest are refused.
     async fn admit(
         &mut self,
         batch: &CheckedBatch,
@@ -375,7 +384,8 @@ impl Acceptor {
                 at,
                 ..
             } = candidate;
-            // Behind a transient refusal a producer sequence can't be used up: it would come before its turn.
+            // After a transient refusal, a later producer sequence must not be used up, because the refused one has to
+            // come first.
             let behind = ingest.numbered.is_some() && self.refused.contains_key(&view.name);
             let is_known = matches!(ingest.lookup, Lookup::Found(_)) || known.get(n) == Some(&true);
             if is_known && !impossible && !behind {
@@ -400,7 +410,8 @@ impl Acceptor {
         Ok(())
     }
 
-    /// Tells which ids are known: their messages get the first answer before any limit is looked at.
+    /// Returns for each candidate whether its id is already known in memory. Such a message gets its original result
+    /// regardless of any limit.
     async fn known(&self, id: InterfaceId, candidates: &[Candidate]) -> Result<Vec<bool>, Failure> {
         let sent: Vec<(MessageId, Digest)> = candidates
             .iter()
@@ -420,8 +431,8 @@ impl Acceptor {
             .map_err(|_| stopped(&self.context))
     }
 
-    /// Refuses a message for now. Refusals are numbered, and the interface stays refused on this stream until a frame
-    /// names the latest one.
+    /// Refuses a message transiently. Refusals are numbered, and the interface stays refused on this stream until a
+    /// batch acknowledges the latest number in `after_refusal`.
     fn refuse(&mut self, view: &InterfaceView, refusal: &Transient) -> MessageHandling {
         view.note_refusal(refusal);
         self.refusals += 1;
@@ -436,7 +447,7 @@ impl Acceptor {
     }
 }
 
-/// The proposal and the plan for a frame, while they are built.
+/// Accumulates the commands, admission permits and per-message plan while an ingest frame is processed.
 #[derive(Default)]
 struct Accepted {
     plan: Vec<MessageHandling>,
@@ -458,8 +469,8 @@ impl Accepted {
         self.commands.push(Command::Ingest(ingest));
     }
 
-    /// Refuses a message for good. A producer sequence that came with it is used up through the log, so that it leaves
-    /// no gap.
+    /// Refuses a message permanently. If the message has a producer sequence, adds a command that uses up that number,
+    /// so that the producer's numbering has no gap.
     fn consume(&mut self, ingest: Ingest, refused: Box<IngestRefused>, at: usize) {
         let Some(numbered) = ingest.numbered else {
             self.plan[at] = MessageHandling::Refused(refused);
@@ -476,12 +487,12 @@ impl Accepted {
     }
 }
 
-/// Size of a message until it is applied, in bytes.
+/// Estimates the memory that a message occupies until it is applied, in bytes.
 fn size_of(ingest: &Ingest) -> usize {
     MESSAGE_BYTES + ingest.payload.len() + headers_bytes(&ingest.headers)
 }
 
-/// Refuses messages that can never be accepted, and makes the others candidates.
+/// Validates a batch's messages. Refuses those that can never be accepted, and adds the others to the candidates.
 fn check_all(
     level: ordo_core::FeatureLevel,
     view: &InterfaceView,

@@ -1,9 +1,9 @@
-//! Looks up what became of messages that were accepted before: whether they were discarded or stand finally rejected,
-//! and which key they had.
+//! Looks up what happened to the earlier messages that duplicates repeat: whether they were discarded or finally
+//! rejected, and which key they had.
 //!
-//! None of that changes what apply does, so the leader adds it to a duplicate's response after the replies. A frame with
-//! duplicates costs one query and at most one batch of reads, and as much again if an original was moved to the tail.
-//! Other frames cost nothing.
+//! None of this affects apply, so the leader adds it to a duplicate's result after the replies have arrived. A frame
+//! with duplicates costs one query and at most one batch of reads, and as much again if an earlier message was moved to
+//! the tail. Frames without duplicates cost nothing.
 
 use crate::calls::leadership::stopped;
 use crate::calls::reasons::Reasons;
@@ -16,10 +16,11 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-/// Most moves to the tail through which a message is followed.
+/// Maximum number of times that a lookup follows a message to its new sequence after it was moved to the tail.
 pub(super) const MOVES_MAX: usize = 64;
 
-/// Stands for a key while its message is replicated, so that the key need not be copied. It is 0 for none.
+/// A hash of a message's key, or 0 if there is no key. The hash is kept while the message is replicated, to avoid
+/// copying the key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct KeyHash(u64);
 
@@ -37,22 +38,22 @@ impl KeyHash {
     }
 }
 
-/// A message that was answered as a duplicate.
+/// An ingested message that the state machine recognized as a duplicate of `sequence`.
 pub(super) struct Duplicate {
-    /// Index among the frame's results.
+    /// The index of the message's result among the frame's results.
     pub(super) at: usize,
     pub(super) interface: InterfaceId,
     pub(super) sequence: Sequence,
     pub(super) key: KeyHash,
 }
 
-/// What the stages have made of a message, as far as its producer is concerned.
+/// The outcome of a message's stages, as reported to its producer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Fate {
     /// No stage has finally rejected the message, or its history is no longer kept.
     #[default]
     NotRejected,
-    /// The message stands finally rejected, for this reason.
+    /// A stage has finally rejected the message, with this reason, and the rejection still applies.
     Rejected(String),
     /// An operator has reprocessed the message.
     Reprocessed,
@@ -62,24 +63,25 @@ pub(super) enum Fate {
     Unreadable,
 }
 
+/// What is known about a previously accepted message, such as the one that a duplicate repeats.
 #[derive(Default)]
 pub(super) struct Original {
-    /// The name of its interface.
+    /// The name of the message's interface; `None` if the interface no longer exists.
     interface: Option<Arc<str>>,
     is_discarded: bool,
-    /// `None` until the message's slot or record is found.
+    /// The hash of the key that the producer gave the message; `None` until the message's slot or record is found.
     key: Option<KeyHash>,
-    /// True if the message is finally rejected or parked, so that its events decide its fate.
+    /// True if the message is finally rejected or parked, in which case its events must be read to determine `fate`.
     needs_events: bool,
     pub(super) fate: Fate,
 }
 
 pub(super) type Originals = BTreeMap<(InterfaceId, Sequence), Original>;
 
-/// Completes the results of duplicates.
+/// Adds to each duplicate's result whether the earlier message was discarded or finally rejected, or had another key.
 ///
 /// # Errors
-/// If the node stops meanwhile. The producer then sends the messages again.
+/// Fails if the node shuts down meanwhile. The producer then sends the messages again.
 pub(super) async fn describe(
     context: &Context,
     reasons: &Reasons,
@@ -105,7 +107,8 @@ pub(super) async fn describe(
     Ok(())
 }
 
-/// Looks messages up, and follows those that were moved to the tail.
+/// Looks up what happened to previously accepted messages. A message that was moved to the tail is followed to its new
+/// sequence.
 pub(super) async fn look_up(
     context: &Context,
     messages: Vec<(InterfaceId, Sequence)>,
@@ -209,7 +212,7 @@ fn with_histories(store: &StateStore, mut originals: Originals) -> Originals {
     originals
 }
 
-/// The fate of a message that is finally rejected or parked.
+/// Derives the outcome of a finally rejected or parked message from its events.
 fn fate_of(events: &[EventRow]) -> Fate {
     let last = |kind| events.iter().rfind(|event| event.kind == kind);
     if last(EventKind::Reprocessed).is_some() {

@@ -1,7 +1,7 @@
-//! The Outcome service: tells a producer what a stage has made of its messages.
+//! The Outcome service, with which a producer waits for the outcome of its messages in a stage.
 //!
-//! The leader's loops do the waiting (`leader/outcome_waits.rs`). The store is read only for messages that were
-//! rejected, moved or finished by the time at which the wait ends.
+//! The leader loops do the waiting (`leader/outcome_waits.rs`). The store is read only for messages that were rejected,
+//! moved or finished by the time the wait ends.
 
 use super::super::unary::methods;
 use super::super::views::view_named;
@@ -28,21 +28,21 @@ use tonic::{Request, Response, Status};
 /// Implements `OutcomeService`.
 pub(crate) struct Outcomes {
     context: Arc<Context>,
-    /// The number of waits so far.
+    /// A counter that gives each wait a unique key.
     waits: AtomicU64,
 }
 
-/// A message of a request.
+/// A message whose outcome an `AwaitStage` request is waiting for.
 struct Awaited {
     message_id: MessageId,
     /// The sequence under which the producer knows the message.
     accepted_as: Sequence,
-    /// Its sequence now, which differs if the message was moved to the tail.
+    /// The message's current sequence, which differs from `accepted_as` if the message was moved to the tail.
     sequence: Sequence,
     outcome: Option<v1::StageOutcome>,
 }
 
-/// Ends a wait in the leader's loops when its time is over, or when its caller leaves.
+/// A guard that cancels a wait in the leader loops on drop, which happens on timeout or when the caller disconnects.
 struct WaitGuard<'a> {
     context: &'a Context,
     key: Option<WaitKey>,
@@ -142,7 +142,8 @@ impl Outcomes {
         progress.map_err(|_| not_leader(context))
     }
 
-    /// Gives each message its outcome, or its new sequence if it was moved to the tail.
+    /// Sets each message's outcome from `progress`, reading the history where necessary. A message that was moved to
+    /// the tail gets the new sequence instead, and is awaited again.
     async fn decide(
         &self,
         id: InterfaceId,
@@ -174,7 +175,8 @@ impl Outcomes {
         for (message, is_known) in in_history.into_iter().zip(are_known) {
             let original = &originals[&(id, message.accepted_as)];
             message.outcome = match &original.fate {
-                // After a restore, or on an interface that was created again, the sequence is another message's.
+                // After a restore, or if the interface was created again, this sequence may belong to a different
+                // message.
                 Fate::Rejected(_) if !is_known => Some(plain(Kind::Unknown)),
                 Fate::Rejected(reason) => Some(v1::StageOutcome {
                     kind: Kind::Rejected.into(),
@@ -191,7 +193,8 @@ impl Outcomes {
         Ok(())
     }
 
-    /// Tells for each message whether its sequence is known to have been sent under its id.
+    /// Returns for each message whether the state confirms that `message_id` was accepted under the sequence
+    /// `accepted_as`.
     async fn are_known(
         &self,
         id: InterfaceId,

@@ -10,11 +10,11 @@ use ordo_core::{Command, RecordAction};
 use ordo_wire::status::Failure;
 use std::fmt::Display;
 
-/// Items that a list in a row or an error names. The others are counted.
+/// Maximum number of items that a list in an audit row or an error message names. Further items are only counted.
 const LISTED_MAX: usize = 8;
 
-/// The one audit row of a stream. While it is pending the stream sends no payload, but is served otherwise: leases and
-/// grants do not wait for it.
+/// The state of a stream's single audit row. While the row is pending, the stream sends no payloads but is otherwise
+/// served, so leases and grants do not wait for the row.
 #[derive(Default)]
 pub(in crate::services) enum SessionRow {
     #[default]
@@ -33,7 +33,7 @@ impl SessionRow {
         matches!(self, Self::Pending(_))
     }
 
-    /// Proposes the row. `name` is what the client calls itself.
+    /// Proposes the session's audit row. `name` is the name that the client gives itself.
     pub(in crate::services) fn propose(
         stream: &Stream,
         action: &str,
@@ -53,7 +53,7 @@ impl SessionRow {
         Self::Pending(stream.context.proposer.propose(vec![row]))
     }
 
-    /// Waits until a pending row is committed; never returns otherwise. Cancel safe.
+    /// Waits until the pending audit row is committed. Never returns if no row is pending. Cancel safe.
     pub(in crate::services) async fn committed(
         &mut self,
         context: &Context,
@@ -67,13 +67,13 @@ impl SessionRow {
     }
 }
 
-/// The caller's grants that include `role`, as text.
+/// Formats the caller's grants that include `role` as a list.
 pub(in crate::services) fn grants_for(caller: &Caller, role: Role) -> String {
     let grants = caller.grants().iter();
     listed(grants.filter(|grant| grant.role.includes(role)))
 }
 
-/// The first few items in parentheses, and the number of the others.
+/// Formats the first `LISTED_MAX` items as a list in parentheses, followed by the number of omitted items.
 pub(in crate::services) fn listed(mut items: impl Iterator<Item = impl Display>) -> String {
     let first = items.by_ref().take(LISTED_MAX);
     let mut first: Vec<_> = first.map(|item| item.to_string()).collect();

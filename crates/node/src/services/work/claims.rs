@@ -1,7 +1,8 @@
-//! Checks the assignments that a worker names in reports, holds and extensions: they must be in its scope, and not held
-//! by a worker of another identity.
+//! Checks the assignments that a worker claims to hold in its reports, hello and lease extensions. Each must be in the
+//! worker's scope, and must not be held by a worker of another identity.
 //!
-//! An assignment that was sent on the stream needs no check. For any other, only the machine thread knows the holder.
+//! An assignment that was sent on the same stream needs no check. For any other, only the machine thread knows the
+//! holder.
 
 use super::super::stream::Stream;
 use super::super::views::view_of;
@@ -16,16 +17,17 @@ use ordo_wire::v1::{self, Reason, work_report};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Unreported assignments after which a stream forgets them all. Those whose leases have ended may never be reported.
+/// Maximum number of unreported assignments that a stream remembers. At the limit it forgets them all, because
+/// assignments whose leases expired may never be reported and would accumulate.
 const SENT_MAX: usize = 16_384;
 
-/// An assignment that a worker names, and its position in the frame.
+/// An assignment that a worker claims to hold, preceded by its index in the frame.
 type Claim = (usize, HeldAssignment);
-/// Refused claims, by their position in the frame.
+/// The failure of each refused claim, by the claim's index in the frame.
 pub(super) type Denied = BTreeMap<usize, Failure>;
 
-/// The unreported assignments of one stream, with their stages, their turns, and the applied log index when they were
-/// sent.
+/// The assignments that were sent on one stream and not reported yet. Each message maps to (stage, turn, applied log
+/// index at the time of sending).
 #[derive(Default)]
 pub(super) struct Sent(FixedMap<MessageRef, (Arc<str>, Turn, u64)>);
 
@@ -40,8 +42,9 @@ impl Sent {
         );
     }
 
-    /// Returns the reports that are refused, and for each report the log index at which its try began, or 0 if that was
-    /// on another stream. Only an audited caller's claims are checked.
+    /// Removes the reported assignments, and checks the reports for assignments that this stream did not send, if the
+    /// caller is audited. Returns the denied reports, and for each report the applied log index when the assignment was
+    /// sent, or 0 if this stream did not send the assignment.
     pub(super) async fn check_reports(
         &mut self,
         stream: &Stream,
@@ -50,7 +53,7 @@ impl Sent {
         let mut began_indexes = vec![0; reports.len()];
         let mut claims = Vec::new();
         for (at, report) in reports.iter().enumerate() {
-            // Without a valid id the report is refused anyway.
+            // A report without a valid interface id is refused later anyway.
             let Ok(id) = uuid_of("interface_id", &report.interface_id) else {
                 continue;
             };
@@ -67,7 +70,7 @@ impl Sent {
                 continue;
             }
             let turn = match report.outcome {
-                // It counts in every later turn, too.
+                // A completion also counts in every later turn, so check the claim against the holder in any turn.
                 Some(work_report::Outcome::Complete(_)) => Turn(u32::MAX),
                 _ => Turn(report.turn),
             };
@@ -90,7 +93,7 @@ impl Sent {
         Ok((denied, began_indexes))
     }
 
-    /// The extensions that have to be checked.
+    /// Returns the lease extensions for assignments that this stream did not send, which therefore have to be checked.
     pub(super) fn others_among(&self, extensions: &[HeldAssignment]) -> Vec<Claim> {
         let is_other = |held: &&HeldAssignment| {
             let sent = self.0.get(&held.message);
@@ -105,15 +108,15 @@ impl Sent {
     }
 }
 
-/// Returns the claims that are refused.
+/// Checks the claims against the caller's scope and against their current holders, and returns the refused ones.
 pub(super) async fn check(stream: &Stream, claims: Vec<Claim>) -> Result<Denied, Failure> {
     let (claims, mut denied) = check_scope(stream, claims).await?;
     denied.append(&mut check_holders(stream, claims).await?);
     Ok(denied)
 }
 
-/// Separates the claims that the caller's grants permit from the others. A claim on an unknown interface has no effect,
-/// and passes.
+/// Splits the claims into those that the caller's grants permit and those that are denied. A claim on an unknown
+/// interface has no effect, and is permitted.
 pub(super) async fn check_scope(
     stream: &Stream,
     claims: Vec<Claim>,
@@ -129,7 +132,8 @@ pub(super) async fn check_scope(
             view = view_of(&stream.context, id).await?;
         }
         let lacks = || {
-            // The interface's name is outside the caller's scope.
+            // Name the interface by its id, because the caller may not learn the name of an interface outside its
+            // scope.
             let text = format!(
                 "{} does not have the role worker on the interface with the id {id}, stage {}",
                 caller.name(),
@@ -149,7 +153,7 @@ pub(super) async fn check_scope(
     Ok((permitted, denied))
 }
 
-/// Refuses the claims on what workers of other identities hold.
+/// Returns a denial for each claim on a message that a worker of another identity holds.
 pub(super) async fn check_holders(
     stream: &Stream,
     mut claims: Vec<Claim>,

@@ -8,7 +8,7 @@ use ordo_core::access::{Role, RoleGrant};
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
 
-/// Checks that the caller may work on each stage, for all interfaces with the prefix.
+/// Checks that the caller has the role `worker` for each stage in the hello, on all interfaces with the hello's prefix.
 pub(super) fn check_stages(caller: &Caller, hello: &WorkerHello) -> Result<(), Failure> {
     let require = |stage: &String| caller.require(Role::Worker, &hello.interface_prefix, stage);
     hello.stages.iter().try_for_each(require).map_err(|denied| {
@@ -21,8 +21,8 @@ pub(super) fn check_stages(caller: &Caller, hello: &WorkerHello) -> Result<(), F
     })
 }
 
-/// Returns true if the caller may learn that no interface has this stage. With a grant for any stage under a prefix,
-/// it could otherwise find out the stage names of interfaces outside its scope.
+/// Returns true if the caller may be told that no interface has this stage. Without this check, a worker with a grant
+/// for all stages under a prefix could probe for the stage names of interfaces outside its scope.
 pub(super) fn may_know_of(caller: &Caller, stage: &str) -> bool {
     let names_it = |grant: &RoleGrant| grant.role == Role::Worker && grant.part == stage;
     caller.may(Role::Worker, "") || caller.grants().iter().any(names_it)

@@ -1,4 +1,4 @@
-//! Converts a worker's reports to commands, and the replies to results.
+//! Converts a worker's reports to commands, and the state machine's replies to results for the worker.
 
 use super::super::stream::Stream;
 use super::super::views::view_of;
@@ -23,30 +23,30 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 use uuid::Uuid;
 
-/// The label of a completion in the metrics.
+/// The metric label for a report that completes its stage.
 const COMPLETE: &str = "complete";
 
-/// One frame of reports.
+/// One frame of a worker's reports that is waiting for its results, with how each report was handled.
 pub(super) struct Reports {
     plan: Vec<ReportHandling>,
 }
 
-/// Handling of one report.
+/// How one report was handled: refused immediately, or proposed as a command.
 enum ReportHandling {
     Refused(Box<Failure>),
-    /// Its interface is deleted, and the worker no longer holds the message.
+    /// The report was refused because its interface was deleted. The worker's assignment ends too.
     Deleted(Freed, Box<Failure>),
     Proposed {
         freed: Freed,
-        /// The number of its chained outcomes.
+        /// The number of chained stages whose outcomes the report also carries.
         chained: usize,
-        /// The name of its last outcome. All before it are `complete`.
+        /// The metric label of the report's last outcome. All earlier outcomes in a chain are `complete`.
         last: &'static str,
     },
 }
 
 impl Reports {
-    /// Refuses denied and invalid reports and turns the others into commands, in order.
+    /// Refuses the denied and invalid reports, and converts the others to commands, preserving their order.
     pub(super) async fn check(
         stream: &Stream,
         reports: &mut [v1::WorkReport],
@@ -116,7 +116,8 @@ impl Reports {
         Ok((Self { plan }, commands))
     }
 
-    /// The results, in order, and the assignments that the worker no longer holds.
+    /// Converts the state machine's replies to one result per report, in order. Also returns the assignments that the
+    /// worker no longer holds.
     pub(super) fn results(
         self,
         context: &Context,
@@ -142,7 +143,8 @@ impl Reports {
                     last,
                 } => match replies.next() {
                     Some(Reply::Refused(refusal)) => {
-                        // After any other refusal the worker keeps the message, and may report it in another way.
+                        // Only these refusals end the assignment. After any other, the worker keeps the message and may
+                        // send a different report.
                         if matches!(
                             refusal,
                             Refusal::Stale { .. }
@@ -158,7 +160,7 @@ impl Reports {
                         if let Some(Reply::Chained { recorded }) = reply {
                             chain_recorded = recorded;
                         }
-                        // Each stage that was recorded counts as a report.
+                        // In the metrics, each stage of a chain that was recorded counts as one report.
                         let is_whole = chain_recorded as usize == chained;
                         let last = if is_whole { last } else { COMPLETE };
                         *applied.entry(last).or_default() += 1;
@@ -187,12 +189,12 @@ impl Reports {
     }
 }
 
-/// Cuts a reported chain before the first stage that the caller's role does not permit.
+/// Truncates a report's chained outcomes before the first stage for which the caller lacks the role `worker`.
 fn cut_to_role(caller: &Caller, view: &InterfaceView, chain: &mut Vec<v1::WorkChainedOutcome>) {
     if chain.is_empty() || !caller.is_audited() {
         return;
     }
-    // No interface has more stages, and a check takes time.
+    // Bound the cost of the role checks. No interface has more than `STAGES_MAX` stages.
     chain.truncate(STAGES_MAX);
     let is_denied = |next: &v1::WorkChainedOutcome| {
         caller

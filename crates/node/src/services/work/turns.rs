@@ -1,10 +1,11 @@
-//! Shifts the turns on a work stream by an offset of the cluster's incarnation. What a worker was assigned before a
-//! restore then names a turn that the message never had, so it is stale without any help from the worker.
+//! Shifts the turns on a work stream by an offset that depends on the cluster's incarnation. An assignment from before
+//! a restore then maps to a turn that the message never had, so its report is refused as stale without any cooperation
+//! from the worker.
 
 use ordo_core::{Incarnation, Refusal, Turn};
 use ordo_wire::v1::WorkRequest;
 
-/// The difference between a turn on the stream and in the state.
+/// The amount by which a turn on a work stream exceeds the same turn in the state.
 #[derive(Clone, Copy)]
 pub(super) struct TurnOffset(u32);
 
@@ -13,12 +14,12 @@ impl TurnOffset {
         Self(incarnation.turn_offset())
     }
 
-    /// The turn as a worker sees it.
+    /// Converts a turn in the state to the turn that a worker sees.
     pub(super) const fn add_to(self, turn: Turn) -> u32 {
         turn.0.wrapping_add(self.0)
     }
 
-    /// Converts all turns of a worker's frame to those of the state.
+    /// Converts all turns in a worker's frame to the state's numbering.
     pub(super) fn subtract_from(self, frame: &mut WorkRequest) {
         let holds = frame.hello.iter_mut().flat_map(|hello| &mut hello.holds);
         let held = holds.chain(&mut frame.extends).map(|held| &mut held.turn);
@@ -28,7 +29,7 @@ impl TurnOffset {
         }
     }
 
-    /// The text of a report's refusal, with the turn that the worker sent.
+    /// Returns the error text for a refused report, quoting the turn as the worker sent it.
     pub(super) fn text_of(self, refusal: &Refusal) -> String {
         match *refusal {
             Refusal::Stale { given, .. } if self.0 != 0 => format!(

@@ -19,10 +19,10 @@ use ordo_wire::v1;
 use ordo_wire::v1::interface_change::Change;
 use std::collections::BTreeMap;
 
-/// Interfaces that one question to the machine thread looks at. It takes less than a millisecond.
+/// Maximum number of interfaces that one query on the machine thread examines. That many take less than a millisecond.
 const EXAMINED_AT_ONCE: usize = 250;
 
-/// A valid change that is ready to be proposed.
+/// A validated change to one interface, ready to be proposed.
 enum Prepared {
     Create(CreateInterface),
     Update(Update),
@@ -67,7 +67,8 @@ impl Operator {
         let results = if request.dry_run {
             self.predict(prepared).await?
         } else {
-            // The proposer gathers them into entries of a size that is applied quickly.
+            // Propose all changes concurrently. The proposer batches them into log entries that are small enough to
+            // apply quickly.
             join_all(prepared.into_iter().map(|change| self.execute(change))).await
         };
         Ok(v1::ChangeInterfacesResponse {
@@ -75,7 +76,7 @@ impl Operator {
         })
     }
 
-    /// Checks the list as a whole, and the caller's roles for each change.
+    /// Validates the list of changes as a whole, and checks the caller's roles for each change.
     fn admit(&self, given: Vec<v1::InterfaceChange>) -> Result<Vec<Change>, Failure> {
         if given.len() > INTERFACE_CHANGES_MAX {
             let text = format!(
@@ -159,7 +160,7 @@ impl Operator {
         }
     }
 
-    /// Makes one change, and returns the new configuration version.
+    /// Proposes one change. Returns the interface's new configuration version, or 0 for a change that has none.
     async fn execute(&self, prepared: Result<Prepared, Failure>) -> Result<u64, Failure> {
         let reply = match prepared? {
             Prepared::Create(create) => {
@@ -178,7 +179,7 @@ impl Operator {
         })
     }
 
-    /// The results of a dry run.
+    /// Performs a dry run: checks each change against the current state, without proposing it.
     async fn predict(
         &self,
         prepared: Vec<Result<Prepared, Failure>>,
@@ -229,7 +230,7 @@ impl Prepared {
     }
 }
 
-/// The destination whose hold begins or ends; `None` for all.
+/// Resolves the destination whose hold begins or ends. An empty `name` means all destinations, and gives `None`.
 fn held_destination(
     interface: &str,
     name: &str,
@@ -243,7 +244,7 @@ fn held_destination(
     }
 }
 
-/// Reads the instance that each of `count` changes is meant for.
+/// Parses the expected interface instance for each of `count` changes; `None` for a change that names no instance.
 fn instances_of(given: &[String], count: usize) -> Result<Vec<Option<Instance>>, Failure> {
     if given.is_empty() {
         return Ok(vec![None; count]);

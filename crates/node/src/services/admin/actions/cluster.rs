@@ -1,4 +1,4 @@
-//! Operators' changes of the cluster itself: its members, its leader and its feature level.
+//! Operator actions on the cluster itself: changing the members, the leader and the feature level.
 
 use super::Operator;
 use crate::calls::leadership::{lead, not_leader};
@@ -10,7 +10,7 @@ use ordo_wire::v1;
 impl Operator {
     pub(crate) async fn raise_level(&self) -> Result<v1::RaiseFeatureLevelResponse, Failure> {
         let context = &self.reader.context;
-        // From here on this node has applied any earlier raise.
+        // A leader that is open to clients has applied any earlier raise of the level.
         lead(context).await?;
         let raise = |level| self.change(Command::RaiseLevel(RaiseLevel { level }));
         let previous = context.cluster.raise_level(raise).await?;
@@ -133,7 +133,8 @@ impl Operator {
             self.record("transfer", detail).await?;
             context.cluster.transfer(target).await?
         } else {
-            // The caller may want a transfer because it cannot reach the leader.
+            // Forward the request instead of redirecting. The caller may want the transfer precisely because the leader
+            // is unreachable.
             let audit = self.actor.records("transfer", "", detail);
             let forwarded = context.forwarder().hand_over(audit, request.node_id).await;
             forwarded.map_err(|status| match Failure::from_status(&status) {

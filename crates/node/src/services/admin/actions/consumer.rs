@@ -1,4 +1,4 @@
-//! Calls of consumers: notes about what a receiver says of a finished message.
+//! The unary calls of consumers, which record a receiver's replies to messages that were already delivered.
 
 use super::check_level;
 use crate::calls::arguments::sequence_of;
@@ -17,13 +17,15 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 use tokio::sync::Mutex;
 
-/// Locks over which the messages are spread, so that the notes of a backlog share log entries.
+/// Number of lock stripes for adding notes. With many stripes, the notes for a backlog of messages are proposed
+/// concurrently and share log entries.
 const LOCKS: usize = 256;
 
-/// Serves the calls of consumers.
+/// Serves the unary calls with which consumers record their receivers' replies.
 pub(crate) struct Consumer {
     reader: Reader,
-    /// One is held while a note is added: a message's notes are counted before the next one is proposed.
+    /// Striped locks, chosen by interface and sequence. A lock is held from counting a message's notes until the new
+    /// note is applied, so that concurrent calls cannot exceed the limit or add a duplicate.
     noting: Box<[Mutex<()>]>,
 }
 
@@ -35,7 +37,8 @@ impl Consumer {
         }
     }
 
-    /// Adds a note, unless the same one exists: a caller that does not know if it was added may repeat the call.
+    /// Adds a note to a message's history, unless an identical note exists. The call is thus idempotent, and a caller
+    /// that does not know the outcome may retry it.
     pub(crate) async fn note(
         &self,
         request: v1::NoteDeliveryRequest,
@@ -140,7 +143,8 @@ impl Consumer {
         Ok(v1::TrackRepliesResponse {})
     }
 
-    /// Finds a destination of the interface with this name and, unless it is empty, this id.
+    /// Resolves an interface name and a destination name to their ids. If `id` is not empty, the interface must have
+    /// that id, which detects an interface that was deleted and created again.
     async fn place(
         &self,
         name: &str,

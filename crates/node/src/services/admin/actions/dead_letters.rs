@@ -1,4 +1,4 @@
-//! Redrives and discards dead letters: one by its sequence, or all that fit a filter.
+//! Redrives and discards dead letters, either one by its sequence or all that match a filter.
 
 use super::Operator;
 use crate::calls::arguments::{LIST_MAX, bounded, turn_of};
@@ -18,7 +18,7 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A dead letter that is to be redriven, with what that does to the order.
+/// A dead letter that was selected for a redrive, with the redrive's effect on the order of messages.
 #[derive(Clone, Debug)]
 struct Found {
     at: DeadLetterKey,
@@ -27,7 +27,7 @@ struct Found {
     stages: Vec<String>,
 }
 
-/// A dead letter that is to be discarded.
+/// A dead letter that was selected to be discarded, as (key, entry for the response).
 type Discarded = (DeadLetterKey, v1::DeadLetter);
 
 impl Operator {
@@ -67,7 +67,7 @@ impl Operator {
             edit,
             turn: turn_of(request.turn),
         };
-        // Once it is redriven it may be resolved at any moment.
+        // Read the dead letter before the redrive, because afterward it may be resolved and disappear at any moment.
         let look = move |_: &Interface, view: &LeaderView<'_>| {
             view.dead_letter(interface, key)
                 .and_then(|dead_letter| Again::of_dead_letter(&dead_letter))
@@ -182,7 +182,7 @@ impl Operator {
         let (interface, mut selected) = self
             .idle(name, filter, (request.limit, false), discarded)
             .await?;
-        // What is discarded has to fit into the response.
+        // Discard only as many dead letters as the response can list.
         let fits =
             ResponseSize::page().count(selected.found.iter().map(|(_, dead_letter)| dead_letter));
         selected.more |= fits < selected.found.len();
@@ -195,7 +195,8 @@ impl Operator {
             key_held: selected.key_held,
             withheld: false,
         };
-        // First, so that a failure to write the row cannot hide a change that was made.
+        // Write the audit row before discarding. Otherwise a failure to write the row would fail a call whose change
+        // was already made.
         let response = disclosure
             .disclose_dead_letters(response, search, |response| &response.dead_letters)
             .await?;
@@ -206,7 +207,8 @@ impl Operator {
         Ok(response)
     }
 
-    /// The dead letters that fit a filter and may be changed now, in order of origin or of sequence.
+    /// Selects up to `limit` dead letters that match the filter and can be changed now. They are ordered by origin if
+    /// `by_origin` is set, and otherwise by sequence.
     async fn idle<T: Send + 'static>(
         &self,
         name: &str,
@@ -240,7 +242,8 @@ fn found(interface: &Interface, at: DeadLetterKey, dead_letter: &DeadLetter) -> 
     found
 }
 
-/// Says what became of the dead letters, which are in order: the watermark may have moved since they were looked at.
+/// Updates the planned redrives with the outcome of apply, because the watermark may have moved since they were
+/// planned. Those that were not redriven in place got consecutive sequences from `first` on, in the order of `found`.
 fn settle(found: &mut [Found], watermark: Sequence, first: Sequence) {
     let mut next = first;
     for found in found {
@@ -252,9 +255,11 @@ fn settle(found: &mut [Found], watermark: Sequence, first: Sequence) {
     }
 }
 
-/// A later sequence that is redriven behind a message, for the same destinations, has not overtaken it.
+/// Corrects `overtaken_by` for messages that are redriven together. A later sequence has not overtaken a message if it
+/// is redriven behind that message for the same destinations.
 fn discount_own_block(found: &mut [Found]) {
-    // For the stages and for each destination, in descending order.
+    // The sequences redriven behind the current one, in descending order, by destination (`None` for failures in a
+    // stage).
     let mut behind: BTreeMap<_, Vec<Sequence>> = BTreeMap::new();
     for found in found
         .iter_mut()
@@ -280,7 +285,8 @@ fn discount_own_block(found: &mut [Found]) {
 }
 
 impl Found {
-    /// Says where the redrive puts the message while this is the watermark.
+    /// Sets whether the redrive is in place or at the tail, and how many sequences have overtaken the message, given
+    /// `watermark`.
     fn place(&mut self, watermark: Sequence) {
         let redrive = &mut self.redrive;
         redrive.in_place = self.at.is_in_place(watermark);

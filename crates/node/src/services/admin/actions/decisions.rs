@@ -1,4 +1,4 @@
-//! What an operator decides about messages and keys: resolve and cancel.
+//! Operator decisions about failed messages and held keys: resolving and cancelling.
 
 use super::{Operator, check_level};
 use crate::calls::arguments::{sequence_of, turn_of};
@@ -83,7 +83,7 @@ impl Operator {
         }
         let key = message_key_of(&request.key)?;
         if key.is_some() {
-            // The answer says whether that key is held.
+            // The response would reveal whether this key is held, and keys are contents that only a reader may see.
             self.caller.require(Role::Reader, &request.interface, "")?;
         } else if request.generation == 0 {
             let text = format!(
@@ -150,7 +150,7 @@ impl Operator {
         }
     }
 
-    /// The key of the hold with this generation.
+    /// Looks up the message key whose key hold has this generation.
     async fn key_of_hold(
         &self,
         interface: &str,
@@ -172,7 +172,8 @@ impl Operator {
         })
     }
 
-    /// Reads a decision about the message that `at` names.
+    /// Converts a request's decision about the message `at` to the state machine's type, and validates the edit if
+    /// there is one.
     async fn decision(
         &self,
         interface: &str,
@@ -207,7 +208,8 @@ impl Operator {
         }
     }
 
-    /// Checks new contents of a message, which have to fit the interface and keep a multipart order valid.
+    /// Validates the new contents for a message. They must be within the interface's limits, and a multipart order must
+    /// remain valid.
     pub(super) async fn edit(
         &self,
         interface: &str,
@@ -223,7 +225,8 @@ impl Operator {
             return self.original_of_dead_letter(interface, at).await;
         }
         self.caller.require(Role::Reader, interface, "")?;
-        // The configuration may change before the edit is applied; that is as if the edit had come first.
+        // The configuration may change before the edit is applied. That is harmless, because the result is as if the
+        // edit had come first.
         let config = self.reader.read_interface(interface, true, |interface, _| {
             Arc::clone(&interface.config)
         });
@@ -272,7 +275,8 @@ impl Operator {
                 failure
             })?;
         let may_have_been_sent = match destination {
-            // Nothing is sent before its release, and a skip marker was sent in place of what is parked.
+            // A cancellation for all destinations precedes the release, so nothing was sent. For a parked message, only
+            // a skip marker was sent.
             None => false,
             Some(_) if is_parked => false,
             Some(destination) => {

@@ -1,4 +1,5 @@
-//! Decisions by an operator about a destination's head.
+//! Operator decisions about the message at a destination's head: skipping it, resuming delivery, and marking messages
+//! as received.
 
 use super::Operator;
 use crate::calls::arguments::{sequence_of, turn_of};
@@ -62,8 +63,9 @@ impl Operator {
         Ok(v1::ResumeDeliveryResponse { turn: turn.0 })
     }
 
-    /// Lets only an operator end the hold of a receiver that is ahead or behind. Consumers resume destinations by themselves, and
-    /// those of version 0.1 may mean a hold from before the restore.
+    /// Refuses to resume a destination that is held because its receiver is ahead or behind, unless an operator sets
+    /// `even_if_ahead`. Consumers also resume destinations automatically, and a consumer of version 0.1 may intend to
+    /// end a hold from before the restore.
     async fn check_in_step(
         &self,
         request: &v1::ResumeDeliveryRequest,

@@ -1,8 +1,8 @@
-//! What an order that came in parts was finished with, in little space and without its contents.
+//! A compact fingerprint of a finished multipart order, which contains only hashes.
 //!
-//! A later call about the order is answered with its sequence only if it repeats that. The encoding is stored, and
-//! permanent: the SHA-256 of the payloads (32 bytes), then hashes of 16 bytes each of the headers, of the key, and of
-//! every item's key and payload.
+//! A later call about the order gets the order's sequence only if the call matches the fingerprint. The encoding is
+//! stored and must never change: the SHA-256 of the payloads (32 bytes), followed by 16-byte hashes of the headers, of
+//! the key, and of each item's key and payload.
 
 use bytes::Bytes;
 use ordo_core::{Digest, Header, MessageKey, digest_in_any_order};
@@ -10,20 +10,20 @@ use ordo_wire::convert::{TRACE_HEADERS, digest};
 
 const SHA_BYTES: usize = 32;
 
-/// What a call says about an order.
+/// The parts of a begin, add or finish call that are compared with a finished order's fingerprint.
 pub(super) enum Call {
     Begin(Option<MessageKey>),
-    /// The keys of items, with the hashes of their payloads.
+    /// An `AddItems` call, with each item's key and the digest of its payload.
     Add(Vec<(String, Digest)>),
     Finish {
         items: u64,
-        /// Empty if the caller names none.
+        /// The SHA-256 of the items' payloads; empty if the caller gives none.
         sha256: Bytes,
         headers: Vec<Header>,
     },
 }
 
-/// The fingerprint of an order.
+/// Computes the fingerprint of an order. `items` has each item's key and the digest of its payload.
 pub(super) fn of<'a>(
     sha256: &[u8],
     headers: &[Header],
@@ -38,7 +38,7 @@ pub(super) fn of<'a>(
 }
 
 impl Call {
-    /// How it differs from what an order was finished with; `None` if it repeats that.
+    /// Describes how this call differs from the finished order with this fingerprint; `None` if the call is a repeat.
     pub(super) fn difference(&self, fingerprint: &[u8]) -> Option<String> {
         let (sha256, hashes) = fingerprint.split_at_checked(SHA_BYTES).unwrap_or_default();
         let ([finished_headers, finished_key, finished @ ..], []) = hashes.as_chunks::<16>() else {
@@ -67,7 +67,8 @@ impl Call {
                 Some("its payloads have another digest".to_owned())
             }
             Self::Finish { headers, .. } => {
-                // Below feature level 5 the order of the headers counted, and below level 4 the trace headers did.
+                // Accept every format of the stored hash. The hash depended on the order of the headers below feature
+                // level 5, and included the trace headers below level 4.
                 let compared = without_trace(headers);
                 let hashes = [
                     digest_in_any_order(&[], &compared).0,
@@ -80,7 +81,7 @@ impl Call {
     }
 }
 
-/// The headers that a repeat has to repeat from feature level 4 on.
+/// Returns the headers without the trace headers, which a repeated call may change from feature level 4 on.
 pub(super) fn without_trace(headers: &[Header]) -> Vec<Header> {
     let is_compared = |header: &&Header| !TRACE_HEADERS.contains(&header.name.as_str());
     headers.iter().filter(is_compared).cloned().collect()

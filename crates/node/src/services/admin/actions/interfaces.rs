@@ -27,7 +27,7 @@ impl Operator {
         Ok(v1::CreateInterfaceResponse { interface })
     }
 
-    /// Checks a request to create an interface in a cluster at `level`.
+    /// Validates a request to create an interface in a cluster at feature level `level`, and builds the command.
     pub(super) fn creation(
         &self,
         request: v1::CreateInterfaceRequest,

@@ -1,4 +1,5 @@
-//! Operator holds, first sequences, and the mark of an interface that is switched back.
+//! Operator actions for migrating an interface from or to another system: operator holds, the first sequence, and
+//! switching back or over.
 
 use super::Operator;
 use crate::calls::arguments::check_level;
@@ -95,7 +96,8 @@ impl Operator {
         }
     }
 
-    /// Begins or ends holds, and returns the destinations that changed and the holds that ended.
+    /// Proposes a command that begins or ends operator holds. Returns the names of the destinations that changed, and
+    /// the (destination, reason) of each hold that ended.
     async fn change_holds(
         &self,
         command: Command,
@@ -109,7 +111,8 @@ impl Operator {
         }
     }
 
-    /// The level is checked before the command is proposed: a node of version 0.2 could not read the entry.
+    /// Proposes a command that needs feature level 4. The level is checked first, because a node of version 0.2 could
+    /// not decode the log entry.
     async fn change_at_level_4(&self, feature: &str, command: Command) -> Result<Reply, Failure> {
         let level = self.reader.read(false, |view| view.state.level()).await?;
         check_level(level, FeatureLevel::V4, feature)?;

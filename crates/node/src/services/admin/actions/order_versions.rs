@@ -1,8 +1,9 @@
 //! Decides whether calls repeat a finished multipart order.
 //!
-//! An id has several versions after a correction, or after it was used again. Say that version 1 is soup and tea, and
-//! version 2 is fish and wine. Each call of an order for soup and wine repeats one of them, and yet the order repeats
-//! neither. So from feature level 7 on, `begin` opens such an order again and `finish` compares all of it.
+//! An order id has several versions after a correction, or after the id was reused. Suppose that version 1 has the
+//! items soup and tea, and version 2 has fish and wine. In a new order for soup and wine, each call repeats one of the
+//! versions, although the whole order repeats neither. From feature level 7 on, `begin` therefore reopens such an
+//! order, and `finish` compares the order as a whole.
 
 use super::fingerprint::Call;
 use crate::leader::LeaderView;
@@ -14,17 +15,18 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
 use std::collections::BTreeSet;
 
-/// What was finished under one id, as far as memory and the store know.
+/// The finished versions of one multipart order id that are still known, in memory or in the store.
 pub(super) struct Versions {
     order: MessageId,
     pub(super) level: FeatureLevel,
     stores_ids: bool,
-    /// True if other contents under this id would be a new message, and not a conflict.
+    /// True if different contents under this id would be accepted as a new message, instead of being refused as a
+    /// conflict.
     is_reusable: bool,
     in_memory: Vec<Sequence>,
-    /// The newest comes first.
+    /// The sequence and fingerprint of each version, newest first.
     fingerprints: Vec<(Sequence, Bytes)>,
-    /// The newest version that has a row among the stored ids.
+    /// The sequence of the newest version in the store's id index.
     pub(super) newest_stored: Option<Sequence>,
 }
 
@@ -78,17 +80,19 @@ impl Versions {
         self.level >= FeatureLevel::V7 && self.fingerprints.len() > 1
     }
 
-    /// Returns the sequence of the version that a call outside an open order repeats.
+    /// Returns the sequence of the finished version that `call` repeats, when the order is not open. Fails if the order
+    /// is unknown or the call conflicts with it.
     pub(super) fn repeated_by(&self, call: &Call) -> Result<u64, Failure> {
         let order = self.order;
         let Some((Sequence(newest), fingerprint)) = self.fingerprints.first() else {
             return Err(Failure::from(&Refusal::UnknownOrder(order)));
         };
         if self.level < FeatureLevel::V3 {
-            // Nothing is kept to compare it with.
+            // Below feature level 3 no fingerprint is stored, so any call counts as a repeat.
             return Ok(*newest);
         }
-        // The caller may have begun other items, which were abandoned or lost in a restore. Their number does not show that.
+        // A finish without a digest gives only the item count. That cannot distinguish a repeat from a new order with
+        // other items, which were abandoned or lost in a restore.
         let names_no_contents = matches!(call, Call::Finish { sha256, .. } if sha256.is_empty());
         if self.level >= FeatureLevel::V7 && self.is_reusable && names_no_contents {
             let text = format!(
@@ -96,7 +100,8 @@ impl Versions {
             );
             return Err(Failure::new(Reason::UnknownOrder, text));
         }
-        // The other calls may have matched the version in memory, so a match with an older one could complete a mix.
+        // Accept only a version that is in memory, if there is one. The order's other calls may have matched that
+        // version, so matching an older one here could acknowledge a mix of both.
         let is_current =
             |sequence: &Sequence| self.in_memory.is_empty() || self.in_memory.contains(sequence);
         if let Some(repeated) = self.find(std::slice::from_ref(call)).filter(is_current) {
@@ -110,8 +115,8 @@ impl Versions {
         Err(Failure::new(Reason::ConflictingItem, text))
     }
 
-    /// Looks for the version that a whole order repeats. Its digest would not do, because that depends on the order in
-    /// which the items arrived.
+    /// Finds the stored version that all `calls` of an order repeat, for apply's duplicate check. The order's digest
+    /// cannot be used for this, because it depends on the sequence in which the items arrived.
     pub(super) fn look_up(&self, calls: &[Call]) -> Lookup {
         match self.find(calls) {
             Some(sequence) if self.level >= FeatureLevel::V7 => Lookup::Found(sequence),
@@ -120,7 +125,7 @@ impl Versions {
         }
     }
 
-    /// The newest version that all of these calls repeat.
+    /// Returns the sequence of the newest version that all of `calls` repeat.
     pub(super) fn find(&self, calls: &[Call]) -> Option<Sequence> {
         let (sequence, _) = self.fingerprints.iter().find(|(_, fingerprint)| {
             calls

@@ -1,4 +1,4 @@
-//! Begins, fills, finishes and abandons the orders that come in parts.
+//! The calls with which a producer begins, fills, finishes and abandons multipart orders.
 
 use super::fingerprint::{self, Call};
 use super::order_versions::Versions;
@@ -27,13 +27,13 @@ use sha2::{Digest as _, Sha256};
 use std::sync::Arc;
 use tonic::Request;
 
-/// More than a request has beside its items, in bytes.
+/// Upper bound for the size of an `AddItems` request without its items, in bytes.
 const REQUEST_BYTES: u64 = 1 << 10;
 
 /// Serves the calls of producers, and implements the Order service.
 pub(crate) struct Producer {
     pub(crate) reader: Reader,
-    /// Set for one call in which an operator finishes or abandons an expired order in the producer's place.
+    /// The operator to audit, if this call finishes or abandons an expired order on the producer's behalf.
     actor: Option<Actor>,
 }
 
@@ -45,8 +45,8 @@ impl Producer {
         }
     }
 
-    /// The same service for one call that ends an order. Only an operator ends one that has expired, and the metadata of
-    /// `request` names that operator.
+    /// Returns a copy of the service for one call that finishes or abandons an order. Only an operator may end an
+    /// `expired` order, so in that case the copy audits the operator that `request` names.
     pub(crate) fn for_ending<T>(
         &self,
         request: &Request<T>,
@@ -58,7 +58,7 @@ impl Producer {
         })
     }
 
-    /// Proposes one change and waits for its reply. `permits` cover the capacity that it takes.
+    /// Proposes one command and waits for its reply. `permits` reserve the capacity that the command needs.
     async fn change(
         &self,
         command: Command,
@@ -202,7 +202,8 @@ impl Producer {
         let sequence = match reply {
             Reply::Ordered { sequence } => sequence,
             _ if request.expired => Sequence::ZERO,
-            // A producer must not take an order for withdrawn that it has finished before.
+            // The order may have been finished long ago and be known only to the store. Return the sequence then, so
+            // that the producer does not believe that the order was withdrawn.
             _ => self
                 .versions(&view, order)
                 .await?
@@ -218,8 +219,8 @@ impl Producer {
         Versions::read(&self.reader, &view.name, order).await
     }
 
-    /// Returns the sequence of the finished order that a call repeats. If memory has refused the call, that `failure`
-    /// stands unless the store knows the order.
+    /// Returns the sequence of the finished order that `call` repeats. `failure` is the refusal from the in-memory
+    /// state, if any. That refusal is returned unless it is `UnknownOrder` and the store has a matching version.
     async fn repeated(
         &self,
         view: &InterfaceView,
@@ -239,8 +240,9 @@ impl Producer {
         }
     }
 
-    /// Puts the items together and proposes the message. Apply compares their number, since more may come meanwhile.
-    /// Returns the order's sequence, or `None` if it was finished before this call.
+    /// Assembles the order's items into one message and proposes it. Apply checks the item count again, because more
+    /// items may arrive meanwhile. Returns the order's sequence, or `None` if the order was already finished before
+    /// this call.
     async fn give_sequence(
         &self,
         view: &Arc<InterfaceView>,
@@ -264,7 +266,7 @@ impl Producer {
         let in_order = open.in_order();
         let payloads = match self.reader.order_parts(interface, order, &in_order).await {
             Ok(payloads) => payloads,
-            // An earlier try of this very call may have finished it meanwhile.
+            // The items may be gone because an earlier attempt of the same call has finished the order meanwhile.
             Err(failure) => match self.reader.find_order(&request.interface, order).await?.1 {
                 Found::Sequence(_) => return Ok(None),
                 Found::Open(_) | Found::Unknown => return Err(failure),
@@ -309,7 +311,8 @@ impl Producer {
             },
         ];
         let fingerprint = fingerprint::of(&sha256, &compared, open.row.key.as_ref(), digests);
-        // The usual digest leaves out the key, so a correction of the key alone would pass for a repeat.
+        // The usual digest does not cover the key, so a correction of only the key would be mistaken for a repeat. In
+        // that case, hash the fingerprint instead.
         let digest = if level >= FeatureLevel::V7 && versions.find(&calls[1..]).is_some() {
             digest(&fingerprint, &[])
         } else {
@@ -336,7 +339,8 @@ impl Producer {
         view.ok_or_else(|| unknown_interface(name))
     }
 
-    /// Proposes what takes capacity, as far as the interface and the node have any.
+    /// Reserves capacity for `bytes` from admission control, and proposes the command. Fails with a retryable error if
+    /// the interface or the node has no capacity.
     async fn take_in(
         &self,
         view: &Arc<InterfaceView>,
@@ -345,7 +349,7 @@ impl Producer {
         claim: Option<IdClaim>,
     ) -> Result<v1::OrderState, Failure> {
         let mut config = InterfaceConfig::clone(&view.config());
-        // What was begun is finished while the interface drains.
+        // A draining interface refuses only new orders, so that open ones can still be completed.
         config.draining &= matches!(command, Command::BeginOrder(_));
         let admission = &self.reader.context.admission;
         let (mut permit, _, refusal) = admission.acquire(view, &config, &[bytes]);

@@ -1,4 +1,4 @@
-//! Releases interfaces that are held since a restore.
+//! Ends the restore holds of interfaces.
 
 use super::Operator;
 use crate::calls::arguments::unknown_interface;

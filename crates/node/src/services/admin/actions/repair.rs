@@ -1,4 +1,4 @@
-//! `RepairMessages` and `EndRepair`. The crate `ordo-repair` does the work.
+//! The RPCs `RepairMessages` and `EndRepair`. The crate `ordo-repair` plans and runs the repairs.
 
 use super::Operator;
 use crate::calls::arguments::check_level;

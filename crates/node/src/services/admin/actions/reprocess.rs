@@ -1,4 +1,5 @@
-//! Sends originals through the stages again. Apply reads no bodies, so the leader reads them and proposes them as edits.
+//! Reprocesses messages, by sending their originals through the stages again. Apply cannot read bodies, so the leader
+//! reads the originals and proposes them as edits.
 
 use super::Operator;
 use crate::calls::arguments::sequences_of;
@@ -18,23 +19,24 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, MessageEventKind, MessageStatus, Reason};
 use std::collections::BTreeMap;
 
-/// Most bytes of the originals of one call.
+/// Maximum total size of the originals that one call reprocesses, in bytes.
 const BYTES_MAX: usize = 256 << 20;
 
-/// The named sequences of one origin.
+/// A summary of the requested sequences that share one origin. `last` is the highest of them.
 #[derive(Default)]
 struct Origin {
     last: Sequence,
-    /// An operator has cancelled it, or its sender has corrected it.
+    /// True if an operator has cancelled the message, or the sender has sent a correction.
     is_withdrawn: bool,
-    /// It, or a copy that is meant for one of the destinations, has one.
+    /// True if the message, or a copy for one of the requested destinations, has a dead letter.
     has_dead_letter: bool,
-    /// The destinations that have it or one of its copies.
+    /// The names of the destinations to which the message or one of its copies was delivered.
     delivered_to: Vec<String>,
 }
 
 impl Operator {
-    /// Checks all messages first, so that it stops halfway only if the state changes meanwhile.
+    /// Reprocesses the requested messages. All of them are checked before the first is proposed, so the call stops
+    /// halfway only if the state changes meanwhile.
     pub(crate) async fn reprocess(
         &self,
         request: v1::ReprocessMessagesRequest,
@@ -132,7 +134,8 @@ impl Operator {
         Ok(response)
     }
 
-    /// Sorts sequences by their origins. Each has to be kept, and the destinations have to be done with it.
+    /// Groups `sequences` by origin, and adds them to `origins`. Fails if a sequence is no longer retained, or if it
+    /// has no dead letter and one of the destinations has not passed it yet.
     async fn add_origins(
         &self,
         (name, id): (&str, InterfaceId),
@@ -141,7 +144,7 @@ impl Operator {
         origins: &mut BTreeMap<u64, Origin>,
     ) -> Result<(), Failure> {
         let messages = self.reader.listed_messages(id, sequences.to_vec()).await?;
-        // Each sequence, with the copies that say what has become of it.
+        // Maps each sequence to the copies that determine its outcome at the requested destinations.
         let mut families: BTreeMap<_, _> = sequences
             .iter()
             .map(|sequence| (*sequence, Vec::new()))
@@ -209,7 +212,8 @@ impl Operator {
         Ok(())
     }
 
-    /// Checks that the originals of these sequences are kept, and divides the messages among commands.
+    /// Checks that the originals of these sequences are still retained, and splits the messages into blocks that each
+    /// fit in one command.
     async fn blocks(
         &self,
         name: &str,
@@ -285,7 +289,8 @@ impl Operator {
         Ok(blocks)
     }
 
-    /// Returns the first new sequence, and the number of messages.
+    /// Reads the originals of one block of messages, and proposes their reprocessing. Returns the first new sequence
+    /// and the number of messages.
     async fn propose_block(
         &self,
         name: &str,
@@ -318,7 +323,8 @@ impl Operator {
         }
     }
 
-    /// The edit that gives a dead letter its original. The operator sees no contents, and so need not be a reader.
+    /// Builds the edit that resets a dead letter's contents to its original. The operator sees no contents, and so does
+    /// not need the role `reader`.
     pub(super) async fn original_of_dead_letter(
         &self,
         name: &str,
@@ -345,13 +351,14 @@ impl Operator {
     }
 }
 
-/// True if a message is corrected, or cancelled for one of these destinations. A cancelled resend withdraws nothing.
+/// Returns true if the message was corrected, or was cancelled for one of these destinations. Cancelling a resent copy
+/// does not withdraw the message.
 fn is_withdrawn(message: &v1::Message, destinations: &[&str]) -> bool {
     let mut outcomes = message
         .outcomes
         .iter()
         .filter(|outcome| destinations.contains(&&*outcome.destination));
-    // The status of a message that was cancelled while it waited for its key does not say so.
+    // Check the events too, because the status does not show a cancellation that happened while the message was parked.
     let withdraws = |event: &v1::MessageEvent| match event.kind() {
         MessageEventKind::Cancelled => {
             message.resend_of == 0

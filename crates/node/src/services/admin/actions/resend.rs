@@ -1,4 +1,4 @@
-//! Sends delivered messages to a destination once more, or dismisses its late rejections of them.
+//! Resends delivered messages to a destination, and dismisses rejections and overdue replies.
 
 use super::Operator;
 use crate::calls::arguments::{LIST_MAX, sequence_of, sequences_of};
@@ -17,7 +17,8 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 
 impl Operator {
-    /// Reads the records of the messages, since apply reads none, and proposes them as one block.
+    /// Resends delivered messages to one destination, in a single command. Apply cannot read records, so the leader
+    /// reads them and includes their data in the command.
     pub(crate) async fn resend(
         &self,
         request: v1::ResendMessagesRequest,
@@ -35,7 +36,7 @@ impl Operator {
                 .unwrap_or_default();
             let checkpoint = state.checkpoint;
             let finished = interface.finished_through();
-            // Another destination may not be done with the last ones.
+            // The latest sequences may have a slot and no record yet, because another destination has not passed them.
             let unfinished = named
                 .into_iter()
                 .filter(|at| (finished.next()..=checkpoint).contains(at));
@@ -82,14 +83,15 @@ impl Operator {
         self.refuse_edited(&request.interface, name, interface, &messages)
             .await?;
         if messages.is_empty() {
-            // Nothing of it was delivered there, so there is nothing to repeat.
+            // None of the sequences was delivered to this destination, so there is nothing to resend.
             return Ok(v1::ResendMessagesResponse::default());
         }
         let keyed = messages
             .iter()
             .filter_map(|message| Some((message.key.as_ref()?, message.body.origin())));
         let earliest = earliest_origins(keyed);
-        // Earlier records may name it by another number.
+        // Records from before `state.since` may use another number for this destination, so for those consider all
+        // destinations.
         let destinations = if from > state.since {
             [destination].into_iter().collect()
         } else {
@@ -215,8 +217,8 @@ impl Operator {
         Ok(command)
     }
 
-    /// Refuses to send a message once more to a destination for which alone an operator had edited it: what that
-    /// one accepted is not kept, and it must not get what it had refused.
+    /// Fails if an operator edited one of the messages for this destination alone. The edited version that the
+    /// destination accepted is not retained, so a resend would deliver the version that was refused.
     async fn refuse_edited(
         &self,
         name: &str,
@@ -261,7 +263,8 @@ impl Operator {
     }
 }
 
-/// The sequences of a request, ascending and at least one, with the field that has the first.
+/// Returns the name of the request field that gives the first sequence, for error messages, and the requested
+/// sequences. They are sorted, and there is at least one.
 fn named_sequences(
     request: &v1::ResendMessagesRequest,
 ) -> Result<(&'static str, Vec<Sequence>), Failure> {
@@ -287,12 +290,14 @@ fn named_sequences(
     ))
 }
 
-/// True if a destination that was added later would have got a message.
+/// Returns true if a message was ready and routed to all destinations, so a destination that was added later would also
+/// have received it.
 fn was_for_all(status: Status, destinations: DestinationSet) -> bool {
     status == Status::Ready && destinations == DestinationSet::ALL
 }
 
-/// A message that this destination accepted, and another one may not have.
+/// Builds the resend of an unfinished message from its slot; `None` if the message was not delivered to this
+/// destination. `number_then` is the destination's number at the release, or `None` if the destination was added later.
 fn unfinished_of(
     interface: &Interface,
     sequence: Sequence,

@@ -1,4 +1,5 @@
-//! Updates an interface, by a mask or else with the settings kept that an older client leaves out.
+//! Updates an interface's configuration. With a field mask, only the named settings change. Without one, the settings
+//! that an older client does not know keep their values.
 
 use super::{Operator, check_level_3};
 use crate::calls::arguments::check_level;
@@ -11,7 +12,7 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 use std::sync::Arc;
 
-/// The interface that an update is based on.
+/// A snapshot of the interface's current configuration, on which an update is based.
 pub(super) struct Current {
     pub(super) id: InterfaceId,
     pub(super) config: Arc<InterfaceConfig>,
@@ -28,12 +29,13 @@ impl Current {
     }
 }
 
-/// A valid update that is ready to be proposed.
+/// A validated update of an interface, ready to be proposed.
 pub(super) struct Update {
     pub(super) command: UpdateInterface,
     removes_destinations: bool,
     changes_stages: bool,
-    /// True if it needs new numbers for the destinations, although the feature level could keep them.
+    /// True if the update gives the destinations new numbers, although the feature level supports keeping their
+    /// numbers. This only selects a hint for the error message.
     renumbers: bool,
 }
 
@@ -43,8 +45,8 @@ impl Update {
         current: &Current,
         level: FeatureLevel,
     ) -> Result<Self, Failure> {
-        // Apply refuses an older version. A newer one could be current by then: if a request for version 8 were merged into
-        // version 7, it would undo the update that made version 8.
+        // Apply refuses an older version, but a newer one could be current by the time of apply. If a request for
+        // version 8 were merged into version 7 here, it would undo the update that created version 8.
         if request.config_version > current.config_version {
             return Err(Failure::from(&Refusal::ConfigVersion {
                 given: request.config_version,
@@ -94,7 +96,7 @@ impl Update {
         })
     }
 
-    /// Adds to a refusal what would allow the update.
+    /// Appends to a refusal a hint about how to make the update succeed.
     pub(super) fn with_hint(&self, mut failure: Failure) -> Failure {
         if failure.reason == Reason::ConfigVersion {
             failure
@@ -143,7 +145,8 @@ impl Operator {
     }
 
     pub(super) async fn propose_update(&self, update: Update) -> Result<Reply, Failure> {
-        // Each command discards thousands of dead letters, and the one that finds none left changes the configuration.
+        // Removing a destination discards its dead letters, a few thousand per command. Repeat the command until none
+        // are left and the configuration changes.
         loop {
             match self
                 .change(Command::UpdateInterface(Box::new(update.command.clone())))
@@ -156,7 +159,8 @@ impl Operator {
     }
 }
 
-/// Fills in the current values of the settings that the client which sent `given` does not know.
+/// Copies into `given` the current values of the settings that an older client does not know, so that its update does
+/// not reset them.
 fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::InterfaceConfig) {
     let is_of_format_1 = is_of_format_1(given);
     given.fill_absent(&current);
@@ -176,7 +180,8 @@ fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::Interface
         if let Some(existing) = same_name(&current.stages, stage) {
             let chained = stage.chained;
             stage.fill_absent(existing);
-            // A stage that becomes the first has no stage to be chained to.
+            // Do not inherit `chained` for a stage that becomes the first, because it has no previous stage to chain
+            // to.
             if index == 0 {
                 stage.chained = chained;
             }
@@ -206,8 +211,9 @@ fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::Interface
     };
 }
 
-/// True if a client of the first release has read this configuration and sent it back. Nodes send every default filled in,
-/// so it has the values which that client knows, and none of the others, not even `keep_record_hours`.
+/// Returns true if a client of Ordo's first release read this configuration and sent it back. Nodes fill in every
+/// default when they send a configuration, so such a client returns values for all the settings that it knows and for
+/// none of the newer ones, not even `keep_record_hours`.
 fn is_of_format_1(given: &v1::InterfaceConfig) -> bool {
     let was_read = given.window > 0
         && given.backlog > 0
