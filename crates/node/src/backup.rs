@@ -1,7 +1,9 @@
-//! The tasks that archive the log, take scheduled backups and check the repository, and the snapshots that all backups read.
+//! Background tasks that archive the log, take scheduled backups and check the repository, and the snapshots that all
+//! backups read.
 //!
-//! The tasks decide on the node's own runtime, from [`BackupStatus`]. Reading, checksums, encryption and uploads run on
-//! threads with a lower priority, each operation with a time limit, so nothing else waits for the repository.
+//! The tasks make their decisions on the node's main runtime, based on [`BackupStatus`]. Reading, checksums, encryption
+//! and uploads run on lower-priority threads, and each operation has a timeout, so a slow repository blocks nothing
+//! else.
 
 mod archiver;
 mod checker;
@@ -32,17 +34,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use uploader::Uploader;
 
-/// Interval at which the tasks look for work.
+/// Interval at which the backup tasks poll for work.
 const TICK: Duration = Duration::from_millis(100);
-/// Time that the repository has to show whether it is encrypted.
+/// Timeout for finding out whether the repository is encrypted.
 const ENCRYPTION_KNOWN_WITHIN: Duration = Duration::from_secs(180);
-/// Niceness of the archive's thread. It is low because the archive must keep up with full load, which takes the same CPU
-/// time at any priority.
+/// Niceness of the archiver's thread. The priority is lowered only slightly, because the archive must keep up with full
+/// load, and archiving takes the same CPU time at any priority.
 const ARCHIVE_NICENESS: i32 = 2;
-/// Niceness of the thread for full backups, which may take longer under load.
+/// Niceness of the thread that takes full backups, which are allowed to slow down under load.
 const BACKUP_NICENESS: i32 = 10;
 
-/// Why archiving, a backup or a prune failed.
+/// The reason why archiving the log, taking a backup or pruning old backups failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BackupError {
     #[error(transparent)]
@@ -87,7 +89,7 @@ pub(crate) enum BackupError {
 }
 
 impl BackupError {
-    /// The error for a call that the leader did not serve.
+    /// Converts the status of a failed call to the leader. `Unimplemented` means that the leader runs an older version.
     pub(crate) fn not_forwarded(status: &tonic::Status) -> Self {
         let text = status.message().to_owned();
         match status.code() {
@@ -96,7 +98,7 @@ impl BackupError {
         }
     }
 
-    /// The text with all causes.
+    /// Returns the error message followed by its chain of causes, omitting causes that the text already contains.
     fn text(&self) -> String {
         let mut text = self.to_string();
         let causes = std::iter::successors(self.source(), |&cause| cause.source());
@@ -109,7 +111,8 @@ impl BackupError {
     }
 }
 
-/// Runs until the node stops; not at all without a `[backup]` section. `repository` replaces the configured one.
+/// Runs the backup tasks until the node stops. Returns at once if the configuration has no `[backup]` section. If
+/// given, `repository` overrides the configured repository.
 pub(crate) async fn run(
     context: Arc<Context>,
     log: Log,
@@ -148,7 +151,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Keeps the status up to date, also while the other tasks wait for the repository.
+/// Periodically copies the node's Raft and log state into `status`. This is a separate loop so that the status stays
+/// current while the other tasks wait for the repository.
 async fn observe(context: &Context, status: &BackupStatus, log: &Log) {
     loop {
         let (leader, is_member) = {
@@ -172,8 +176,8 @@ async fn observe(context: &Context, status: &BackupStatus, log: &Log) {
     }
 }
 
-/// Fails if this node would write plaintext although another node encrypts, or with `asks_repository`, although the
-/// repository is encrypted.
+/// Fails if this node has no encryption keys although another node encrypts its backups. If `asks_repository` is true,
+/// also fails if the repository is already encrypted.
 async fn refuse_plaintext(
     status: &BackupStatus,
     uploader: &mut Uploader,
@@ -191,7 +195,8 @@ async fn refuse_plaintext(
     reason.map_or(Ok(()), |reason| Err(BackupError::Unencrypted(reason)))
 }
 
-/// Time after which every other member that is up has responded.
+/// Returns the time within which every running member has answered a status poll, and so has delivered its backup
+/// report. Zero in a single-node cluster.
 fn exchange_time(context: &Context) -> Duration {
     let metrics = context.raft.metrics();
     let is_alone = metrics.borrow_watched().membership_config.nodes().count() == 1;

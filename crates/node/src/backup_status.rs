@@ -1,9 +1,10 @@
-//! What this node knows about the cluster's backups and its log archive, and the decisions that follow from it.
+//! This node's view of the cluster's backups and log archive, and the decisions that follow from that view.
 //!
-//! None of it is replicated, so it works at every feature level and an idle cluster writes no entries. The repository is
-//! the authority. Nodes pass on what they have seen there, and what they are doing, in a report that is part of the
-//! exchange of resources. Every node makes the same decisions from the same reports. If two decide differently for a
-//! moment, the result is an extra backup or overlapping segments, which are harmless.
+//! None of this state is replicated, so backups work at every feature level and an idle cluster writes no log entries.
+//! The repository is the source of truth. Each node shares its observations of the repository and its current activity
+//! in a report that is piggybacked on the periodic resource polls. Every node makes the same decisions from the same
+//! reports. If two nodes briefly disagree, the result is an extra backup or overlapping segments, both of which are
+//! harmless.
 
 mod check;
 mod history;
@@ -29,16 +30,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Most samples of the committed index that are kept to measure the archive's lag.
+/// Maximum number of commit index samples kept for measuring the archive's lag.
 const SAMPLES_MAX: usize = 4_096;
-/// Length at which an error's text is cut. It may quote a server's response.
+/// Length at which an error message is truncated, since it may quote a server's response.
 const ERROR_CHARS_MAX: usize = 600;
 
 /// The status of backups on a node that has a `[backup]` section.
 pub(crate) struct BackupStatus {
     own: u64,
     pub(crate) config: BackupConfig,
-    /// `config.to`, as the nodes compare it.
+    /// The repository location (`config.to`), in the form in which nodes compare their settings.
     repository: SharedSetting,
     metrics: Arc<Metrics>,
     started: Instant,
@@ -47,40 +48,44 @@ pub(crate) struct BackupStatus {
 
 #[derive(Default)]
 struct State {
-    /// What this node tells the others, except for what [`State::own_report`] adds.
+    /// This node's report to the other members, without the fields that [`State::own_report`] fills in.
     report: BackupReport,
-    /// The other members' last answers; without a report from one that has no `[backup]` section.
+    /// Each other member's last backup report and its arrival time, by node id. The report is `None` if the member has
+    /// no `[backup]` section.
     others: BTreeMap<u64, (Option<BackupReport>, Instant)>,
     leader: Option<u64>,
     wall_ms: u64,
-    /// Committed indexes that are not archived, with the time at which each was first seen.
+    /// Commit indexes that are not archived yet, oldest first, each with the time at which it was first seen. Used to
+    /// measure the archive's lag.
     samples: VecDeque<(u64, Instant)>,
     due_since: Option<Instant>,
     backup_error: Option<String>,
     prune_error: Option<String>,
     mark_error: Option<String>,
-    /// An index that is to be archived without waiting for the interval.
+    /// The log index through which entries should be archived now, without waiting for the archive interval.
     wanted_index: Option<u64>,
-    /// The end of a gap that this node has seen in the repository, until it has also seen a backup after it there.
+    /// The last index of an archive gap that this node has seen in the repository. Cleared once the node has also seen
+    /// a later backup there.
     unchecked_gap: Option<u64>,
-    /// The age of `report.last_backup` at some moment. From there the monotonic clock counts, so that a step of the wall
-    /// clock changes no schedule. `None` if the backup's time is in the future, and no node knows better.
+    /// The age of `report.last_backup`, and the instant at which that age was taken. The monotonic clock counts from
+    /// there, so a jump of the wall clock does not affect the schedule. `None` if the backup's timestamp is in the
+    /// future and no node has measured its age.
     backup_age: Option<(Duration, Instant)>,
     checks: Checks,
 }
 
-/// This node's situation, taken several times a second.
+/// The node's Raft and log state as far as backups need it, sampled several times a second.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Observation {
     pub(crate) leader: Option<u64>,
     pub(crate) log_first_index: u64,
     pub(crate) committed_index: Option<u64>,
-    /// True if it is a member in contact with a leader.
+    /// True if this node is a cluster member and in contact with a leader.
     pub(crate) is_connected: bool,
     pub(crate) wall_ms: u64,
 }
 
-/// The part of the log that is kept for the archive.
+/// The part of the log that must not be purged because it is not archived yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Retained {
     pub(crate) first_index: u64,
@@ -106,7 +111,7 @@ impl BackupStatus {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes this node's situation, and updates the metrics.
+    /// Records this node's current Raft and log state, expires stale reports of other members, and updates the metrics.
     pub(crate) fn observe(&self, seen: Observation) {
         let mut state = self.lock();
         (state.leader, state.wall_ms) = (seen.leader, seen.wall_ms);
@@ -126,16 +131,17 @@ impl BackupStatus {
         self.update_metrics(&state);
     }
 
-    /// This node's report for the others.
+    /// Returns the backup report that this node sends to the other members.
     pub(crate) fn report(&self) -> BackupReport {
         self.lock().own_report()
     }
 
-    /// Takes another member's answer.
+    /// Merges the backup report from another member's response to a resource poll.
     pub(crate) fn receive(&self, node_id: u64, answer: &GetRoomResponse) {
         let mut state = self.lock();
         let mut report = answer.backup.clone();
-        // The other node may spell the same directory differently.
+        // The other node may spell the same directory differently, so adopt this node's spelling if the normalized
+        // settings match.
         if let Some(report) = &mut report
             && answer.settings.contains(&self.repository)
         {
@@ -156,46 +162,49 @@ impl BackupStatus {
         state.others.insert(node_id, (report, Instant::now()));
     }
 
-    /// The number of other members that have answered recently.
+    /// Returns the number of other members that have recently answered a resource poll.
     pub(crate) fn answered_count(&self) -> usize {
         self.lock().others.len()
     }
 
-    /// A node that encrypts what it writes to this node's repository.
+    /// Returns the id of a node that uses the same repository as this node and encrypts its backups, if there is one.
     pub(crate) fn encrypting_node(&self) -> Option<u64> {
         let state = self.lock();
         let found = state.reports(self.own).find(|(_, report)| report.encrypts);
         found.map(|(node_id, _)| node_id)
     }
 
-    /// The part of the log that must not be purged. `None` if that is more than may be kept.
+    /// Returns the unarchived part of the log, which must not be purged. Returns `None` if that part exceeds the
+    /// retention limit, and so is no longer protected.
     pub(crate) fn retained(&self, log: &Log, space: Option<&Space>) -> Option<Retained> {
         let first_index = self.archive_next_index().unwrap_or(0);
         let bytes = log.bytes_from(first_index);
         (bytes <= self.retained_bytes_max(space)).then_some(Retained { first_index, bytes })
     }
 
-    /// The configured limit, or less on a tight disk: unarchived log then takes no more than it leaves for ingest. A
-    /// purge could not free less than a segment.
+    /// Returns the maximum bytes of unarchived log to retain. This is `backup.unarchived_bytes`, reduced when disk
+    /// space is short so that the retained log takes no more space than remains for ingest. The reduction stops at one
+    /// log segment, since a purge cannot free less.
     pub(crate) fn retained_bytes_max(&self, space: Option<&Space>) -> u64 {
         let fits = space.map_or(u64::MAX, |space| space.headroom().max(space.limits.segment));
         self.config.unarchived_bytes.min(fits)
     }
 
-    /// The first index that is neither in the archive nor in a recorded gap; `None` while that is unknown.
+    /// Returns the first log index that is neither in the archive nor in a recorded gap, or `None` while that is
+    /// unknown.
     pub(crate) fn archive_next_index(&self) -> Option<u64> {
         self.lock().report.archive_next_index
     }
 
-    /// Notes how far this node has seen the archive reach, and the last range of entries that it lacks before that.
+    /// Records where this node has seen the archive end, and the last gap before that point.
     pub(crate) fn archived(&self, next_index: u64, gap: Option<ArchiveGap>) {
         let mut state = self.lock();
         state.unchecked_gap = state.unchecked_gap.max(gap.map(|gap| gap.last_index));
         state.learn_archive(Some(next_index), gap);
     }
 
-    /// The end of a gap for which this node should look in the repository now: the reports name a backup after it,
-    /// but that may be lost, as the gap's entries are.
+    /// Returns the last index of a gap if this node should now verify that the repository has a backup after the gap.
+    /// The nodes' reports name such a backup, but it may have been lost along with the gap's entries.
     pub(crate) fn gap_to_check(&self) -> Option<u64> {
         let state = self.lock();
         let is_settled = !state.is_due(&self.config) && state.running_on(self.own).is_none();
@@ -206,29 +215,33 @@ impl BackupStatus {
         }
     }
 
-    /// Notes that the repository has a backup after the gap that ends at `last_index`.
+    /// Records that the repository has a backup through `last_index`, which settles any gap that ends at or before that
+    /// index.
     pub(crate) fn gap_checked(&self, last_index: u64) {
         self.lock()
             .unchecked_gap
             .take_if(|index| *index <= last_index);
     }
 
-    /// Asks for the entries through `index` to be archived now, if this node archives.
+    /// Requests that the entries through `index` be archived without waiting for the interval. Has an effect only if
+    /// this node is the one that archives.
     pub(crate) fn want_archived(&self, index: Option<u64>) {
         self.lock().wanted_index = index;
     }
 
-    /// Returns true if the entry at `index` is to be archived now.
+    /// Returns true if immediate archiving was requested for the entry at `index`.
     pub(crate) fn is_wanted(&self, index: u64) -> bool {
         self.lock().wanted_index >= Some(index)
     }
 
-    /// The node that should archive the entry at `index` for a leader that lacks it, as after installing a snapshot.
+    /// Returns the lowest id among the nodes that have the committed entry at `index`. That node archives the entry if
+    /// the leader lacks it, as after installing a snapshot.
     pub(crate) fn holder_of(&self, index: u64) -> Option<u64> {
         self.lock().holder_of(self.own, index)
     }
 
-    /// Returns true if the leader lacks the next entry of the archive, and this node should archive it instead.
+    /// Returns true if the leader's log lacks the next entry to archive, and this node should archive in the leader's
+    /// place.
     pub(crate) fn stands_in(&self) -> bool {
         let state = self.lock();
         let Some(next) = state.report.archive_next_index else {
@@ -240,14 +253,14 @@ impl BackupStatus {
             && state.holder_of(self.own, next) == Some(self.own)
     }
 
-    /// Notes the result of this node's last attempt to archive.
+    /// Records the error of this node's last attempt to archive, or `None` after a success.
     pub(crate) fn set_archive_error(&self, error: Option<&str>) {
         let sentence = error.map(|error| self.sentence("cannot archive the log", error));
         self.lock().report.archive_error = sentence.unwrap_or_default();
     }
 
-    /// Returns true if the cluster has no full backup, an old one, or none after the archive's last gap, after damage or after
-    /// an archive that could not be compared with the log.
+    /// Returns true if a full backup is due: the cluster has none, the newest is too old, or none has been taken since
+    /// the archive's last gap, since damage was found, or since the archive could not be compared with the log.
     pub(crate) fn is_backup_due(&self) -> bool {
         self.lock().is_due(&self.config)
     }
@@ -257,12 +270,14 @@ impl BackupStatus {
         self.lock().needs_replacement()
     }
 
-    /// Returns true if this node would take the next backup, and no node is taking one. Followers come before the leader,
-    /// and among them the node of the last backup comes first, because its files are in the repository.
+    /// Returns true if this node should take the next backup, and no node is taking one. Followers are preferred to the
+    /// leader. Among them, the node that took the last backup is preferred, because its files are already in the
+    /// repository.
     pub(crate) fn is_chosen(&self) -> bool {
         let state = self.lock();
         let last = state.report.last_backup.map(|backup| backup.node_id);
-        // Nodes of earlier versions do not know of damage, of histories, or of a wanted backup.
+        // Nodes of older versions do not know about damage, histories or requested backups, so they are not eligible in
+        // those cases.
         let is_replacement = state.needs_replacement();
         let wanted =
             state.report.backup_wanted_index > state.report.last_backup.map(|backup| backup.index);
@@ -281,22 +296,22 @@ impl BackupStatus {
         best == Some(self.own) && state.running_on(self.own).is_none()
     }
 
-    /// The newest backup that this node knows of.
+    /// Returns the newest backup that this node knows of.
     pub(crate) fn last_backup(&self) -> Option<LastBackup> {
         self.lock().report.last_backup
     }
 
-    /// Notes a backup that is in the repository, with its age if this node has measured that.
+    /// Records a backup that is in the repository. `age` is given if this node has measured it.
     pub(crate) fn backed_up(&self, backup: LastBackup, age: Option<Duration>) {
         self.lock().learn_backup(backup, age);
     }
 
-    /// Tells the others whether this node is taking a backup.
+    /// Sets whether this node is taking a backup, which the other nodes learn from its report.
     pub(crate) fn set_running(&self, is_running: bool) {
         self.lock().report.is_running = is_running;
     }
 
-    /// Notes a failed backup. Other nodes get their turn until [`Self::end_backoff`].
+    /// Records a failed backup. This node is not chosen for another backup until [`Self::end_backoff`] is called.
     pub(crate) fn backup_failed(&self, error: &str) {
         let mut state = self.lock();
         state.backup_error = Some(self.sentence("cannot take a full backup", error));
@@ -307,7 +322,7 @@ impl BackupStatus {
         self.lock().report.is_backing_off = false;
     }
 
-    /// Notes that pruning failed. The error is shown until the next backup.
+    /// Records a failed prune. The error is shown until the next backup.
     pub(crate) fn prune_failed(&self, error: &str) {
         self.lock().prune_error = Some(self.sentence("cannot prune old backups", error));
     }
@@ -334,7 +349,8 @@ impl State {
         }
     }
 
-    /// The reports of this node and of the others that use the same repository.
+    /// Returns the reports of all nodes that use this node's repository, with their node ids. Includes this node, whose
+    /// id is `own`.
     fn reports(&self, own: u64) -> impl Iterator<Item = (u64, &BackupReport)> {
         let others = self.others.iter();
         let others = others.filter_map(|(node_id, (report, _))| Some((*node_id, report.as_ref()?)));
@@ -365,7 +381,8 @@ impl State {
         self.sample();
     }
 
-    /// Without a `measured` age, the wall clock gives one when the backup is first seen.
+    /// Records `backup` if it is newer than the known one. Without a `measured` age, the age is derived from the wall
+    /// clock when the backup is first seen.
     fn learn_backup(&mut self, backup: LastBackup, measured: Option<Duration>) {
         let is_past = backup.taken_at_ms <= self.wall_ms + CLOCK_SKEW_MS_MAX;
         let by_wall = Duration::from_millis(self.wall_ms.saturating_sub(backup.taken_at_ms));
@@ -400,13 +417,14 @@ impl State {
             || self.needs_replacement()
     }
 
-    /// Adds a sample if the committed index has grown, and drops those that are archived.
+    /// Samples the commit index if it has grown, and drops the samples that have been archived.
     fn sample(&mut self) {
         let is_full = self.samples.len() >= SAMPLES_MAX;
         match (self.report.committed_index, self.samples.back_mut()) {
             (None, _) => {}
             (Some(index), Some((last, _))) if index <= *last => {}
-            // It keeps the earlier time, so the lag is never understated.
+            // The queue is full, so extend the last sample. Keeping its earlier time means that the lag is never
+            // understated.
             (Some(index), Some((last, _))) if is_full => *last = index,
             (Some(index), _) => self.samples.push_back((index, Instant::now())),
         }

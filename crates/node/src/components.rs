@@ -1,4 +1,4 @@
-//! The components that a node is built from. Simulations wrap them with instruments, crash points and planted bugs.
+//! The replaceable components of a node. Simulations wrap them to add instrumentation, crash points and planted bugs.
 
 use crate::leader::{Event, Loops};
 use crate::proposer::Replicate;
@@ -7,23 +7,23 @@ use openraft::storage::RaftLogStorage;
 use ordo_core::{Production, Rules};
 use ordo_storage::{Observer, RaftLog, TypeConfig};
 
-/// The components of a node. `ordo` uses those of [`Production`]. This is a type parameter, not a cargo feature or a
-/// switch, so that no other components can get into `ordo`.
+/// The replaceable components of a node. The `ordo` binary uses [`Production`]. The choice is a type parameter, not a
+/// cargo feature or a runtime switch, so that simulation components cannot end up in `ordo`.
 pub trait Components: Send + Sync + 'static {
-    /// The log, as openraft drives it.
+    /// The Raft log storage that openraft drives.
     type Log: RaftLogStorage<TypeConfig>;
-    /// The leader's loops.
+    /// The leader loops, which observe the state machine.
     type Loops: Observer<Event = Event>;
-    /// Consensus, as the proposer sees it.
+    /// The interface through which the proposer replicates log entries.
     type Consensus: Replicate;
 
-    /// The rules of the state machine.
+    /// Returns the rules that the state machine follows.
     fn rules(&self) -> &'static dyn Rules;
-    /// Wraps the log.
+    /// Wraps the production Raft log.
     fn log(&self, log: RaftLog) -> Self::Log;
-    /// Wraps the leader's loops.
+    /// Wraps the production leader loops.
     fn loops(&self, loops: Loops) -> Self::Loops;
-    /// Wraps consensus.
+    /// Wraps the production consensus implementation.
     fn consensus(&self, consensus: RaftConsensus) -> Self::Consensus;
 }
 

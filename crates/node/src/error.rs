@@ -1,4 +1,4 @@
-//! Errors of a node.
+//! Errors that stop a node or prevent it from starting.
 
 use crate::config::ConfigErrors;
 use crate::identity::IdentityError;
@@ -6,66 +6,72 @@ use crate::raft::Exclusion;
 use std::io;
 use std::net::SocketAddr;
 
-/// Error that keeps a node from starting, or that stopped it. The process ends with [`ServeError::exit_status`].
+/// An error that prevents a node from starting, or stops a running node. The process exits with
+/// [`ServeError::exit_status`].
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// A file that the configuration names can't be used.
+    /// A file that the configuration names cannot be used.
     #[error("invalid configuration:\n{0}")]
     Config(ConfigErrors),
-    /// The data directory can't be used.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// An address can't be listened on.
+    /// The node cannot listen on a configured address.
     #[error("cannot listen on {address} (`{key}` in the configuration): {error}")]
     Listen {
         /// The configuration key of the address.
         key: &'static str,
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
         /// The operating system's error.
         error: io::Error,
     },
-    /// The log or the state can't be opened, or failed while the node ran. Never retried: after a failed write the
-    /// contents of the disk are unknown.
+    /// The log or the state cannot be opened, or failed while the node was running. Never retried, because the contents
+    /// of the disk are unknown after a failed write.
     #[error("{0}")]
     Storage(String),
-    /// The state ends before the log begins: the entries between them are lost.
+    /// The applied state ends before the log begins, so the entries in between are lost.
     #[error(
         "the state in {directory} ends at index {applied}, but the log begins after {purged}: the entries in between are \
          lost. Move this node's data directory aside and add the node again with `ordo cluster add --replace`"
     )]
     StateBehindLog {
-        /// The state's directory.
+        /// The directory of the state store.
         directory: String,
-        /// The last index applied.
+        /// The last log index applied to the state.
         applied: u64,
-        /// The last index that is gone from the log.
+        /// The last index purged from the log.
         purged: u64,
     },
-    /// The node may not take part with its data directory, because that or another one was reverted.
+    /// The node must not participate in the cluster with this data directory, because this or another node's directory
+    /// was reverted to an earlier state.
     #[error("{directory} {reason}")]
     Excluded {
         /// The data directory.
         directory: String,
-        /// What was found.
+        /// The evidence of the revert.
         reason: Exclusion,
     },
-    /// Consensus has stopped.
+    /// Raft has stopped. Holds the cause.
     #[error("consensus stopped: {0}")]
     Raft(String),
-    /// A server has stopped.
+    /// One of the node's servers or background services has stopped.
     #[error("the {server} server stopped: {error}")]
     Server {
         /// The server's name.
         server: &'static str,
-        /// The cause.
+        /// Why the server stopped.
         error: String,
     },
 }
 
 impl ServeError {
-    /// The exit status of the process: 2 for an invalid configuration, 1 for what else an operator can fix in it or its
-    /// surroundings, 10 when the storage failed or is damaged, 11 when the node stopped for another reason.
+    /// Returns the exit status of the process:
+    ///
+    /// - 1: a problem in the configuration or environment that an operator can fix, such as an address in use.
+    /// - 2: the configuration is invalid.
+    /// - 10: the storage failed or is damaged.
+    /// - 11: the node stopped for another reason.
     #[must_use]
     pub fn exit_status(&self) -> u8 {
         match self {

@@ -23,31 +23,31 @@ impl SessionId {
 /// Identifies a message by interface and sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageRef {
-    /// Its interface.
+    /// The interface that the message belongs to.
     pub interface: InterfaceId,
-    /// Its sequence.
+    /// The message's sequence on that interface.
     pub sequence: Sequence,
 }
 
 /// Identifies a delivery queue: one destination of one interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DestinationKey {
-    /// The interface.
+    /// The interface that the destination belongs to.
     pub interface: InterfaceId,
-    /// The destination.
+    /// The destination's number within the interface.
     pub destination: DestinationNumber,
 }
 
-/// One subscription of one stream.
+/// Identifies one subscription on one client stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubscriptionKey {
-    /// The stream.
+    /// The stream that carries the subscription.
     pub session: SessionId,
-    /// The client's number for it.
+    /// The number that the client chose for the subscription.
     pub number: u32,
 }
 
-/// A random id from `rng`.
+/// Generates a random UUID from `rng`.
 pub(crate) fn draw_uuid(rng: &Mutex<StdRng>) -> Uuid {
     let random = rng
         .lock()

@@ -1,9 +1,10 @@
-//! Checks that imports between the top-level modules run one way.
+//! A test that the crate's top-level modules form layers, with no imports from a higher layer.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The top-level modules, lowest first. Outside its tests, a module may only use those before it.
+/// The top-level modules, lowest layer first. Outside of tests, a module may import only from earlier modules in this
+/// list.
 const LAYERS: [&str; 31] = [
     "limits",
     "fixed_map",
@@ -59,7 +60,7 @@ fn sources(directory: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// The lines of a file that break the order. `file` is relative to `src`.
+/// Returns the lines of `text` that import from a higher layer. `file` is the path of the source, relative to `src`.
 fn violations(file: &Path, text: &str) -> Vec<String> {
     let module = file.with_extension("");
     let Some(layer) = LAYERS.iter().position(|name| module.starts_with(name)) else {
@@ -67,7 +68,7 @@ fn violations(file: &Path, text: &str) -> Vec<String> {
     };
     let depth = module.iter().filter(|part| *part != "mod").count();
     let root = "super::".repeat(depth);
-    // A grouped import or a re-export of the crate's root names no module, and so is refused, too.
+    // Grouped imports and re-exports from the crate root do not name a module, so they count as violations too.
     let is_allowed = |path: &str| {
         let name = path
             .split(|c: char| c != '_' && !c.is_alphanumeric())

@@ -1,8 +1,9 @@
-//! The cluster's feature level, as this node knows it off the machine thread.
+//! The cluster's feature level, cached for code that runs outside the machine thread.
 //!
-//! Every state begins at level 2, and only a command raises it. A cluster that begins at a higher level has that level
-//! in its id, which all members store before the first election. Whichever of them leads puts the raise into its term's
-//! first entry, so no client sees the lower level, even if the node that ran `ordo cluster init` dies.
+//! Every state begins at level 2, and only a command raises the level. A cluster that is created at a higher level has
+//! that level encoded in its id, which all members store before the first election. Whichever member becomes leader
+//! puts the command to raise the level into the first entry of its term. Clients therefore never see the lower level,
+//! even if the node that ran `ordo cluster init` dies.
 
 use crate::identity::Identity;
 use ordo_core::FeatureLevel;
@@ -10,16 +11,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use uuid::{Builder, Uuid, Version};
 
-/// The level of a new state, and the highest that version 0.1.0 supports. Nodes of this version write no entries of
-/// a lower one.
+/// The feature level of a new state, which is also the highest level that version 0.1.0 supports. The current version
+/// writes no log entries of a lower level.
 pub(crate) const BASE: u32 = FeatureLevel::BASE.0;
-/// The highest level that this node supports.
+/// The highest feature level that this node supports.
 pub(crate) const SUPPORTED: u32 = FeatureLevel::LATEST.0;
 
 /// The cluster's feature level.
 #[derive(Debug, Default)]
 pub struct ClusterLevel {
-    /// The level of this node's state; 0 until it is loaded.
+    /// The feature level of this node's applied state, or 0 until the state is loaded.
     applied: AtomicU32,
     identity: Option<Arc<Identity>>,
 }
@@ -32,26 +33,28 @@ impl ClusterLevel {
         }
     }
 
-    /// Notes the level of this node's state.
+    /// Records the feature level of this node's applied state.
     pub(crate) fn applied(&self, level: FeatureLevel) {
         self.applied.store(level.0, Ordering::Release);
     }
 
-    /// The cluster's level; lower than that only on a node that has yet to apply a raise.
+    /// Returns the cluster's feature level. The result can be too low only on a node that has not yet applied a raise
+    /// of the level.
     #[must_use]
     pub fn get(&self) -> FeatureLevel {
         let applied = || FeatureLevel(self.applied.load(Ordering::Acquire).max(BASE));
         self.unapplied().unwrap_or_else(applied)
     }
 
-    /// The level at which the cluster began, as long as this node's state is below it.
+    /// Returns the level at which the cluster was created, if this node's applied state has not reached that level yet.
     pub(crate) fn unapplied(&self) -> Option<FeatureLevel> {
         let first = first_level(self.identity.as_ref()?.cluster_id()?);
         (first > self.applied.load(Ordering::Acquire).max(BASE)).then_some(FeatureLevel(first))
     }
 }
 
-/// Makes a random id that of a cluster that begins at `level`: above [`BASE`] a UUID of version 8 that ends with it.
+/// Builds the id of a cluster that is created at `level`. At [`BASE`] the id is `random` unchanged. Above that, it is a
+/// version 8 UUID whose last byte is the level.
 pub(crate) fn cluster_id(random: Uuid, level: u32) -> Uuid {
     let Ok(level @ 3..) = u8::try_from(level) else {
         return random;
@@ -61,7 +64,8 @@ pub(crate) fn cluster_id(random: Uuid, level: u32) -> Uuid {
     Builder::from_custom_bytes(bytes).into_uuid()
 }
 
-/// The level at which a cluster began. Version 0.1.0 draws only ids of version 4.
+/// Returns the feature level at which a cluster was created, decoded from its id. Ordo 0.1.0 generates only version 4
+/// UUIDs, which stand for the base level.
 pub(crate) fn first_level(cluster_id: Uuid) -> u32 {
     match cluster_id.get_version() {
         Some(Version::Custom) => u32::from(cluster_id.as_bytes()[15]),

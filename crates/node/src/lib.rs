@@ -1,11 +1,10 @@
-//! A node of an Ordo cluster: consensus, services, and the leader's work between two entries.
+//! A node of an Ordo cluster: consensus, the gRPC services, and the leader's scheduling of work and deliveries.
 //!
-//! [`serve()`] runs a whole node; [`start()`] does the same with the seams (connections,
-//! clock, randomness) given, for tests and simulations. By default everything but the log's writer and the state
-//! machine, which have threads of their own, runs on the runtime it is called from: a `current_thread` one is best on
-//! up to two cores.
+//! [`serve()`] runs a whole node. [`start()`] does so with injected connections, clock and randomness (the *seams*),
+//! for tests and simulations. The log writer and the state machine have their own threads. By default everything else
+//! runs on the caller's runtime; on up to two cores, a `current_thread` runtime is best.
 //!
-//! Imports between the top-level modules run one way; `layers.rs` has the order.
+//! The top-level modules are layered, and `layers.rs` lists their order.
 
 mod access;
 mod backup;

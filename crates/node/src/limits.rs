@@ -1,8 +1,8 @@
-//! Limits and periods that several modules of a node, or its peers, must agree on, with the relations that guarantees
-//! depend on.
+//! Limits and intervals that several modules of a node, or the node and its peers, must agree on. Compile-time
+//! assertions check the relations between them that guarantees depend on.
 //!
-//! Those that clients must agree on, too, are in [`ordo_wire::limits`], a consumer's times in [`ordo_wire::lease`]. A
-//! limit that a single file needs stays in that file.
+//! Limits that clients must agree on too are in [`ordo_wire::limits`], and a consumer's timeouts are in
+//! [`ordo_wire::lease`]. A limit that only one file needs stays in that file.
 
 use ordo_core::limits::{HEADER_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use ordo_storage::APPEND_BYTES;
@@ -12,42 +12,46 @@ use ordo_wire::limits::{
 };
 use std::time::Duration;
 
-/// Bytes of a call's request, unless it carries a message: an interface's configuration is the largest.
+/// Maximum size of a request that carries no message. The largest such request is an interface's configuration.
 pub(crate) const CALL_BYTES_MAX: usize = 256 * 1024;
-/// Encoded bytes after which a frame to a client is sent; a single larger body goes alone. One client can leave a few
-/// times this amount unread. It holds a full frame of small messages: a frame of assignments comes back as a frame of
-/// reports and becomes one log entry, so smaller frames cost more entries.
+/// Encoded size at which a frame to a client is sent. A single larger body gets a frame of its own. One client can
+/// leave a few times this amount unread.
+///
+/// The size fits a full frame of small messages. A frame of assignments comes back as a frame of reports and becomes
+/// one log entry, so smaller frames would cost more entries.
 pub(crate) const FRAME_BYTES: usize = 384 * 1024;
-/// Bytes by which an incomplete frame of a client must grow to be waited for any longer. As many as a stream's window,
-/// which may be full of bytes that we have not read ourselves.
+/// Bytes by which a client's incomplete frame must grow to extend its receive deadline. Equal to a stream's HTTP/2
+/// window, because the window may be full of bytes that the node itself has not read yet.
 pub(crate) const PROGRESS_BYTES: usize = 1024 * 1024;
-/// Bytes of one message between nodes.
+/// Maximum size of one gRPC message between nodes.
 pub(crate) const PEER_MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Highest estimate of a frame's decoded size. Enough for nearly 10,000 messages, reports or answers, which keep a node
-/// busy for some milliseconds, or for 160,000 leases extended at once.
+/// Limit on the estimated decoded size of a frame, as the sum of the weights below. It allows nearly 10,000 messages,
+/// reports or answers, which keep a node busy for a few milliseconds, or 160,000 lease extensions.
 pub(crate) const DECODED_BYTES_MAX: u32 = 320_000;
-/// A batch's, message's, report's, answer's or subscription's part in that estimate.
+/// Weight of one batch, message, report, answer or subscription toward `DECODED_BYTES_MAX`.
 pub(crate) const DECODED_ITEM: u32 = 32;
-/// The part of a lease, and of a stage's name.
+/// Weight of one lease or stage name toward `DECODED_BYTES_MAX`.
 pub(crate) const DECODED_LEASE: u32 = 2;
-/// The part of a header, and of a destination's name.
+/// Weight of one header or destination name toward `DECODED_BYTES_MAX`.
 pub(crate) const DECODED_HEADER: u32 = 1;
 
-/// Pause before a leader whose quorum lease has lapsed looks again.
+/// Interval at which a leader whose quorum lease has lapsed checks whether the lease has been renewed.
 pub(crate) const QUORUM_RECHECK: Duration = Duration::from_millis(50);
-/// The same for a stream with deliveries to send: what the leader loops released waits there.
+/// Interval at which a stream with deliveries to send checks whether the leader's lapsed quorum lease has been renewed.
+/// Shorter than `QUORUM_RECHECK`, because released messages are already waiting in the stream.
 pub(crate) const STREAM_QUORUM_RECHECK: Duration = Duration::from_millis(20);
 
-/// Interval between two questions to another node about its memory and disk.
+/// Interval at which a node polls each other node for its memory and disk usage.
 pub(crate) const RESOURCES_ASKED_EVERY: Duration = Duration::from_secs(1);
-/// Time that the other node has to answer.
+/// Timeout for another node's response to a resource poll.
 pub(crate) const RESOURCES_ANSWERED_WITHIN: Duration = Duration::from_secs(1);
-/// Age from which on an answer is ignored, and a silent node counts as away.
+/// Age at which the response to a resource poll is stale and ignored. A node that has not responded for this long
+/// counts as unreachable.
 pub(crate) const RESOURCES_OLD: Duration = Duration::from_secs(5);
 
-/// Bytes that an entry has for a message or report beyond those of its frame, at most: it repeats the interface and the
-/// producer, which a frame names once a batch.
+/// Upper bound on the extra bytes that a message or report takes in a log entry, compared with its frame. The entry
+/// repeats the interface and the producer for each item, whereas a frame names them once per batch.
 const ENTRY_ITEM_BYTES: usize = 1024;
 
 const _: () = assert!(
@@ -60,7 +64,7 @@ const _: () = assert!(
     "every entry can be replicated: it holds at most one large frame, and is the last of its append"
 );
 const _: () = assert!(
-    // Each message may be a batch of its own.
+    // In the worst case, each message is in a separate batch.
     2 * FRAME_ITEMS_MAX * DECODED_ITEM as usize + FRAME_PARTS_MAX * DECODED_HEADER as usize
         <= DECODED_BYTES_MAX as usize,
     "a producer's frames are decoded"
@@ -77,7 +81,7 @@ const _: () = assert!(
     "a worker that comes back can name everything that it holds"
 );
 const _: () = assert!(
-    // Two answers for each subscription: an ack, and what becomes of the message after it.
+    // Each subscription can have two answers: an acknowledgment, and an answer about the next message.
     3 * FRAME_SUBSCRIPTIONS_MAX * DECODED_ITEM as usize <= DECODED_BYTES_MAX as usize,
     "a consumer's frames are decoded"
 );
@@ -88,7 +92,7 @@ const _: () = assert!(
     "a node is not away for one question without an answer"
 );
 
-/// Interval between two of the leader's looks for what has expired: 10 minutes.
+/// Returns the interval at which the leader checks for data whose retention has expired: 10 minutes.
 pub(crate) fn retention_interval() -> Duration {
     Duration::from_millis((ordo_core::retention_hour_ms() / 6).max(50))
 }

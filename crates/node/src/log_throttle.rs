@@ -1,4 +1,4 @@
-//! Limits how often a message is logged.
+//! Rate-limits a log message.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 pub(crate) struct LogThrottle(Option<Instant>);
 
 impl LogThrottle {
-    /// Returns true at most once a minute.
+    /// Returns true if the message may be logged now, which is at most once a minute.
     pub(crate) fn may_log(&mut self) -> bool {
         let may = self
             .0

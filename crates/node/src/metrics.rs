@@ -1,5 +1,5 @@
-//! Metrics for Prometheus. No label has more values than the protocol has names, but for `interface`, which has a bound of
-//! its own.
+//! Prometheus metrics. Label cardinality is bounded: label values come from fixed lists of names in the protocol,
+//! except for `interface`, which has a separate limit.
 
 mod access;
 mod backup;
@@ -33,7 +33,7 @@ use prometheus_client::registry::Registry;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// One label and its value, both from a fixed list.
+/// A label set with one name and value, both from a fixed list.
 pub type Label = [(&'static str, &'static str); 1];
 
 ordo_server::metrics! {
@@ -44,7 +44,7 @@ ordo_server::metrics! {
         pub ingested: Counter,
         #[metric("ingested_bytes", "Payload bytes of the messages that this node accepted from producers as the leader")]
         pub ingested_bytes: Counter,
-        /// See [`Metrics::refused`].
+        /// Incremented by [`Metrics::count_refusal`].
         #[metric("refusals", "Number of refused messages, worker reports and consumer answers, by reason code")]
         pub refusals: Family<Label, Counter>,
         #[metric("assigned", "Number of assignments sent to workers")]
@@ -78,7 +78,7 @@ ordo_server::metrics! {
         #[metric("held_interfaces",
             "Number of interfaces with a restore hold on ingest or delivery, until `ordo interface release`")]
         pub held_interfaces: Gauge,
-        /// Interfaces with the oldest messages, and those that are blocked; updated when the metrics are read.
+        /// Gauges for the blocked interfaces and those with the oldest messages. Updated on each scrape.
         pub interfaces: InterfaceMetrics,
         pub(crate) problems: ProblemMetrics,
         pub(crate) timings: TimingMetrics,
@@ -101,7 +101,7 @@ ordo_server::metrics! {
         #[metric("body_read_seconds", "Time spent reading payloads from disk for a stream, in seconds")]
         #[default(step_histogram())]
         pub body_read_seconds: Histogram,
-        /// State of consensus.
+        /// Gauges of the Raft state.
         pub raft: RaftMetrics,
         pub(crate) divergence: DivergenceMetrics,
         pub(crate) checks: CheckMetrics,
@@ -115,7 +115,7 @@ ordo_server::metrics! {
 }
 
 ordo_server::metrics! {
-    /// State of consensus; updated when the metrics are read.
+    /// Gauges of the Raft state, updated on each scrape.
     #[derive(Debug)]
     pub struct RaftMetrics {
         #[metric("raft_term", "Current Raft term of this node")]
@@ -132,14 +132,14 @@ ordo_server::metrics! {
         pub applied_index: Gauge,
         #[metric("raft_snapshot_index", "Index of the last log entry in this node's latest snapshot")]
         pub snapshot_index: Gauge,
-        /// Updated by apply.
+        /// Updated by apply instead of on each scrape.
         #[metric("feature_level", "Feature level of the cluster, as this node has applied it")]
         pub feature_level: Gauge,
     }
 }
 
 ordo_server::metrics! {
-    /// Disk and memory used by storage; updated when the metrics are read.
+    /// Disk and memory used by storage, updated on each scrape.
     #[derive(Debug)]
     pub struct StorageMetrics {
         #[metric("log_bytes", "Size of the log's files on disk, in bytes")]
@@ -163,7 +163,7 @@ ordo_server::metrics! {
         #[metric("flushed_index",
             "Index of the last log entry whose state is flushed to disk; later entries are replayed after a restart")]
         pub flushed_index: Gauge,
-        /// Like the next three, it is updated with each measurement of the disk.
+        /// This and the other `disk_*` gauges are updated whenever the disk is measured, instead of on each scrape.
         #[metric("disk_live_bytes", "Estimated size of the live data in the state's tables, in bytes")]
         pub disk_live_bytes: Gauge,
         #[metric("disk_reclaimable_bytes", "Estimated disk space that a compaction and a new snapshot would free, in bytes")]
@@ -186,7 +186,8 @@ fn step_histogram() -> Histogram {
 }
 
 impl Metrics {
-    /// Creates the series of the counters that have labels. `rate()` misses the event with which a series first appears.
+    /// Creates the series of all labeled counters at zero, because Prometheus's `rate()` misses the increment with
+    /// which a series first appears.
     fn start_at_zero(&self) {
         for reason in (1..=u8::MAX).filter_map(|number| Reason::try_from(i32::from(number)).ok()) {
             self.refusals.get_or_create_owned(&label_of(reason));
@@ -237,12 +238,12 @@ impl Metrics {
         registry
     }
 
-    /// Counts one refusal.
+    /// Counts one refused message, report or answer under its `reason`.
     pub fn refused(&self, reason: Reason) {
         self.refusals.get_or_create(&label_of(reason)).inc();
     }
 
-    /// Observer that records the machine thread's steps.
+    /// Returns an observer that records the duration of each step of the machine thread.
     #[must_use]
     pub fn steps(&self) -> StepWatch {
         let steps = [
@@ -265,19 +266,19 @@ impl Metrics {
         }))
     }
 
-    /// Counts applied reports.
+    /// Counts applied worker reports with the given `outcome`.
     pub fn reported(&self, outcome: &'static str, reports: u64) {
         let counter = self.reports.get_or_create(&[("outcome", outcome)]);
         counter.inc_by(reports);
     }
 
-    /// Counts answers of a consumer.
+    /// Counts consumer answers of the kind `answer`.
     pub fn answered(&self, answer: &'static str, answers: u64) {
         let counter = self.answers.get_or_create(&[("answer", answer)]);
         counter.inc_by(answers);
     }
 
-    /// Counts messages that an operator changed.
+    /// Counts the messages that an operator changed with `action`.
     pub fn operated(&self, action: &'static str, messages: usize) {
         let counter = self.operator_actions.get_or_create(&[("action", action)]);
         counter.inc_by(messages as u64);
@@ -289,7 +290,7 @@ impl Metrics {
         OpenStream::new(self.streams.get_or_create_owned(&[("service", service)]))
     }
 
-    /// All metrics, in OpenMetrics text format.
+    /// Renders all metrics in the OpenMetrics text format.
     #[must_use]
     pub fn text(&self) -> String {
         self.start_at_zero();
@@ -299,7 +300,7 @@ impl Metrics {
     }
 }
 
-/// The label `reason`.
+/// Returns the `reason` label for a refusal: the reason's protobuf name without the prefix `REASON_`.
 fn label_of(reason: Reason) -> Label {
     let name = reason.as_str_name().strip_prefix("REASON_");
     [("reason", name.unwrap_or("UNSPECIFIED"))]
@@ -322,7 +323,7 @@ impl Drop for OpenStream {
     }
 }
 
-/// Converts `number` to a gauge's type.
+/// Converts `number` to a gauge's `i64`, saturating at the maximum.
 #[must_use]
 pub fn gauge_of(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)

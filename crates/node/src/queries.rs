@@ -1,8 +1,8 @@
-//! Calls that change nothing. [`Reader`] reaches the state and the store, and each module here adds the queries of one
-//! subject to it. Actions look things up through it, too.
+//! Read-only calls. [`StateReader`] gives access to the state and the store, and each submodule adds the methods for
+//! one subject. Calls that change something use the same reader for their lookups.
 //!
-//! The state is read on the machine thread, which applies nothing meanwhile, so a long query asks many short questions.
-//! Rows are read on other threads, which may wait for the disk.
+//! The state is read on the machine thread, which cannot apply entries meanwhile, so a long query is split into many
+//! short ones. Stored rows are read on other threads, which may block on the disk.
 
 mod audit;
 mod awaited;
@@ -37,18 +37,18 @@ use ordo_wire::status::Failure;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time that a read waits for a quorum to confirm that this node leads.
+/// Timeout for a quorum to confirm this node's leadership before a read.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 
-/// Serves the calls that change nothing.
+/// Serves the read-only calls.
 #[derive(Clone)]
 pub(crate) struct Reader {
     pub(crate) context: Arc<Context>,
 }
 
 impl Reader {
-    /// Runs a query at one applied index. It reflects every acknowledged change, unless the caller accepts a stale
-    /// answer.
+    /// Runs `question` on the machine thread, at a single applied index. The result reflects every acknowledged change,
+    /// unless `stale_ok` is set.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         stale_ok: bool,
@@ -61,7 +61,8 @@ impl Reader {
         answer.ok_or_else(|| stopped(&self.context))
     }
 
-    /// Makes sure that this node leads and has applied every change acknowledged before.
+    /// Confirms with a quorum that this node is the leader, and waits until it has applied every change that was
+    /// acknowledged before the call.
     pub(crate) async fn confirm(&self) -> Result<(), Failure> {
         lead(&self.context).await?;
         let context = &self.context;
@@ -72,7 +73,8 @@ impl Reader {
                 .ensure_linearizable(ReadPolicy::ReadIndex)
                 .await;
             if read.is_ok() {
-                // openraft may have counted the answer to an earlier request.
+                // openraft may have counted a response to an earlier request, so also wait for a confirmation that is
+                // newer than this read.
                 context.confirmed_since(asked).await;
             }
             read
@@ -93,7 +95,7 @@ impl Reader {
         }
     }
 
-    /// Runs a query about one interface.
+    /// Runs `question` on the interface called `name`. Fails if there is no such interface.
     pub(crate) async fn read_interface<T: Send + 'static>(
         &self,
         name: &str,
@@ -108,8 +110,8 @@ impl Reader {
         found.await?.ok_or_else(|| unknown_interface(name))
     }
 
-    /// Runs a further query about an interface that was looked up before, which has confirmed that this node leads.
-    /// `name` is for the failure if it has been deleted since.
+    /// Runs a follow-up query on an interface, without confirming leadership again, since the earlier lookup did.
+    /// `name` is only for the error if the interface has been deleted since.
     pub(crate) async fn read_again<T: Send + 'static>(
         &self,
         name: &str,
@@ -121,7 +123,7 @@ impl Reader {
         found.ok_or_else(|| unknown_interface(name))
     }
 
-    /// Reads rows; see [`Context::read_store`].
+    /// Reads from the state store off the machine thread; see [`Context::read_store`].
     pub(crate) async fn read_store<T: Send + 'static>(
         &self,
         read: impl FnOnce(&StateStore) -> Result<T, StoreError> + Send + 'static,
@@ -131,7 +133,8 @@ impl Reader {
         answer.map_err(|error| store_failed(&error))
     }
 
-    /// Resolves an interface's id and a destination's number by name; an empty destination name gives `None`.
+    /// Resolves the names of an interface and a destination to an id and a number. An empty destination name gives
+    /// `None`.
     pub(crate) async fn find(
         &self,
         interface: &str,
@@ -151,7 +154,8 @@ impl Reader {
         Ok((id, number))
     }
 
-    /// The same for a call about one destination, in which an empty name stands for the default one.
+    /// Resolves the names of an interface and a destination to an id and a number. An empty destination name means the
+    /// default destination.
     pub(crate) async fn place(
         &self,
         interface: &str,

@@ -1,5 +1,5 @@
-//! Connects the crate `ordo-repair` to this node: it lets repairs read, and runs the leader's task that checks their
-//! results.
+//! Connects the `ordo-repair` crate to this node: gives it access to the state and the store, and runs the leader's
+//! task that checks the results of repairs.
 
 use crate::calls::change::propose;
 use crate::context::Context;
@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Time between two looks for checks that are due.
+/// Interval at which the leader polls for repair checks that are due.
 const EVERY: Duration = Duration::from_millis(250);
-/// Interfaces that are checked at once.
+/// Maximum number of interfaces whose repairs are checked concurrently.
 const AT_ONCE: usize = 64;
 
 impl Source for Reader {
@@ -60,7 +60,8 @@ fn snapshot_of(interface: &Interface, view: &LeaderView<'_>) -> Snapshot {
     })
 }
 
-/// Runs until `closing` is canceled. A check that fails stays due, and the status shows it.
+/// Runs the repair checks that are due while this node is the leader, until `closing` is canceled. A check that fails
+/// stays due and is retried, and the status shows it as pending.
 pub(crate) async fn check_repairs(context: Arc<Context>, closing: CancellationToken) {
     let reader = &Reader { context };
     let checking = async {

@@ -1,8 +1,9 @@
-//! Creates the first node of a new cluster, offline: from a backup repository, or from a stopped node's directory.
+//! Creates the first node of a new cluster offline, either from a backup repository (a restore) or from a stopped
+//! node's data directory (a recovery).
 //!
-//! Both load the old cluster's state and apply its remaining entries. Then they apply a
-//! [`Restore`](ordo_core::Restore) and a membership of this node alone, take a snapshot, and write an empty log and a
-//! new identity. Other nodes join from that snapshot.
+//! Both load the old cluster's state and apply its remaining log entries. They then apply a
+//! [`Restore`](ordo_core::Restore) command and a membership with only this node, take a snapshot, and write an empty
+//! log and a new identity. Other nodes join from that snapshot.
 
 mod archive;
 mod directory;
@@ -38,25 +39,25 @@ use ordo_backup::{Mark, Reader, Repository, Until};
 use std::path::Path;
 use uuid::Uuid;
 
-/// What to restore.
+/// The repository, backup and point in time to restore from.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
-    /// The repository, in which the new incarnation is claimed.
+    /// The backup repository, in which the new incarnation is also claimed.
     pub repository: &'a Repository,
-    /// The old cluster's backups and archive in it.
+    /// The reader for the old cluster's backups and log archive in `repository`.
     pub reader: &'a Reader,
-    /// The backup to start from; by default the newest one that is not after `until`.
+    /// The id of the backup to start from. `None` means the newest backup that is not after `until`.
     pub backup: Option<&'a str>,
-    /// Where to stop.
+    /// The point at which replay of the archived log stops.
     pub until: Until,
 }
 
-/// Fills the empty data directory of `config` from a backup and the archived log. Of `seams` it uses the clock, the
-/// seed, the measure of the disk, the storage and `check_invariants`.
+/// Fills the empty data directory of `config` from a backup and the archived log. From `seams`, only the clock, the
+/// seed, the disk measurement, the storage and `check_invariants` are used.
 ///
 /// # Errors
 /// If the directory is not empty, its disk is too small, the point cannot be restored, or a file is damaged. The
-/// directory is then as it was before.
+/// directory is then left unchanged.
 pub async fn restore(
     config: &Config,
     source: Source<'_>,
@@ -103,7 +104,8 @@ pub async fn restore(
     cluster.finish(directory, &building, branched).await
 }
 
-/// Has the new cluster of `report`, in `data_dir`, tell the nodes of these clusters that they are superseded.
+/// Records in `data_dir` that the new cluster described by `report` supersedes `clusters`, so that the new cluster
+/// tells their nodes.
 ///
 /// # Errors
 /// If the file cannot be written.

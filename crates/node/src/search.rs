@@ -1,9 +1,9 @@
-//! Searches for dead letters and messages, and accounts for sequences.
+//! Searches for dead letters and messages, and accounts for the outcome of every sequence.
 //!
-//! A call about one interface and a call across interfaces use the same parts: `filter` and `scan` for dead letters,
-//! `query` for messages. They differ in how they page. The first continues after a sequence, and goes on until its page
-//! is full. The second takes a `walk` over the interfaces, and returns a cursor when it has done enough work.
-//! `browse` lists messages in the order of their `times` instead of interface by interface.
+//! Calls about one interface and calls across interfaces share their parts: `filter` and `scan` for dead letters, and
+//! `query` for messages. They differ in pagination. A call about one interface resumes after a sequence, and continues
+//! until its page is full. A call across interfaces iterates over them with a `walk`, and returns a cursor once its
+//! work budget is spent. `browse` lists messages in time order (see `times`) instead of interface by interface.
 
 pub(crate) mod accounts;
 pub(crate) mod browse;

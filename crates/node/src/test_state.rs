@@ -1,4 +1,4 @@
-//! A state to look at, without a node around it.
+//! A test fixture: a state machine to run queries against, without a node around it.
 
 use crate::leader::LeaderView;
 use bytes::Bytes;
@@ -9,12 +9,12 @@ use ordo_core::{
 };
 use uuid::Uuid;
 
-/// A state and its clock, which stands still between the calls that move it.
+/// A state with a manual clock, which advances only when a test changes `now_ms`.
 #[derive(Default)]
 pub(crate) struct TestState {
     pub(crate) state: State,
     index: u64,
-    /// Milliseconds, of both the cluster's time and the wall clock.
+    /// The current time in milliseconds, used as both cluster time and wall time.
     pub(crate) now_ms: u64,
 }
 
@@ -22,7 +22,7 @@ pub(crate) fn id(name: &str) -> InterfaceId {
     InterfaceId(Uuid::new_v5(&Uuid::nil(), name.as_bytes()))
 }
 
-/// A configuration with one stage, `work`, in which one failure is enough.
+/// Returns a configuration with a single stage, `work`, that allows only one attempt.
 pub(crate) fn one_stage() -> InterfaceConfig {
     let stage = StageConfig {
         max_attempts: 1,
@@ -55,7 +55,7 @@ impl TestState {
         replies.pop().expect("one command has one reply")
     }
 
-    /// Applies a command that has to succeed.
+    /// Applies a command, and panics if it is refused.
     pub(crate) fn done(&mut self, command: Command) -> Reply {
         let said = format!("{command:?}");
         let reply = self.apply(command);
@@ -72,7 +72,7 @@ impl TestState {
         })));
     }
 
-    /// Ingests a message; an empty key is none.
+    /// Ingests a message into the interface `name`. An empty `key` means no key.
     pub(crate) fn ingest(&mut self, name: &str, key: &str) {
         let message_id = Uuid::new_v5(&id(name).0, &self.index.to_be_bytes());
         self.done(Command::Ingest(Ingest {
@@ -88,7 +88,7 @@ impl TestState {
         }));
     }
 
-    /// Begins an order and lets its time pass.
+    /// Begins a multipart order and expires it at once.
     pub(crate) fn leave_open(&mut self, name: &str) {
         let interface = id(name);
         let order = MessageId(Uuid::new_v5(&interface.0, &self.index.to_be_bytes()));
@@ -102,7 +102,7 @@ impl TestState {
         self.done(Command::ExpireOrder(ExpireOrder { interface, order }));
     }
 
-    /// Reports on a message as the worker that has it.
+    /// Reports `outcome` for a message in the first stage, as a worker would.
     pub(crate) fn report(&mut self, name: &str, sequence: u64, outcome: Outcome) {
         let interface = id(name);
         let sequence = Sequence(sequence);

@@ -1,11 +1,12 @@
-//! Archives committed log entries, by size and by time.
+//! Archives committed log entries whenever enough bytes have accumulated or the archive interval has elapsed.
 //!
-//! The leader does it. It asks the repository where the archive ends whenever it takes over, and uploads one segment at
-//! a time, so a failure never leaves a hole. If the leader lacks the next entries, a follower that has them archives
-//! those. If no node has them, the leader records a gap and goes on behind it.
+//! Normally the leader archives. After taking over, the leader asks the repository where the archive ends, and then
+//! uploads one segment at a time, so a failure never leaves a hole. If the leader lacks the next entries, a follower
+//! that has them archives them instead. If no node has them, the leader records a gap and continues after the gap.
 //!
-//! Before each upload it makes sure that nobody else has extended the archive, and otherwise compares it with the log
-//! again. Its own memory is no evidence of that, since a hypervisor's snapshot may include it.
+//! Before each upload, the archiver verifies that nobody else has extended the archive. If somebody has, it compares
+//! the archive with the log again. The archiver cannot trust its own memory for this, because a reverted VM snapshot
+//! may include that memory.
 
 use super::continuity;
 use super::uploader::Uploader;
@@ -21,21 +22,22 @@ use ordo_wire::v1::{ArchiveGap, LastBackup};
 use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Size up to which a segment grows while the archive is behind, unless `backup.archive_bytes` is more.
+/// Maximum size of an archive segment while the archive catches up, unless `backup.archive_bytes` is larger.
 const SEGMENT_BYTES: u64 = 16 << 20;
 const SEGMENT_ENTRIES_MAX: u64 = 100_000;
-/// Time limit of one operation on the repository: enough for a full segment at 1 Mbit/s.
+/// Timeout of one repository operation, long enough to upload a full segment at 1 Mbit/s.
 pub(super) const OPERATION_WITHIN: Duration = Duration::from_secs(180);
-/// Pause after the first failure. It doubles with each further one.
+/// Backoff after the first failure. Doubles with each further failure, up to `BACKOFF_MAX`.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// Time without progress after which the leader stops waiting for a follower that has the entries that it lacks.
+/// How long a leader that lacks the next entries waits for a follower to archive them. After this time without
+/// progress, the leader records a gap.
 const STAND_IN_WITHIN: Duration = Duration::from_secs(60);
-/// A node that stops archives what is committed if it has archived this recently. It has just handed over leadership,
-/// and the others may be stopping, too.
+/// A stopping node archives the remaining committed entries if it was responsible for the archive within this time.
+/// Such a node has just handed over leadership, and the other nodes may be stopping too.
 const FLUSHES_AFTER: Duration = Duration::from_secs(10);
 const FLUSH_WITHIN: Duration = Duration::from_secs(2);
-/// Pause after the repository was ahead of this node, and no leader has said how far the log is committed.
+/// Delay before retrying when the repository is ahead of this node's log and no leader has confirmed the commit index.
 const UNCONFIRMED_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct Archiver<'a> {
@@ -43,41 +45,48 @@ pub(super) struct Archiver<'a> {
     status: &'a BackupStatus,
     log: &'a Log,
     uploader: Uploader,
-    /// `None` until this node has asked the repository in its current role.
+    /// The archiver's position. `None` until this node, in its current role, has asked the repository where the archive
+    /// ends.
     cursor: Option<Cursor>,
     /// When this node was last responsible for the archive.
     responsible_at: Option<Instant>,
-    /// The last pause; `None` if the last attempt succeeded.
+    /// The most recent retry delay, or `None` if the last attempt succeeded.
     backoff: Option<Duration>,
-    /// The index at which the last upload found that the archive goes on, until its end is found elsewhere.
+    /// The index that the last upload skipped because the archive already reached it. If the same index is skipped
+    /// twice in a row, the repository's listings are inconsistent.
     preceded_at: Option<u64>,
     throttle: LogThrottle,
 }
 
+/// The archiver's position in the archive. Valid only for one Raft term and one repository history.
 #[derive(Clone, Copy)]
 struct Cursor {
     term: u64,
     history: u64,
-    /// When the archive last changed as far as this node knows, if the store tells.
+    /// The archive's modification time after this node's last upload, if the repository reports one. An unchanged time
+    /// shows that nobody else has appended.
     modified: Option<SystemTime>,
-    /// The next entry to archive.
+    /// The index of the next log entry to archive.
     next: u64,
-    /// When the last upload of everything committed began.
+    /// Start time of the last upload, if that upload reached the commit index.
     flushed_at: Option<Instant>,
-    /// When `next` was last set.
+    /// When `next` last changed. The waits for other nodes are measured from this time.
     moved_at: Instant,
-    /// The end of the archive that the nodes reported when this node last looked for entries that it lacks.
+    /// The archive end that the nodes were reporting when this node last checked the repository for entries missing
+    /// from its own log.
     reported: Option<u64>,
-    /// The newest backup when this node last asked whether the repository is encrypted; `None` if it has not asked.
+    /// The newest backup at the time when this node last asked whether the repository is encrypted. A newer backup
+    /// triggers the question again. The outer `None` means that the node has not asked yet.
     asked_after: Option<Option<LastBackup>>,
 }
 
-/// The outcome of an upload.
+/// The outcome of an attempt to upload a segment.
 enum Uploaded {
+    /// The uploaded segment, the bytes of its log records, and the archive's new modification time.
     Segment(Segment, usize, Option<SystemTime>),
-    /// Its entries have just been purged.
+    /// Nothing was uploaded, because the entries have just been purged from the log.
     Purged,
-    /// The archive already has entries from there on.
+    /// Nothing was uploaded, because the archive already reaches the segment's first index.
     Preceded,
 }
 
@@ -131,7 +140,7 @@ impl<'a> Archiver<'a> {
         }
     }
 
-    /// Does what is due. Returns true if there may be more.
+    /// Performs the next archiving step, if one is due. Returns true if the caller should call again without waiting.
     async fn step(&mut self, leads: bool) -> Result<bool, BackupError> {
         let Some(mut cursor) = self.current_cursor().await? else {
             sleep(UNCONFIRMED_PAUSE).await;
@@ -141,7 +150,8 @@ impl<'a> Archiver<'a> {
         if cursor.next < first {
             return self.pass_missing(cursor, first, leads).await;
         }
-        // Without a last segment, a restore could not tell an idle cluster from a lost archive.
+        // The repository has lost the archive's last segment, so archive the last entry again. Without a last segment,
+        // a restore could not tell an idle cluster from a lost archive.
         if self.status.take_wants_end() && cursor.next > first {
             (cursor.next, cursor.flushed_at, cursor.asked_after) = (cursor.next - 1, None, None);
         }
@@ -156,7 +166,8 @@ impl<'a> Archiver<'a> {
         }
     }
 
-    /// Returns true while a node without keys that begins the archive does not know yet whether the others have some.
+    /// Returns true if this node has no encryption keys, is about to write the first segment, and is still waiting for
+    /// the other members' reports to learn whether they encrypt.
     fn awaits_reports(&self, cursor: Cursor) -> bool {
         let metrics = self.context.raft.metrics();
         cursor.next == 0
@@ -184,7 +195,7 @@ impl<'a> Archiver<'a> {
     fn is_due(&self, cursor: Cursor) -> bool {
         let config = &self.status.config;
         let interval = Duration::from_millis(config.archive_interval_ms);
-        // On a tight disk little may be kept, and the upload must end before that is reached.
+        // When disk space is short, little unarchived log may be retained, so start the upload at half of that limit.
         let space = self.context.resources.disk.latest().map(|(space, _)| space);
         let kept_max = self.status.retained_bytes_max(space.as_ref());
         cursor.flushed_at.is_none_or(|at| at.elapsed() >= interval)
@@ -192,7 +203,8 @@ impl<'a> Archiver<'a> {
             || self.log.bytes_from(cursor.next) >= config.archive_bytes.min(kept_max / 2)
     }
 
-    /// Finds where the archive ends, in a history that this node's log continues. `None` if that cannot be decided yet.
+    /// Returns the cursor for the current term and history. If there is none, finds where the archive ends, in a
+    /// history that this node's log continues. Returns `None` if that cannot be decided yet.
     async fn current_cursor(&mut self) -> Result<Option<Cursor>, BackupError> {
         let term = self.context.raft.metrics().borrow_watched().current_term;
         let is_current =
@@ -222,7 +234,7 @@ impl<'a> Archiver<'a> {
         })))
     }
 
-    /// Uploads the next segment. Returns false if its entries have just been purged.
+    /// Uploads the next segment. Returns false if the entries to archive have just been purged from the log.
     async fn append(&mut self, cursor: Cursor, committed: u64) -> Result<bool, BackupError> {
         let asked_after = Some(self.status.last_backup());
         refuse_plaintext(
@@ -291,7 +303,9 @@ impl<'a> Archiver<'a> {
         Ok(true)
     }
 
-    /// Gets past the entries before `first`, which this node no longer has.
+    /// Handles an archive that ends before `first`, the first index in this node's log. Advances the cursor if another
+    /// node has archived the missing entries. Otherwise the leader records a gap after a timeout. Returns true if the
+    /// cursor moved.
     async fn pass_missing(
         &mut self,
         cursor: Cursor,
@@ -303,8 +317,8 @@ impl<'a> Archiver<'a> {
             _ => exchange_time(self.context),
         };
         let gives_up = leads && cursor.moved_at.elapsed() >= patience;
-        // What other nodes report is only a reason to look. They may have written to an unmounted share, or the bucket
-        // may have been rolled back.
+        // Other nodes' reports only trigger a check of the repository, and are not trusted. Those nodes may have
+        // written to an unmounted share, or the bucket may have been rolled back.
         let reported = self.status.archive_next_index();
         if !gives_up && reported <= cursor.reported.max(Some(cursor.next)) {
             return Ok(false);
@@ -358,7 +372,7 @@ impl<'a> Archiver<'a> {
         }
     }
 
-    /// Reports a failure, and returns the pause before the next attempt.
+    /// Logs and records a failure, and returns the backoff before the next attempt.
     fn failed(&mut self, error: &BackupError) -> Duration {
         let error = error.text();
         if self.throttle.may_log() {
@@ -371,7 +385,8 @@ impl<'a> Archiver<'a> {
     }
 }
 
-/// The last index that is in a segment or in a recorded gap, and the last such gap. The node's log begins at `first`.
+/// Returns the last index covered by a segment or a recorded gap, and the last recorded gap. `first` is the first index
+/// in this node's log.
 async fn recorded_end(
     writer: &Writer,
     first: u64,

@@ -1,7 +1,8 @@
-//! Checks regularly that the repository can be restored, and asks for a backup if it cannot.
+//! Periodically checks that the repository can be restored, and requests a full backup if not.
 //!
-//! One node checks, normally the leader, because it knows which segments it has written. The others only confirm that
-//! they see the same backup, since any of them may lead next. For the same reason, all try whether they can write.
+//! One node runs the check, normally the leader, which knows the segments that it has written. The other nodes only
+//! confirm that they see the same backup, since any of them may become leader next. For the same reason, every node
+//! tests its write access.
 
 use super::scheduler::last_backup;
 use super::uploader::Uploader;
@@ -14,14 +15,17 @@ use ordo_wire::v1::LastBackup;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The interval of checks is that of the archive, or twice that for a bucket, within these limits.
+/// Lower limit of the check interval. The interval is the archive interval, doubled for an S3 bucket, and clamped
+/// between this and `CHECK_EVERY_MAX` or `BUCKET_EVERY_MAX`.
 const CHECK_EVERY_MIN: Duration = Duration::from_secs(2);
 const CHECK_EVERY_MAX: Duration = Duration::from_secs(10);
 const BUCKET_EVERY_MAX: Duration = Duration::from_secs(20);
-/// Intervals between two tries of the credentials, and in a bucket between two confirmations.
+/// Number of check intervals between two write tests. With an S3 bucket, nodes that only confirm the backup also do so
+/// at this rate.
 const RARELY: u32 = 9;
 const CHECK_WITHIN: Duration = Duration::from_secs(180);
-/// Pause before a second backup for damage that the first did not remove. It doubles with each further one.
+/// Backoff before requesting a second replacement backup, if the first did not remove the damage. Doubles with each
+/// further request.
 const REPLACEMENT_PAUSE_MIN: Duration = Duration::from_secs(10);
 const REPLACEMENT_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
@@ -29,23 +33,23 @@ pub(super) struct Checker<'a> {
     context: &'a Context,
     status: &'a BackupStatus,
     uploader: Uploader,
-    /// What the last check has learned.
+    /// What earlier checks learned about the repository, carried over to the next check.
     known: ordo_backup::Checker,
-    /// `None` if the last check found no damage.
+    /// The last request for a replacement backup, or `None` if the last check found no damage.
     replacement: Option<Replacement>,
-    /// The index of the newest backup that the last check found.
+    /// The log index of the newest backup that the last check found.
     found_index: Option<u64>,
-    /// The cluster had taken a later one.
+    /// True if the last check did not find the newest backup that the cluster is known to have taken.
     lacked_newest: bool,
-    /// A single failure is not reported.
+    /// True if the last check or confirmation failed. A failure is reported only when repeated, unless it is a timeout.
     has_failed: bool,
     has_write_failed: bool,
 }
 
-/// The last request for a backup.
+/// A request for a full backup to replace a damaged one.
 #[derive(Clone, Copy)]
 struct Replacement {
-    /// The newest backup at that time.
+    /// The newest backup at the time of the request.
     replaces: Option<LastBackup>,
     at: Instant,
     pause: Duration,
@@ -90,7 +94,8 @@ impl<'a> Checker<'a> {
             } else {
                 self.confirm(is_rare || !is_bucket || self.has_failed).await
             };
-            // Without a backup this may be a mount point, where nothing should be written.
+            // Test writing only after a backup has been found. Otherwise the directory may be the mount point of an
+            // unmounted share, where nothing should be written.
             if is_rare
                 && has_succeeded
                 && self.replacement.is_none()
@@ -109,7 +114,8 @@ impl<'a> Checker<'a> {
             };
             let until = Instant::now() + pause;
             let knows_backup = status.checked_backup().is_some();
-            // Another backup changes the result, so it is checked at once.
+            // Cut the wait short if this node's role or the newest backup changes, since that changes the result of the
+            // check.
             while Instant::now() < until
                 && status.checks() == checks
                 && (!checks || status.last_backup() == backup)
@@ -120,7 +126,8 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Returns false if the repository could not be read.
+    /// Checks whether the repository can be restored, and publishes the result. Returns false if the repository could
+    /// not be read.
     async fn check(&mut self, looks_for_fork: bool) -> bool {
         let began = Instant::now();
         let now_ms = (self.context.wall)();
@@ -135,7 +142,7 @@ impl<'a> Checker<'a> {
             } else {
                 None
             };
-            // A restore finds this history only by its record.
+            // A restore finds this history only through the fork record, so rewrite a missing record.
             if checked.newest.is_some() && fork.as_ref().map_or(1, |fork| fork.history) < history {
                 let reason = "the record of a revert or clone was missing".to_owned();
                 (directory.with_history(history - 1).fork(now_ms, reason)).await?;
@@ -154,7 +161,8 @@ impl<'a> Checker<'a> {
         !self.has_failed
     }
 
-    /// Reads the credentials again, and tries them. Returns false if they do not work.
+    /// Reloads the credentials and tests them with a write to the repository. Returns false if the write fails. The
+    /// error is reported only after two failures in a row.
     async fn try_write(&mut self) -> bool {
         let node_id = self.context.config.node_id;
         let write =
@@ -168,7 +176,7 @@ impl<'a> Checker<'a> {
         !self.has_write_failed
     }
 
-    /// Says that the oldest restorable time is later than `backup.keep_for_ms` promises.
+    /// Returns a problem description if the oldest restorable time is later than `backup.keep_for_ms` promises.
     fn unmet_retention(&self, checked: &Checked) -> Option<String> {
         let oldest = checked.oldest.as_ref()?;
         let keep_for_ms = self.status.config.retention.keep_for_ms?;
@@ -182,8 +190,8 @@ impl<'a> Checker<'a> {
         })
     }
 
-    /// `keys` are the fingerprints of the configured keys, and `before` is the newest backup that was known when the
-    /// check began.
+    /// Publishes the result of a check, and requests a replacement backup if the check found damage. `keys` are the
+    /// fingerprints of the configured keys, and `before` is the newest backup that was known when the check began.
     fn report(
         &mut self,
         checked: Checked,
@@ -202,7 +210,8 @@ impl<'a> Checker<'a> {
             (None, Some(_)) => tracing::info!("the backup repository can be restored again"),
             _ => {}
         }
-        // No backup can help while this node does not see them. Once the share is back, the next one must not wait.
+        // Replacement backups cannot help while this node does not see them, as with an unmounted share. Reset the
+        // backoff when the share is back, so that the next backup is not delayed.
         let found_index = checked.newest.as_ref().map(|backup| backup.snapshot.index);
         if self.lacked_newest && found_index != self.found_index {
             self.replacement = None;
@@ -242,7 +251,8 @@ impl<'a> Checker<'a> {
         self.status.checked(check, began);
     }
 
-    /// Looks for the backup that another node's check has found, if it `looks`. Returns false if it is not there.
+    /// Confirms that this node sees the backup that the checking node has found. The repository is read only if `looks`
+    /// is true. Returns false if the backup is missing or the read fails.
     async fn confirm(&mut self, looks: bool) -> bool {
         (self.known, self.replacement) = (ordo_backup::Checker::default(), None);
         let found = if let Some(id) = self.status.checked_backup()
@@ -278,7 +288,7 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// Says that none of the configured `keys` opens the newest backup.
+/// Returns a problem description if the newest backup is encrypted for none of the configured `keys`.
 fn other_key(checked: &Checked, keys: &[String]) -> Option<String> {
     let newest = checked
         .newest

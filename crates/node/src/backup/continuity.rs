@@ -1,7 +1,7 @@
-//! Decides whether this node's log continues what the repository has.
+//! Decides whether this node's log continues the history that is stored in the backup repository.
 //!
-//! Within one history a committed entry never changes, so one entry is enough to compare. After all nodes were reverted,
-//! terms and indexes repeat, which is why its contents are compared too.
+//! Within one history a committed entry never changes, so comparing a single entry is enough. The entry's contents are
+//! compared too, because terms and indexes repeat after all nodes have been reverted.
 
 use super::BackupError;
 use super::archiver::{OPERATION_WITHIN, entry_of, gap_to_proto};
@@ -13,18 +13,18 @@ use ordo_storage::decode_record;
 use ordo_storage::log::Log;
 use ordo_wire::v1::ArchiveGap;
 
-/// The result of a comparison.
+/// The result of comparing this node's log with the repository.
 #[derive(Debug, PartialEq, Eq)]
 enum Continuity {
     Continues,
-    /// This node has nothing that it could compare.
+    /// This node's log has no entry that could be compared.
     Unknown,
-    /// With the difference, as a sentence.
+    /// The log and the repository have diverged. Holds a human-readable description of the difference.
     Differs(String),
 }
 
-/// Finds where the archive ends, in a history that this node's log continues. `None` if this node does not know enough
-/// of the log yet, or has just begun another history.
+/// Finds where the archive ends, in a history that this node's log continues. If the log differs from the repository,
+/// starts a new history and returns `None`. Also returns `None` if this node does not know enough of the log yet.
 pub(super) async fn find(
     context: &Context,
     status: &BackupStatus,
@@ -40,7 +40,8 @@ pub(super) async fn find(
     let find = move |writer| find_end(writer, first);
     let end = uploader.run(OPERATION_WITHIN, find).await?;
     let continuity = match end.reached.filter(|index| Some(*index) > log.committed()) {
-        // A later leader may have written it. This index includes all that was committed before it was found.
+        // The repository is ahead of this node, which is normal if a later leader has archived. Ask the leader for the
+        // commit index, which covers everything that was committed before the repository was read.
         Some(reached) => match context.forwarder().forward(Vec::new()).await {
             Ok(committed) if committed < reached => Continuity::Differs(format!(
                 "the repository reaches log entry {reached}, but the cluster's log ends at {committed}"
@@ -60,14 +61,16 @@ pub(super) async fn find(
         Continuity::Differs(reason) => {
             let now_ms = (context.wall)();
             let fork = move |writer: Writer| async move {
-                // The archiver and the scheduler may find the same difference, and must not each begin a history.
+                // The archiver and the scheduler may find the same difference. Fork from the history that was compared,
+                // so that they do not each start a new one.
                 let compared = writer.directory().with_history(history);
                 Ok(compared.fork(now_ms, reason).await?)
             };
             status.enter_history(&uploader.run(OPERATION_WITHIN, fork).await?);
             return Ok(None);
         }
-        // Otherwise a node that has the entries compares them, or a gap and a backup follow.
+        // The archive cannot be verified, so request a backup. That is unnecessary if the archive ends before this
+        // node's log begins: then a node that has the entries compares them, or a gap is recorded and a backup follows.
         Continuity::Unknown if end.next >= first => {
             status.want_backup(log.committed().unwrap_or(0))
         }
@@ -76,18 +79,19 @@ pub(super) async fn find(
     Ok(Some(end))
 }
 
-/// Where the repository ends.
+/// Where the repository's archive and backups end.
 pub(super) struct End {
-    /// The next index to archive, and the last range that the archive lacks before it.
+    /// The next log index to archive.
     pub(super) next: u64,
+    /// The last range of entries before `next` that the archive lacks.
     pub(super) gap: Option<ArchiveGap>,
-    /// The last index in a segment, a recorded gap or a backup.
+    /// The highest log index in any segment, recorded gap or backup.
     reached: Option<u64>,
     segment: Option<Segment>,
     backup: Option<SnapshotInfo>,
 }
 
-/// The node's log begins at `first`.
+/// Reads where the repository ends. `first` is the first index in this node's log.
 async fn find_end(writer: Writer, first: u64) -> Result<End, BackupError> {
     let directory = writer.directory();
     let segment = directory.last_segment(first.saturating_sub(1)).await?;
@@ -101,7 +105,8 @@ async fn find_end(writer: Writer, first: u64) -> Result<End, BackupError> {
     let recorded = segment
         .map(|segment| segment.last)
         .max(gap.map(|gap| gap.last_index));
-    // A new archive begins with the node's log, which is a gap only if the newest backup ends before that.
+    // An empty archive starts at the beginning of this node's log. That leaves a gap only if no backup covers the
+    // earlier entries.
     let (next, gap) = match (recorded, backup) {
         (Some(last), _) => (last + 1, gap),
         (None, Some(newest)) => (first.min(newest.index + 1), None),
@@ -117,13 +122,14 @@ async fn find_end(writer: Writer, first: u64) -> Result<End, BackupError> {
         next,
         gap,
         reached: recorded.max(backup.map(|snapshot| snapshot.index)),
-        // A backup follows a gap.
+        // A segment that is followed by a gap need not be compared, because a gap triggers a full backup.
         segment: segment.filter(|segment| Some(segment.last) == recorded),
         backup,
     })
 }
 
-/// Compares the log with the archive's last segment and the newest backup. Their entries must be committed here.
+/// Compares the log with the archive's last segment and with the newest backup. The caller ensures that their entries
+/// are committed on this node.
 async fn compare(
     writer: &Writer,
     log: &Log,
@@ -165,7 +171,7 @@ async fn compare(
     })
 }
 
-/// The term of an entry in the log, or of the last one that was purged.
+/// Returns the term of the entry at `index`, if that entry is in the log or is the last purged one.
 fn term_at(log: &Log, index: u64) -> Result<Option<u64>, BackupError> {
     Ok(match log.read(index, index + 1, usize::MAX)?.pop() {
         Some(record) => Some(
@@ -180,7 +186,8 @@ fn term_at(log: &Log, index: u64) -> Result<Option<u64>, BackupError> {
     })
 }
 
-/// Compares the times in a segment's name with those of the same entries in the log, as far as it has them.
+/// Compares the earliest and latest wall times in a segment's name with those of the same entries in the log. Returns
+/// `None` if the entries that remain in the log do not settle whether they match.
 fn has_times_of(log: &Log, segment: &Segment) -> Result<Option<bool>, BackupError> {
     let records = log.read(segment.first, segment.last + 1, SEGMENT_BYTES_MAX)?;
     let is_whole = records.len() as u64 == segment.last - segment.first + 1;

@@ -1,10 +1,11 @@
-//! Finds out whether a restore or recovery has superseded this cluster, and has clients refused if so.
+//! Detects that a restore or recovery has superseded this cluster, and then makes the node refuse clients.
 //!
-//! The mark is not replicated by the log, since it must work without a quorum. Each node reads it from the repository
-//! or hears it from another member or from the successor, and keeps it in its data directory. Only a later record
-//! replaces it, so a repository that is unreachable or empty changes nothing. Consensus and the archive go on: the
-//! cluster can then serve as soon as the mark is removed,
-//! and what it acknowledged before it read the mark reaches the repository.
+//! The mark that says so is not replicated through the log, since it must work without a quorum. Each node reads the
+//! mark from the repository, or learns of it from another member or the successor cluster, and saves it in the data
+//! directory. Only a later record replaces a mark, so an unreachable or empty repository changes nothing.
+//!
+//! Consensus and archiving continue. The cluster can therefore serve as soon as the mark is removed, and everything
+//! that was acknowledged before the mark was read still reaches the repository.
 
 use super::uploader::Uploader;
 use super::{ARCHIVE_NICENESS, BackupError, TICK};
@@ -21,13 +22,14 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-/// Longest delay of a node's start.
+/// Timeout of the first read of the mark, which delays the node's startup.
 const FIRST_READ_WITHIN: Duration = Duration::from_secs(3);
 const READ_WITHIN: Duration = Duration::from_secs(10);
 const READ_EVERY: Duration = Duration::from_secs(2);
-/// Requests to a bucket cost money, and only the leader accepts and delivers.
+/// Interval at which a follower reads the mark from an S3 bucket. Followers poll less often, because requests cost
+/// money and only the leader accepts and delivers messages.
 const FOLLOWER_READS_BUCKET_EVERY: Duration = Duration::from_secs(10);
-/// Time for which reads may fail before that is a problem.
+/// How long reads of the mark may keep failing before a problem is reported.
 const FAILING_MAX: Duration = Duration::from_secs(60);
 
 impl Marker for Mark {
@@ -38,20 +40,20 @@ pub(crate) struct MarkWatcher {
     context: Arc<Context>,
     status: Arc<BackupStatus>,
     uploader: Uploader,
-    /// What the data directory has.
+    /// The mark that is saved in the data directory.
     saved: Option<Mark>,
 }
 
 impl MarkWatcher {
-    /// Looks for the mark before the node serves. `saved` is that of the data directory. Returns `None` without a
-    /// `[backup]` section, where a saved mark stays in effect.
+    /// Reads and applies the mark before the node starts serving. `saved` is the mark from the data directory. Returns
+    /// `None` if there is no `[backup]` section, in which case a saved mark stays in effect.
     pub(crate) async fn start(
         context: &Arc<Context>,
         saved: Option<Mark>,
         repository: Option<Repository>,
     ) -> Result<Option<Self>, ServeError> {
         let cluster_id = context.identity.cluster_id();
-        // A recovery gives the directory to another cluster.
+        // A recovery gives the data directory a new cluster id, so ignore a mark of the previous cluster.
         let mut saved = saved.filter(|mark| Some(mark.cluster_id) == cluster_id);
         let Some(status) = context.backups.clone() else {
             if let Some(mark) = saved {
@@ -91,11 +93,11 @@ impl MarkWatcher {
         }))
     }
 
-    /// Runs until the node stops.
+    /// Polls for the mark and applies it until the node stops.
     pub(crate) async fn run(mut self) -> Result<(), ServeError> {
         let context = &self.context;
         let reading = keep_reading(context, &self.status, &mut self.uploader);
-        // Another node's word counts also while the repository hangs.
+        // A separate loop, so that a mark reported by another node takes effect even while the repository hangs.
         let obeying = async {
             let mut throttle = LogThrottle::default();
             loop {
@@ -155,7 +157,8 @@ async fn read(
     Ok(())
 }
 
-/// Puts the newest known mark into effect, and then saves it: a disk that fails must not keep the node serving.
+/// Applies the newest known mark, and then saves it to the data directory. The order matters: a failing disk must not
+/// keep the node serving.
 async fn obey(
     context: &Context,
     status: &BackupStatus,

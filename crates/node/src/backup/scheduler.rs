@@ -12,16 +12,17 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Interval at which the chosen node looks for backups that an operator has made or deleted.
+/// Interval at which the node chosen for backups checks the repository for backups that an operator has made or
+/// deleted.
 const LOOK_EVERY: Duration = Duration::from_secs(15 * 60);
 const LOOK_WITHIN: Duration = Duration::from_secs(180);
-/// Time without progress after which a backup is given up.
+/// A backup is aborted after this long without progress.
 const STALLED_AFTER: Duration = Duration::from_secs(10 * 60);
-/// Time limit of a backup. After a day a prune takes it for abandoned.
+/// Timeout of a whole backup. After a day, a prune would treat the backup as abandoned.
 const BACKUP_WITHIN: Duration = Duration::from_secs(24 * 3_600);
 const PRUNE_WITHIN: Duration = Duration::from_secs(30 * 60);
-/// Pause after the first failure, in units of the time that another node needs to take over, and at least a second. It
-/// doubles with each further failure.
+/// Backoff after the first failure, in multiples of `report_exchange_time`, so that another node has time to take over.
+/// The backoff is at least a second, and doubles with each further failure.
 const BACKOFF_EXCHANGES: u32 = 4;
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
@@ -31,7 +32,7 @@ pub(super) struct Scheduler<'a> {
     status: &'a BackupStatus,
     uploader: Uploader,
     looked_at: Instant,
-    /// The last pause; `None` if the last attempt succeeded.
+    /// The most recent retry delay, or `None` if the last attempt succeeded.
     backoff: Option<Duration>,
     throttle: LogThrottle,
 }
@@ -63,8 +64,9 @@ impl<'a> Scheduler<'a> {
         }
     }
 
-    /// Waits until there is something to do, and this node has been the chosen one for long enough to have learned of a
-    /// better one. The node that has seen a gap checks for itself that a backup follows.
+    /// Waits until there is backup work, and this node has been the chosen node for long enough to have heard of a
+    /// better candidate. Also returns if this node has seen a gap in the archive and must verify that a backup follows
+    /// the gap.
     async fn wait_for_turn(&mut self) {
         let mut chosen_at = None;
         loop {
@@ -105,7 +107,8 @@ impl<'a> Scheduler<'a> {
             refuse_plaintext(self.status, &mut self.uploader, true).await?;
             self.status.set_running(true);
             self.back_up().await?;
-            // Lasting damage brings many backups in minutes, which would displace all that `backup.keep` retains.
+            // Skip the prune after a replacement backup. Persistent damage causes many backups within minutes, which
+            // would displace all the older ones that `backup.keep` retains.
             if !is_replacement {
                 self.prune().await;
             }
@@ -193,7 +196,7 @@ impl<'a> Scheduler<'a> {
         }
     }
 
-    /// Reports a failure, and lets the other nodes try.
+    /// Records a failed backup and sleeps for the backoff, during which another node may take the backup.
     async fn back_off(&mut self, error: &BackupError) {
         let error = error.text();
         if self.throttle.may_log() {

@@ -1,4 +1,4 @@
-//! Takes the snapshot for a backup.
+//! Takes the snapshot that a backup uploads.
 
 use super::BackupError;
 use crate::context::Context;
@@ -12,12 +12,12 @@ use ordo_wire::v1;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time that this node has to apply what the leader has.
+/// Timeout for this node to apply the log up to the index that the snapshot must include.
 const APPLIED_WITHIN: Duration = Duration::from_secs(10);
-/// Bytes that a scheduled backup reads at once.
+/// Size of the chunks in which a scheduled backup reads the snapshot's files.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// A snapshot that stays on disk until this is dropped, or until the node needs the space.
+/// A snapshot that is pinned on disk for a backup, until this value is dropped or the node needs the space.
 pub(crate) struct BackupSnapshot {
     pub(crate) description: v1::BackupSnapshot,
     pinned: PinnedSnapshot,
@@ -25,7 +25,7 @@ pub(crate) struct BackupSnapshot {
 }
 
 impl BackupSnapshot {
-    /// Takes a snapshot that includes the entry at `index`.
+    /// Takes a snapshot that includes the log entry at `index`.
     pub(crate) async fn take(context: &Context, index: u64) -> Result<Self, BackupError> {
         if context.is_diverged() {
             return Err(BackupError::Diverged);
@@ -35,7 +35,7 @@ impl BackupSnapshot {
         if applied.is_err() || context.store.is_receiving_snapshot() {
             return Err(BackupError::Behind { index });
         }
-        // A flush that fails would stop the node.
+        // Taking the snapshot flushes the state, and a flush that runs out of space would stop the node.
         if let Some((space, _)) = context.resources.disk.latest()
             && space.free < space.flush_needs() + space.limits.segment
         {
@@ -44,7 +44,8 @@ impl BackupSnapshot {
                 free: space.free,
             });
         }
-        // Entries are applied while the snapshot is taken, so no time that is read afterward is sure to be in it.
+        // Read the wall time first. Entries are applied while the snapshot is taken, so the snapshot might not cover a
+        // time that is read afterward.
         let began = context.machine.query(|view| view.state.wall_time().0);
         let began_ms = began.await.map_err(|_| StoreError::Stopped)?;
         context.machine.save().await?;
@@ -71,7 +72,8 @@ impl BackupSnapshot {
             node_id: context.config.node_id,
             index: last.map_or(0, |id| id.index),
             term: last.map_or(0, |id| id.leader_id.term),
-            // A restore up to some time must not choose a backup with later entries, whatever this node's clock says.
+            // Never earlier than the snapshot's entries, even if this node's clock is behind. Otherwise a point-in-time
+            // restore could choose a backup that has later entries.
             taken_at_ms: (context.wall)().max(entries_at_ms),
             complete_through_ms: (began_ms > 0).then_some(began_ms),
             incarnation,
@@ -105,7 +107,8 @@ impl BackupSnapshot {
         self.pinned.files().iter().find(|file| file.name == name)
     }
 
-    /// See [`PinnedSnapshot::read`].
+    /// Reads up to `bytes_max` bytes of `file` at `offset`, and counts them in the metrics. See
+    /// [`PinnedSnapshot::read`].
     pub(crate) fn read_at(
         &self,
         file: &SnapshotFile,
@@ -119,7 +122,7 @@ impl BackupSnapshot {
     }
 }
 
-/// Reads on the calling thread, which is the uploader's.
+/// Does blocking reads on the calling thread, which belongs to the uploader and not to the node's runtime.
 impl SnapshotSource for BackupSnapshot {
     fn files(&self) -> Vec<ordo_backup::SnapshotFile> {
         let files = self.pinned.files().iter().cloned();

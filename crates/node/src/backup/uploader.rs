@@ -1,4 +1,5 @@
-//! Runs operations on the repository away from the node's runtime, which is a single thread on a small machine.
+//! Runs repository operations on a separate thread, so that they do not slow down the node's runtime, which is
+//! single-threaded on a small machine.
 
 use super::BackupError;
 use crate::backup_status::BackupStatus;
@@ -18,21 +19,23 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Most threads on which one uploader encrypts, and writes to a directory. A hanging file system keeps one for each
-/// attempt.
+/// Maximum number of blocking threads that one uploader uses for encryption and for writes to a directory. If the file
+/// system hangs, each attempt ties up one thread.
 const BLOCKING_THREADS_MAX: usize = 8;
 
-/// A connection to the repository, with a thread and a runtime of its own. In a simulation it has neither.
+/// A connection to the backup repository, with its own thread and async runtime. In a simulation, operations run on the
+/// caller's task instead.
 pub(super) struct Uploader {
     status: Arc<BackupStatus>,
     identity: Arc<Identity>,
-    /// Replaces the configured repository.
+    /// A repository to use instead of the configured one.
     given: Option<Repository>,
-    /// The repository's directory, if it has to outlast this process.
+    /// The repository's directory, if it must outlive this process and so must not be in systemd's private temporary
+    /// directory.
     lasting: Option<PathBuf>,
-    /// Dropped after a failure, so that the next operation reads the credentials again.
+    /// The open connection. Dropped after a failure, so that the next operation reloads the credentials.
     writer: Option<Writer>,
-    /// The runtime, and the guard that ends its thread. Nobody waits for that.
+    /// The uploader's runtime, and a guard that stops the runtime's thread when dropped. The thread is not joined.
     runtime: Option<(Handle, DropGuard)>,
 }
 
@@ -62,12 +65,14 @@ impl Uploader {
         })
     }
 
-    /// Has the next operation read the credentials and the keys again.
+    /// Drops the connection, so that the next operation reloads the credentials and encryption keys.
     pub(super) fn reopen(&mut self) {
         self.writer = None;
     }
 
-    /// Runs `operation` on the directory of the cluster's current history. It is canceled after `within`, or if this future is dropped.
+    /// Runs `operation` on the repository directory of the cluster's current history. The operation is canceled after
+    /// the timeout `within`, or when this future is dropped. Fails with `OtherHistory` if the history changed in the
+    /// meantime.
     pub(super) async fn run<T, F>(
         &mut self,
         within: Duration,
@@ -127,7 +132,8 @@ impl Uploader {
 }
 
 fn spawn_runtime(name: &str, niceness: i32) -> io::Result<(Handle, DropGuard)> {
-    // The runtime is built on its thread: one cannot be dropped on an async thread, as it would be after an error.
+    // Build the runtime on the new thread. A runtime built here would be dropped in an async context if spawning
+    // failed, which Tokio forbids.
     let (built, handle) = std::sync::mpsc::channel();
     let stop = CancellationToken::new();
     let stopped = stop.clone().cancelled_owned();

@@ -1,4 +1,4 @@
-//! The checks of the repository: which node makes them, what they expect, and which result counts.
+//! Bookkeeping for repository checks: which node runs them, what a check must find, and which node's result counts.
 
 use super::{BackupStatus, State, printable};
 use ordo_backup::{Expected, Segment, time_text};
@@ -7,39 +7,41 @@ use ordo_wire::v1::LastBackup;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time from the start of a check after which its result no longer counts.
+/// A check's result expires this long after the check began.
 pub(super) const CHECK_OLD: Duration = Duration::from_secs(45);
-/// Most segments that wait for the next check. It finds further ones by listing.
+/// Maximum number of newly written segments remembered for the next check. The check finds any further segments by
+/// listing the repository.
 const WRITTEN_MAX: usize = 10_000;
 
-/// This node's part in the checks.
+/// This node's state concerning repository checks.
 #[derive(Default)]
 pub(super) struct Checks {
-    /// Its last check, and when that began.
+    /// The result of this node's last check, and when that check began.
     own: Option<(RepositoryCheck, Instant)>,
-    /// The segments that it has archived since then.
+    /// The segments that this node has archived since its last check began.
     written: Vec<Segment>,
-    /// It does not see the backups that the checking node sees.
+    /// True if this node does not see the backups that the checking node sees, so the two use different storage.
     pub(super) is_apart: bool,
-    /// The last entry is to be archived again, because the repository has lost the archive's end.
+    /// True if the last entry must be archived again, because the repository has lost the end of the archive.
     wants_end: bool,
-    /// When a check last showed that something can be restored.
+    /// Start time of the last check that found something to restore.
     pub(super) restorable_at: Option<Instant>,
-    /// The last damage that any node has found.
+    /// The most recent damage that any node's check has found.
     pub(super) damage: Option<Damage>,
 }
 
-/// Damage, which may have been repaired since.
+/// Damage that a check found in the repository. It may have been repaired since.
 pub(super) struct Damage {
     pub(super) text: String,
-    /// When it was first reported.
+    /// Wall time at which the damage was first reported.
     pub(super) found_ms: u64,
-    /// When it was last reported.
+    /// When the damage was last reported.
     pub(super) seen_at: Instant,
 }
 
 impl BackupStatus {
-    /// Returns true if this node checks the repository: the leader, or without one that can, the lowest id.
+    /// Returns true if this node is the one that checks the repository. That is the leader if it supports checks, and
+    /// otherwise the node with the lowest id that does.
     pub(crate) fn checks(&self) -> bool {
         let state = self.lock();
         let able = state
@@ -49,7 +51,7 @@ impl BackupStatus {
         able.min_by_key(|id| (Some(*id) != state.leader, *id)) == Some(self.own)
     }
 
-    /// Notes a segment that this node has written.
+    /// Records a segment that this node has archived, so that the next check expects it.
     pub(crate) fn wrote(&self, segment: Segment) {
         let mut state = self.lock();
         if state.checks.written.len() < WRITTEN_MAX {
@@ -58,7 +60,8 @@ impl BackupStatus {
         state.learn_archive(Some(segment.last + 1), None);
     }
 
-    /// What a check that begins now must find, and the newest known backup.
+    /// Returns what a check that starts now must find in the repository, and the newest known backup. Drains the list
+    /// of newly written segments.
     pub(crate) fn take_expected(&self) -> (Expected, Option<LastBackup>) {
         let state = &mut *self.lock();
         let report = &state.report;
@@ -73,7 +76,7 @@ impl BackupStatus {
         (expected, report.last_backup)
     }
 
-    /// Notes the result of this node's check.
+    /// Records the result of this node's repository check.
     pub(crate) fn checked(&self, mut check: RepositoryCheck, began: Instant) {
         check.damage = printable(&check.damage);
         let mut state = self.lock();
@@ -82,52 +85,55 @@ impl BackupStatus {
         state.follow_checks();
     }
 
-    /// The id of the backup that the latest check has found.
+    /// Returns the id of the newest backup that the latest check found, on whichever node that check ran.
     pub(crate) fn checked_backup(&self) -> Option<String> {
         let id = self.lock().latest_check()?.backup_id;
         (!id.is_empty()).then_some(id)
     }
 
-    /// Notes that this node does not check, and has no reason to doubt the node that does.
+    /// Clears this node's check error. Called on a non-checking node that has found nothing to contradict the checking
+    /// node.
     pub(crate) fn confirmed(&self) {
         let mut state = self.lock();
         (state.checks.written, state.checks.is_apart) = (Vec::new(), false);
         state.report.check_error.clear();
     }
 
-    /// Notes that this node cannot read the repository, or with `is_apart`, that it sees another one.
+    /// Records that this node cannot read the repository or, if `is_apart` is true, that it sees a different repository
+    /// than the checking node.
     pub(crate) fn check_failed(&self, error: &str, is_apart: bool) {
         let mut state = self.lock();
         state.report.check_error = self.sentence("cannot check the backup repository", error);
         (state.checks.own, state.checks.is_apart) = (None, is_apart);
     }
 
-    /// Notes the result of this node's last attempts to write to the repository.
+    /// Records why this node's test writes to the repository keep failing, or clears the error with `None`.
     pub(crate) fn set_write_error(&self, error: Option<&str>) {
         let sentence =
             error.map(|error| self.sentence("cannot write to the backup repository", error));
         self.lock().report.write_error = sentence.unwrap_or_default();
     }
 
-    /// Asks for the last archived entry to be archived again, if this node archives.
+    /// Requests that the last archived entry be archived again. Has an effect only if this node is the one that
+    /// archives.
     pub(crate) fn want_end_archived(&self) {
         self.lock().checks.wants_end = true;
     }
 
-    /// Returns true once after [`Self::want_end_archived`].
+    /// Returns true if [`Self::want_end_archived`] was called, and clears that request.
     pub(crate) fn take_wants_end(&self) -> bool {
         std::mem::take(&mut self.lock().checks.wants_end)
     }
 }
 
 impl State {
-    /// This node's last check with its present age, unless it is too old.
+    /// Returns this node's last repository check with its current age, unless the result has expired.
     pub(super) fn own_check(&self) -> Option<RepositoryCheck> {
         let (check, began) = self.checks.own.as_ref()?;
         aged(check, *began)
     }
 
-    /// The youngest check of any node with its present age, unless it is too old.
+    /// Returns the most recent repository check of any node with its current age, unless the result has expired.
     pub(super) fn latest_check(&self) -> Option<RepositoryCheck> {
         let others = self.others.values().filter_map(|(report, received_at)| {
             let report = report.as_ref();
@@ -147,7 +153,8 @@ impl State {
         })
     }
 
-    /// Remembers of the latest check what is still shown after the next one.
+    /// Copies from the latest check the facts that outlive it: when the repository was last restorable, and the last
+    /// damage.
     pub(super) fn follow_checks(&mut self) {
         let Some(check) = self.latest_check() else {
             return;
@@ -177,7 +184,7 @@ impl Damage {
     }
 }
 
-/// Adds the time since `at` to a check's age.
+/// Returns a copy of `check` with the time since `at` added to its age, or `None` if the result has then expired.
 fn aged(check: &RepositoryCheck, at: Instant) -> Option<RepositoryCheck> {
     let age = Duration::from_millis(check.age_ms).saturating_add(at.elapsed());
     (age < CHECK_OLD).then(|| RepositoryCheck {

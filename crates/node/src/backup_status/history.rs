@@ -1,22 +1,23 @@
-//! The history in the repository that the cluster writes. Everything else that a node knows belongs to one history.
+//! Tracks which of the repository's histories the cluster writes to. A new history starts when the log no longer
+//! continues the archive, as after a revert. All other backup status belongs to one history.
 
 use super::{BackupStatus, State, printable};
 use ordo_backup::{Fork, time_text};
 use ordo_wire::internal::v1::BackupReport;
 
 impl BackupStatus {
-    /// The number of the history, from 1.
+    /// Returns the number of the history that this node writes to. The first history is 1.
     pub(crate) fn history(&self) -> u64 {
         self.lock().report.history
     }
 
-    /// Continues in the history that begins with `fork`, unless this node is already there or further.
+    /// Switches to the history that begins with `fork`, unless this node is already in that history or a later one.
     pub(crate) fn enter_history(&self, fork: &Fork) {
         self.lock().enter_history(fork.history, sentence(fork));
     }
 
-    /// Notes a fork in the repository. A node that has been writing an earlier history stays there, since the later
-    /// one may be a clone's.
+    /// Handles a fork record found in the repository. A node that has been writing to an earlier history only reports
+    /// the fork and does not switch, since the later history may belong to a clone of the cluster.
     pub(crate) fn saw_fork(&self, fork: &Fork) {
         let mut state = self.lock();
         match state.report.archive_next_index {
@@ -26,7 +27,7 @@ impl BackupStatus {
         }
     }
 
-    /// Asks for a backup that includes the entry at `index`.
+    /// Requests a full backup that includes the log entry at `index`.
     pub(crate) fn want_backup(&self, index: u64) {
         let wanted = &mut self.lock().report.backup_wanted_index;
         *wanted = Some(index).max(*wanted);
@@ -34,7 +35,8 @@ impl BackupStatus {
 }
 
 impl State {
-    /// Follows another node to a later history. Returns false if its report is about an earlier one.
+    /// Switches to the history in another node's `report` if that history is later. Returns false if the report is
+    /// about an earlier history, and then removes the check result from the report.
     pub(super) fn learn_history(&mut self, report: &mut BackupReport) -> bool {
         self.enter_history(report.history, report.fork.clone());
         if self.report.fork.is_empty() {
@@ -61,7 +63,7 @@ impl State {
         };
         (self.unchecked_gap, self.backup_age) = (None, None);
         self.checks = super::Checks::default();
-        // The first backup of the new history has as long as that of a new cluster.
+        // Give a new history the same grace period for its first backup as a new cluster gets.
         self.checks.restorable_at = Some(tokio::time::Instant::now());
         for report in self
             .others

@@ -1,4 +1,5 @@
-//! The newest mark of the cluster that this node knows, from its disk, the repository or another node.
+//! Tracks the newest mark that says whether this cluster is superseded. The node learns marks from its disk, the
+//! repository and other nodes.
 
 use super::BackupStatus;
 use ordo_backup::Mark;
@@ -25,7 +26,8 @@ pub(crate) fn mark_from_proto(wire: &ClusterMark) -> Option<Mark> {
 }
 
 impl BackupStatus {
-    /// Takes a mark of this node's cluster, unless a later one is known, and passes it on to the other nodes.
+    /// Records a mark of this node's cluster, unless a later one is known. The other nodes get the mark with this
+    /// node's report.
     pub(crate) fn learn_mark(&self, mark: Mark) {
         let known = &mut self.lock().report.mark;
         if known
@@ -36,7 +38,7 @@ impl BackupStatus {
         }
     }
 
-    /// The cluster's newest mark in any node's report.
+    /// Returns the newest mark for `cluster_id` in any node's report.
     pub(crate) fn newest_mark(&self, cluster_id: Uuid) -> Option<Mark> {
         let state = self.lock();
         let others = state
@@ -51,7 +53,7 @@ impl BackupStatus {
         mark_from_proto(newest)
     }
 
-    /// Notes why this node keeps failing to read the mark, or that it no longer does.
+    /// Records why this node keeps failing to read the mark, or clears the error with `None`.
     pub(crate) fn set_mark_error(&self, error: Option<&str>) {
         self.lock().mark_error = error.map(|error| {
             format!(

@@ -1,4 +1,4 @@
-//! The status of backups for operators: in the cluster's status, as problems, and as metrics.
+//! Presents the backup status to operators: as part of the cluster status, as problems, and as metrics.
 
 use super::check::{CHECK_OLD, Damage};
 use super::{BackupStatus, State};
@@ -6,21 +6,24 @@ use crate::metrics::gauge_of;
 use ordo_wire::v1::{self, ArchiveGap, ClusterProblemKind as Kind, LastBackup};
 use std::time::Duration;
 
-/// The archive's lag is a problem from three of its intervals on, and at the earliest from this one.
+/// Lower limit of the archive lag that is reported as a problem. The threshold is three archive intervals, but at least
+/// this.
 const LAG_MS_MIN: u64 = 30_000;
-/// Time for which a backup may be due before that is a problem.
+/// How long a backup may be due before a problem is reported.
 const OVERDUE: Duration = Duration::from_secs(3_600);
-/// Time for which repaired damage stays a problem. A backup may repair it before anyone has looked.
+/// How long repaired damage is still reported as a problem. Otherwise a backup could repair the damage before any
+/// operator has seen it.
 const PAST_DAMAGE_SHOWN: Duration = Duration::from_secs(30);
 
 impl BackupStatus {
-    /// The status, and its problems as sentences. These are the same on all nodes, so that a client that asks several
-    /// can show each once.
+    /// Returns the backup status and the problems with backups. The problem texts are identical on all nodes, so that a
+    /// client that asks several nodes can deduplicate them.
     pub(crate) fn show(&self) -> (v1::BackupStatus, Vec<v1::ClusterProblem>) {
         let state = self.lock();
         let status = self.status(&state);
         let mut problems = state.errors(self.own).concat();
-        // In an outage of the whole repository, the other errors say enough.
+        // Report a failure to read the mark only if there is no other error, since an outage of the whole repository
+        // causes both.
         if problems.is_empty() {
             problems.extend(state.mark_error.clone());
         }
@@ -67,7 +70,8 @@ impl BackupStatus {
         (status, problems)
     }
 
-    /// Returns true if no check has found anything to restore for too long, and none has found the reason.
+    /// Returns true if no check has confirmed for too long that the repository can be restored, and no check has found
+    /// damage that would explain this.
     fn is_unconfirmed(&self, state: &State, status: &v1::BackupStatus) -> bool {
         let since = state.checks.restorable_at.unwrap_or(self.started);
         status.restorable_through_index.is_none()
@@ -171,7 +175,7 @@ impl BackupStatus {
     }
 }
 
-/// What the repository lacks for a restore to its end, as sentences.
+/// Describes the archive gap and the damage, if any, that prevent a restore to the latest state.
 fn lacks(status: &v1::BackupStatus) -> impl Iterator<Item = String> + use<> {
     let gap = status.gap.map(|gap| {
         format!(
@@ -186,7 +190,7 @@ fn lacks(status: &v1::BackupStatus) -> impl Iterator<Item = String> + use<> {
 }
 
 impl State {
-    /// The errors of all nodes: those of archiving, of backups, and of checks.
+    /// Returns the error messages of all nodes, in three lists: archiving, backups, and checks including write tests.
     fn errors(&self, own: u64) -> [Vec<String>; 3] {
         let own_report = self.own_report();
         let others = self.reports(own).filter(|(node_id, _)| *node_id != own);
@@ -206,7 +210,8 @@ impl State {
         errors
     }
 
-    /// The last gap, unless a later backup exists. It includes one that cannot be recorded yet.
+    /// Returns the archive's last gap, unless a later backup covers it. Entries that all nodes have purged count as a
+    /// gap even if the repository has no record of that yet.
     fn open_gap(&self, own: u64) -> Option<ArchiveGap> {
         let first_kept = self
             .reports(own)
@@ -220,7 +225,8 @@ impl State {
             _ => self.report.gap?,
         };
         let backed_up = self.report.last_backup.map(|last| last.index);
-        // What precedes the archive's first entry is missing only after an earlier backup.
+        // Entries before the archive's first entry count as missing only if an earlier backup exists, and only from
+        // that backup on.
         if gap.first_index == 0 {
             gap.first_index = backed_up? + 1;
         }

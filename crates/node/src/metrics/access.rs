@@ -7,7 +7,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
 ordo_server::metrics! {
-    /// Refused callers. No label names one: that is what the audit trail is for.
+    /// Metrics of callers that access control refuses. No label identifies a caller; the audit trail does that.
     #[derive(Debug)]
     pub(crate) struct AccessMetrics {
         #[metric("access_denied",
@@ -24,7 +24,7 @@ ordo_server::metrics! {
 }
 
 impl AccessMetrics {
-    /// Counts a refusal, or one that is only logged.
+    /// Counts a refused request. If `is_enforced` is false, the refusal was only logged and the request was served.
     pub(crate) fn refused(&self, reason: Reason, is_enforced: bool) {
         let counters = if is_enforced {
             &self.denied

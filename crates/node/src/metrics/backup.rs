@@ -4,7 +4,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 
 ordo_server::metrics! {
-    /// The gauges show what this node knows about the cluster, and the counters its own work. All are 0 without `[backup]`.
+    /// Metrics of backups and the log archive. The gauges show this node's view of the cluster, and the counters its
+    /// own work. All are 0 without a `[backup]` section.
     #[derive(Debug)]
     pub(crate) struct BackupMetrics {
         #[metric("archive_index", "Last log index that the archive has reached")]

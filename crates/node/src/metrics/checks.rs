@@ -1,4 +1,5 @@
-//! Metrics of the checks of settings, clocks and the configuration file, of erasures, of cut-off clients and of gateways.
+//! Metrics of the health checks: settings, clocks, the configuration file, erasures, clients that cannot reach the
+//! leader, and gateways.
 
 use super::gauge_of;
 use crate::checks::Checks;
@@ -8,7 +9,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use std::sync::atomic::AtomicU64;
 
 ordo_server::metrics! {
-    /// Results of the checks; updated when the metrics are read.
+    /// Results of the health checks, updated on each scrape.
     #[derive(Debug)]
     pub(crate) struct CheckMetrics {
         #[metric("settings_differing",
@@ -34,7 +35,7 @@ ordo_server::metrics! {
         #[metric("gateway_warnings",
             "Number of lines that the status shows about senders and certificates of gateways. It is 0 on followers")]
         gateway_warnings: Gauge,
-        /// Like the next, it is updated by the task that erases.
+        /// This gauge and `erasures` are updated by the erasure task instead of on each scrape.
         #[metric("erased_index",
             "Log index through which all dropped contents are erased from this node's files; 0 without storage.erase_within_ms")]
         pub(crate) erased_index: Gauge,

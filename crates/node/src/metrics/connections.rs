@@ -10,7 +10,8 @@ use std::sync::atomic::AtomicU64;
 type Labels = [(&'static str, &'static str); 2];
 
 ordo_server::metrics! {
-    /// Connections and TLS, by `port`. The gauges about files are updated when the metrics are read.
+    /// Metrics of connections and TLS, labeled by `port`. The gauges about certificate files are updated on each
+    /// scrape.
     #[derive(Clone, Debug)]
     pub(crate) struct ConnectionMetrics {
         #[metric("connections",
@@ -31,7 +32,7 @@ ordo_server::metrics! {
 }
 
 impl ConnectionMetrics {
-    /// The gauge of a port's open connections, by `transport`.
+    /// Returns the gauge of open connections for `port` and `transport`.
     pub(crate) fn open(&self, port: &'static str, transport: &'static str) -> Gauge {
         let labels = [("port", port), ("transport", transport)];
         self.open.get_or_create_owned(&labels)

@@ -1,11 +1,11 @@
-//! Metrics of the comparison of replicas.
+//! Metrics of the comparison of state hashes between replicas, which detects divergence.
 
 use super::gauge_of;
 use crate::divergence::Divergence;
 use prometheus_client::metrics::gauge::Gauge;
 
 ordo_server::metrics! {
-    /// Results of the comparisons; updated when the metrics are read.
+    /// Results of comparing state hashes between replicas, updated on each scrape.
     #[derive(Debug)]
     pub(crate) struct DivergenceMetrics {
         #[metric("state_differences",

@@ -1,7 +1,8 @@
-//! Gauges of the interfaces that matter, and how many there are: 25,000 interfaces would be too many for a page.
+//! Per-interface gauges for the interfaces that need attention, and totals over all interfaces. Series for each of
+//! 25,000 interfaces would be too many for a scrape.
 //!
-//! Shown are the ones whose messages have waited longest, and those that are held, suspended or full. The leader looks
-//! at all interfaces for that, some at a time, since its machine thread does nothing else meanwhile.
+//! The gauges cover the interfaces whose messages have waited longest, and those that are held, suspended or full. To
+//! find them, the leader scans all interfaces in batches, since the scan blocks the machine thread.
 
 use super::gauge_of;
 use ordo_core::{ClusterTime, Interface, InterfaceId, State, Wait};
@@ -10,20 +11,20 @@ use prometheus_client::metrics::gauge::Gauge;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Interfaces shown because their messages have waited longest.
+/// Maximum number of interfaces that get gauges because their messages have waited longest.
 const OLDEST_MAX: usize = 100;
-/// Interfaces shown because they are held, suspended or full.
+/// Maximum number of interfaces that get gauges because they are held, suspended or full.
 const BLOCKED_MAX: usize = 1_000;
-/// Interfaces that one question to the machine thread looks at. It takes less than a millisecond.
+/// Number of interfaces scanned in one query on the machine thread. Such a batch takes less than a millisecond.
 const LOOKED_AT_ONCE: usize = 1_000;
 
-/// An interface's name as a label.
+/// The label set with an interface's name.
 type Name = [(&'static str, String); 1];
-/// An interface's name, and what blocks it.
+/// The label set with an interface's name and the cause that blocks the interface.
 type NameAndCause = [(&'static str, String); 2];
 
 ordo_server::metrics! {
-    /// Gauges of interfaces. Only the leader has them.
+    /// Gauges about interfaces. Only the leader reports them.
     #[derive(Debug)]
     pub struct InterfaceMetrics {
         #[metric("interface_oldest_seconds",
@@ -59,36 +60,38 @@ ordo_server::metrics! {
     }
 }
 
-/// What blocks an interface.
+/// The causes that block an interface. All false if the interface is not blocked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Blocked {
-    /// An operator has to decide about a message, a destination, a key or an order, or to release the interface.
+    /// True if an operator must decide about a message, destination, key or multipart order, or must release the
+    /// interface from a restore hold.
     held: bool,
-    /// A stage or a destination is suspended.
+    /// True if a stage or a destination is suspended.
     suspended: bool,
-    /// There is no capacity for further messages or dead letters.
+    /// True if there is no capacity for further messages or dead letters.
     full: bool,
 }
 
-/// An interface that is shown.
+/// The gauge values of one interface that is selected for the metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Shown {
     name: Arc<str>,
-    /// Milliseconds since 1970; `None` if nothing waits.
+    /// When the oldest unfinished message was accepted, in milliseconds since 1970. `None` if no message is waiting.
     oldest_ms: Option<u64>,
     waiting: u64,
     undelivered: u64,
     blocked: Blocked,
 }
 
-/// Interfaces by the time at which their oldest message was accepted.
+/// Interfaces, ordered by the time at which their oldest unfinished message was accepted, and then by id.
 type ByAge = BTreeMap<(u64, InterfaceId), Shown>;
 
-/// What was found so far.
+/// The results that a scan of all interfaces accumulates for the gauges.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     oldest: ByAge,
     blocked: ByAge,
+    /// The numbers of held, suspended and full interfaces, in that order.
     counts: [u64; 3],
     held_keys: u64,
     parked: u64,
@@ -96,9 +99,9 @@ pub(crate) struct Survey {
     /// When the oldest operator hold began, in milliseconds since 1970.
     oldest_hold_ms: Option<u64>,
     forwarding: u64,
-    /// Dead letters above which the cluster's cap halts an interface.
+    /// The number of dead letters above which the cluster-wide cap halts an interface.
     dead_letters_allowed: Option<u64>,
-    /// The interface of each message that workers have.
+    /// The interface id of each message that is assigned to a worker, so one id may occur many times.
     in_work: Vec<InterfaceId>,
 }
 
@@ -136,7 +139,8 @@ impl Blocked {
 }
 
 impl Survey {
-    /// Begins a survey. The cluster's cap halts interfaces with more than `dead_letters_allowed` dead letters.
+    /// Starts an empty survey. The cluster-wide cap halts interfaces with more than `dead_letters_allowed` dead
+    /// letters.
     pub(crate) fn new(dead_letters_allowed: u64) -> Self {
         Self {
             dead_letters_allowed: Some(dead_letters_allowed),
@@ -149,7 +153,8 @@ impl Survey {
         Self { in_work, ..self }
     }
 
-    /// Looks at some interfaces, behind this name. Returns the name to go on behind, if there are more.
+    /// Scans the next batch of interfaces, whose names sort after `after`. Returns the name to continue after, or
+    /// `None` if the scan is complete.
     pub(crate) fn look_at_some(
         &mut self,
         state: &State,
@@ -194,7 +199,7 @@ impl Survey {
         self.held_keys += interface.held_key_count() as u64;
         self.parked += interface.parked_total() as u64;
         let oldest_ms = first.map(|slot| slot.accepted_at.0);
-        // Those in which nothing waits come last.
+        // Interfaces without a waiting message sort last.
         let at = (oldest_ms.unwrap_or(u64::MAX), interface.id);
         let shown = || Shown {
             name: Arc::clone(&interface.name),
@@ -212,7 +217,7 @@ impl Survey {
     }
 }
 
-/// Adds an interface, if it is among the `count_max` oldest.
+/// Inserts an interface under the key `at`, keeping only the `count_max` oldest entries.
 fn keep(
     oldest: &mut ByAge,
     count_max: usize,
@@ -229,7 +234,8 @@ fn keep(
 }
 
 impl InterfaceMetrics {
-    /// Shows what a survey found; nothing, where this node does not lead. `age_ms` gives the age of a recorded time.
+    /// Sets the gauges from `survey`, or clears them if there is none because this node is not the leader. `age_ms`
+    /// converts a recorded wall time to an age.
     pub(crate) fn show(&self, survey: Option<&Survey>, age_ms: impl Fn(u64) -> u64) {
         for family in [
             &self.oldest_seconds,

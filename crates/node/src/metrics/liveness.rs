@@ -1,4 +1,5 @@
-//! Metrics of progress, of the failures that the cluster tolerates, and of the scrub.
+//! Metrics of commit and disk progress, of the number of failures that the cluster tolerates, and of the scrub that
+//! verifies stored files.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -6,7 +7,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use std::sync::atomic::AtomicU64;
 
 ordo_server::metrics! {
-    /// The gauges are updated when the metrics are read.
+    /// Metrics that show whether the node and the cluster make progress. The gauges are updated on each scrape.
     #[derive(Debug)]
     pub(crate) struct LivenessMetrics {
         #[metric("raft_commit_wait_seconds",

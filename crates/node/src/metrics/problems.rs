@@ -8,7 +8,7 @@ use prometheus_client::metrics::gauge::Gauge;
 type KindAndSeverity = [(&'static str, String); 2];
 
 ordo_server::metrics! {
-    /// Only the leader has them; updated when the metrics are read.
+    /// Gauges of the cluster's problems. Only the leader reports them, and they are updated on each scrape.
     #[derive(Debug)]
     pub(crate) struct ProblemMetrics {
         #[metric("problems",
@@ -23,7 +23,7 @@ ordo_server::metrics! {
     }
 }
 
-/// The problems of one kind.
+/// The number of problems of one kind and severity, and the number of interfaces that they affect.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProblemCount {
     pub(crate) kind: ProblemKind,
@@ -32,7 +32,7 @@ pub(crate) struct ProblemCount {
     pub(crate) interfaces: u64,
 }
 
-/// The numbers of held keys, by what has caused their holds.
+/// The numbers of key holds by cause: a rejection, or any other failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyHoldCounts {
     pub(crate) rejected: u64,
@@ -40,7 +40,7 @@ pub(crate) struct KeyHoldCounts {
 }
 
 impl ProblemMetrics {
-    /// Replaces the series of held keys. A node that does not lead has none.
+    /// Sets the key hold gauges. `None` removes them, as on a node that is not the leader.
     pub(crate) fn show_key_holds(&self, counts: Option<KeyHoldCounts>) {
         let Some(counts) = counts else {
             return self.key_holds.clear();
@@ -51,7 +51,7 @@ impl ProblemMetrics {
         }
     }
 
-    /// Replaces all series.
+    /// Replaces all series of the problem gauges with `counts`.
     pub(crate) fn show(&self, counts: &[ProblemCount]) {
         self.problems.clear();
         self.interfaces.clear();

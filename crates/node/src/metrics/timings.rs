@@ -1,5 +1,5 @@
-//! Histograms of the time that messages take. Apply counts them without a lock, and the leader adds its counts here once
-//! for each apply batch; the library's histogram would take a lock for each message.
+//! Histograms of message latencies. Apply counts latencies without a lock, and the leader adds the counts here once per
+//! apply batch. The Prometheus library's histogram would take a lock for each message.
 
 use ordo_core::{BUCKET_BOUNDS_MS, Durations, RejectionPlace, Timings};
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 ordo_server::metrics! {
-    /// What this node has applied while it was the leader.
+    /// Latencies and final rejections of the messages that this node applied while it was the leader.
     #[derive(Debug)]
     pub(crate) struct TimingMetrics {
         #[metric("delivery_latency_seconds",
@@ -30,12 +30,13 @@ ordo_server::metrics! {
 #[derive(Clone, Debug, Default)]
 struct DeliveryHistogram(Arc<Mutex<Durations>>);
 
-/// Only the stages of the timings are used.
+/// One latency histogram per stage. Only the `stages` field of the `Timings` is used.
 #[derive(Clone, Debug, Default)]
 struct StageHistograms(Arc<Mutex<Timings>>);
 
 impl TimingMetrics {
-    /// Adds what the state has counted beyond `counted`, and brings that up to date.
+    /// Adds to the metrics the difference between the totals in `state` and the totals in `counted`, which were added
+    /// earlier. Then updates `counted` to match `state`.
     pub(crate) fn follow(&self, counted: &mut Timings, state: &Timings) {
         if counted.delivery != state.delivery {
             lock(&self.delivery.0).add_between(&counted.delivery, &state.delivery);
@@ -88,7 +89,7 @@ impl EncodeMetric for DeliveryHistogram {
 
 impl EncodeMetric for StageHistograms {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        // A copy, so that the machine thread does not wait for the encoding.
+        // Copy the histograms, so that the machine thread does not wait for the lock during encoding.
         let stages = lock(&self.0).stages.clone();
         for (name, durations) in stages {
             let label = [("stage", name)];

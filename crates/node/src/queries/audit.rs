@@ -18,7 +18,7 @@ use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
-/// Rows that are read at once for a caller who sees only some of them.
+/// Number of audit rows read per batch when a filter or the caller's scope may exclude some of them.
 const EXAMINED_AT_ONCE: usize = 1_000;
 const WITHHELD: &str = "(withheld)";
 
@@ -43,7 +43,8 @@ impl Reader {
         };
         let (chain, incarnation) = self.read(list.stale_ok, look).await??;
         let filtered = !caller.may(Role::Reader, "");
-        // A hash would confirm guesses of what is left out.
+        // Omit the hashes if details may be withheld, because a hash would let the caller confirm guesses of those
+        // details.
         let hash = |hash: &[u8]| {
             if filtered {
                 Bytes::new()
@@ -88,7 +89,8 @@ impl Reader {
                 unread.pass(number);
                 let scope = scope_of(&row.interface, &row.action, &row.detail).map(str::to_owned);
                 let is_in_scope = caller.may(Role::Viewer, &row.interface);
-                // Whoever answers for some interfaces learns of a list that may have had them, but not what else it had.
+                // A caller whose scope overlaps that of a cross-interface list, export or search sees that the action
+                // happened, but not its details.
                 let overlaps = scope.as_ref().is_some_and(|scope| seen.overlaps(scope));
                 if !is_in_scope || row.action == SEARCH && !caller.may(Role::Reader, &row.interface)
                 {
@@ -122,7 +124,8 @@ impl Reader {
     }
 }
 
-/// The numbers of the rows that a request has yet to examine, from one end or the other.
+/// The range of audit row numbers that a request has yet to examine: above `after`, up to and including `through`. The
+/// range shrinks from the top if `newest_first` is set, and otherwise from the bottom.
 #[derive(Clone, Copy)]
 struct Unread {
     after: u64,
@@ -151,7 +154,7 @@ impl Unread {
         self.after >= self.through
     }
 
-    /// The next rows, at most `count`.
+    /// Reads the next rows of the range, at most `count`, in the requested order.
     fn read(self, store: &StateStore, count: usize) -> Result<Vec<(u64, AuditRow)>, StoreError> {
         let after = if self.newest_first {
             self.after.max(self.through.saturating_sub(count as u64))
@@ -159,7 +162,7 @@ impl Unread {
             self.after
         };
         let mut rows = store.audit_rows(after, count)?;
-        // Some may have come since.
+        // Drop rows beyond the range, which may have been appended since the request began.
         rows.retain(|(number, _)| *number <= self.through);
         if self.newest_first {
             rows.reverse();
@@ -167,7 +170,7 @@ impl Unread {
         Ok(rows)
     }
 
-    /// Makes a row the last one that was examined.
+    /// Shrinks the range so that row `number` is the last one examined.
     const fn pass(&mut self, number: u64) {
         if self.newest_first {
             self.through = number - 1;
@@ -184,7 +187,7 @@ impl Unread {
         }
     }
 
-    /// The last row that was examined.
+    /// Returns the number of the last row that was examined.
     const fn passed(self) -> u64 {
         if self.newest_first {
             self.through + 1
@@ -194,7 +197,7 @@ impl Unread {
     }
 }
 
-/// Fails if a restore has lost the row that the request continues after.
+/// Fails if the audit row that the request continues after was lost in a restore.
 fn check_cursor(state: &State, request: &v1::ListAuditRowsRequest) -> Result<(), Failure> {
     if request.after_incarnation == 0 {
         return Ok(());

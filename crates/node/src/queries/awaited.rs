@@ -1,4 +1,5 @@
-//! Finds the delivered messages that a receiver's reply may mean, and says what a destination awaits.
+//! Finds the delivered messages to which a receiver's reply may refer, and describes the replies that a destination is
+//! waiting for.
 
 use super::Reader;
 use crate::access::Caller;
@@ -14,13 +15,13 @@ use ordo_wire::v1;
 use std::ops::RangeInclusive;
 
 const ANY_SENDER: RangeInclusive<u32> = 0..=u32::MAX;
-/// Messages in the result of one query.
+/// Maximum number of messages in the result of one reply query.
 const FOUND_MAX: usize = 32;
-/// Entries of the index that one search looks at.
+/// Maximum number of entries in the index of awaited replies that one query examines.
 const EXAMINED_MAX: usize = 256;
-/// Queries in one turn of the machine thread.
+/// Number of reply queries answered in one turn on the machine thread.
 const QUERIES_AT_ONCE: usize = 16;
-/// Overdue messages that an explanation lists.
+/// Maximum number of messages with overdue replies that an explanation lists.
 const LISTED_MAX: usize = 100;
 
 impl Reader {
@@ -71,7 +72,7 @@ fn find(view: &LeaderView<'_>, caller: &Caller, query: v1::ReplyQuery) -> v1::Aw
     if query.sender_hash == 0 {
         return search(&[(true, ANY_SENDER), (false, ANY_SENDER)]);
     }
-    // Those of this sender come first, so that no number of others displaces them.
+    // Search this sender's messages first, so that other senders' messages cannot crowd them out of the result.
     let sender = query.sender_hash;
     let mut terms = vec![
         (false, sender..=sender),
@@ -108,7 +109,8 @@ fn message_of(
     })
 }
 
-/// Says which replies of a destination are overdue, and what the gateway has learned about its receiver.
+/// Returns human-readable sentences that say which replies of the destination `name` are overdue, and what the gateway
+/// has learned about the receiver.
 pub(super) fn sentences(
     name: &str,
     destination: &Destination,

@@ -1,4 +1,5 @@
-//! Reads the contents of one message, wherever it stands: its payload and headers, its original, or a reply to it.
+//! Reads the contents of one message, whether pending, dead-lettered or finished: the payload and headers, the
+//! original, or a receiver's reply.
 
 use super::Reader;
 use crate::calls::arguments::sequence_of;
@@ -14,12 +15,12 @@ use ordo_wire::request::{destination_or_default, quoted};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, MessagePart, Reason};
 
-/// Where a message's contents are.
+/// Where a message's contents are stored.
 struct Location {
     body: BodyId,
     header_rows: u64,
     key: Option<MessageKey>,
-    /// The number of the operator's edit with which it entered its first stage.
+    /// The number of the operator's edit with which the message entered the first stage, if any.
     first_edit: Option<u16>,
 }
 
@@ -28,12 +29,13 @@ fn first_edit(details: Option<&Details>) -> Option<u16> {
     (edit.start == EditStart::FirstStage).then_some(edit.number)
 }
 
-/// What the state knows of a message; the rest is in its dead letter or its record.
+/// What the in-memory state knows about the location of a message's contents. The rest is in the stored dead letter or
+/// record.
 struct Known {
     dead_letter: Option<DeadLetterKey>,
     unfinished: Option<Location>,
-    /// True if the message is the next one of the named destination, or a dead letter there. The state then has the
-    /// version for that destination.
+    /// True if the message is the head of the requested destination, or a dead letter there. The state then has that
+    /// destination's version of the contents, which may be edited.
     is_at_destination: bool,
     keep_payload_hours: u32,
 }
@@ -63,7 +65,7 @@ impl Reader {
         let read = move |store: &StateStore| known.read(store, id, sequence);
         let mut read = self.read_store(read).await?;
         if let Some(body) = read.as_ref().map(|(location, _)| location.body) {
-            // The cache may still have a body that is no longer kept.
+            // The cache may still hold a body that is no longer retained, so check against the state.
             let is_kept =
                 self.read_interface(name, true, move |interface, _| interface.has_body(body));
             if !is_kept.await? {
@@ -110,7 +112,8 @@ impl Reader {
         })
     }
 
-    /// The payload that an edit at this place would replace; `None` if there is no such message, or its payload is gone.
+    /// Returns the payload that an edit of the message `at` would replace, or `None` if there is no such message or its
+    /// payload is gone.
     pub(crate) async fn payload_to_edit(
         &self,
         name: &str,
@@ -127,7 +130,7 @@ impl Reader {
         Ok(read.await?.map(|(_, body)| body.payload))
     }
 
-    /// The original of a sequence whose body is kept.
+    /// Reads the original of the message `sequence`, whose current body is `body`. Fails if the original is not kept.
     pub(crate) async fn original(
         &self,
         name: &str,
@@ -179,8 +182,9 @@ impl Reader {
     }
 }
 
-/// True if the last edit for a destination was made while the message blocked it. Only the destination's state refers to
-/// such an edit, until its checkpoint moves. An edited dead letter is instead redriven at once, and its copy has the edit.
+/// Returns true if the last edit for `destination` was made while the message was that destination's blocked head. Only
+/// the destination's state refers to such an edit, so the edit is lost once the checkpoint moves. An edited dead
+/// letter, in contrast, is redriven at once, and the copy keeps the edit.
 fn was_edited_as_head(events: &[EventRow], destination: &str) -> bool {
     let is_edit = |event: &EventRow| event.kind == EventKind::Edited && event.place == destination;
     events.iter().rposition(is_edit).is_some_and(|edit| {
@@ -200,7 +204,7 @@ fn edit_not_kept(sequence: Sequence, destination: &str) -> Failure {
     Failure::new(Reason::Trimmed, text)
 }
 
-/// The failure for a message whose payload is kept, but not its original.
+/// Returns the error for a message whose current payload is kept, but whose original is not.
 pub(crate) fn no_original(interface: &str, sequence: Sequence) -> Failure {
     let text = format!(
         "the original of sequence {sequence} is not kept: a stage replaced it, and interface {interface:?} did not have \
@@ -220,9 +224,10 @@ impl Known {
         let mut dead_letters = interface
             .dead_letters_of(sequence)
             .map(|dead_letter| dead_letter.at());
-        // A destination's dead letter may be edited, so it stands for all only once the message is finished.
+        // A destination's dead letter may have been edited for that destination. Use it for a request without a
+        // destination only once the message is finished.
         let takes_any = destination.is_none() && interface.slot(sequence).is_none();
-        // One that is being redriven in place says nothing of the message as it is now.
+        // Skip a dead letter that is being redriven in place, since it no longer describes the message's current state.
         let dead_letter = dead_letters.find(|at| {
             interface.dead_letters.redriven_as(*at) != Some(sequence)
                 && (takes_any || at.destination.is_none() || at.destination == destination)
@@ -248,7 +253,7 @@ impl Known {
         })
     }
 
-    /// `None` if the message's record or body is gone.
+    /// Reads the message's body from the store. Returns `None` if the record or the body is gone.
     fn read(
         self,
         store: &StateStore,
@@ -262,7 +267,8 @@ impl Known {
         Ok(body.map(|body| (location, body)))
     }
 
-    /// `None` if the message's record is gone.
+    /// Finds the contents through the message's dead letter, slot or record, in that order. Returns `None` if the
+    /// record is gone.
     fn locate(
         self,
         store: &StateStore,

@@ -1,4 +1,4 @@
-//! The workers and consumers that are connected to the leader.
+//! Lists the workers and consumers that are connected to the leader.
 
 use super::Reader;
 use crate::calls::arguments::page_of;
@@ -11,7 +11,7 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, ClientKind};
 use std::collections::BTreeMap;
 
-/// Consumers by their streams.
+/// Connected consumers, by the id of their stream.
 type Consumers = BTreeMap<SessionId, v1::ConnectedClient>;
 
 impl Reader {
@@ -42,7 +42,7 @@ impl Reader {
         }
         workers.sort_by(|a, b| a.name.cmp(&b.name));
         consumers.sort_by(|(_, a), (_, b)| a.name.cmp(&b.name));
-        // Only the page's workers are converted: each may have a thousand stages.
+        // Convert only the workers on this page, since each may subscribe to a thousand stages.
         let offset = usize::try_from(request.offset).unwrap_or(usize::MAX);
         let consumers = consumers.into_iter();
         let consumers = consumers.skip(offset.saturating_sub(workers.len()));
@@ -67,7 +67,7 @@ impl Reader {
         Ok(response)
     }
 
-    /// The workers that may serve an interface in the scope.
+    /// Lists the workers whose prefix overlaps `scope`. Returns `None` if the node has stopped.
     async fn workers(&self, scope: Scope) -> Option<Vec<WorkerState>> {
         let context = &self.context;
         let mut after = SessionId(0);
@@ -86,7 +86,8 @@ impl Reader {
         workers.await
     }
 
-    /// The consumers, with their subscriptions to the interfaces in the scope.
+    /// Lists the consumers that subscribe to an interface in `scope`, counting only those subscriptions. Returns `None`
+    /// if the node has stopped.
     async fn consumers(&self, scope: Scope) -> Option<Consumers> {
         let context = &self.context;
         let consumers =

@@ -33,7 +33,7 @@ impl Reader {
             status.backup = Some(backup);
             status.typed_problems.extend(problems);
         }
-        // Every caller gets this text as a refusal anyway.
+        // Shown regardless of role, since every caller gets the same text as a refusal anyway.
         if let Some(failure) = context.gate.restores.superseded() {
             status
                 .typed_problems
@@ -48,13 +48,13 @@ impl Reader {
     }
 }
 
-/// Adds the incarnation and the held interfaces to a node's status.
+/// Adds the incarnation and the number of interfaces with a restore hold to `status`, and a problem if there are any.
 fn add_restores(context: &Context, status: &mut v1::GetClusterStatusResponse) {
     let restores = &context.gate.restores;
     status.incarnation = restores.incarnation().0;
     status.held_interfaces = restores.held_interfaces();
     if status.held_interfaces > 0 {
-        // Without their number, so that all nodes say the same.
+        // The text omits the count, so that it is identical on all nodes.
         let text = "interfaces are held since a restore: see `ordo held`, then run `ordo interface release`";
         let problem = v1::ClusterProblemKind::RestoreHold.problem(text);
         status.typed_problems.push(problem);

@@ -57,7 +57,8 @@ impl Reader {
         Ok(response)
     }
 
-    /// Finds an interface, and names one of its dead letters.
+    /// Resolves the names in a request to an interface id and a dead letter's key. Does not check that the dead letter
+    /// exists.
     pub(crate) async fn dead_letter_key(
         &self,
         interface: &str,

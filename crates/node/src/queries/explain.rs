@@ -1,4 +1,4 @@
-//! Explains, in sentences, what the head of an interface is waiting for.
+//! Explains in human-readable sentences what the head of an interface is waiting for.
 
 mod failures;
 
@@ -17,18 +17,20 @@ use ordo_wire::status::Failure;
 use ordo_wire::units::counted;
 use ordo_wire::v1;
 
-/// Findings from the state, before the store is asked for the last reason.
+/// An explanation built from the in-memory state, before the reason for the head's last failure is read from the store.
 struct Seen {
     id: InterfaceId,
     response: v1::ExplainInterfaceResponse,
-    /// Index of the sentence about the head, and its sequence, if the reason for its retry is to be added.
+    /// The index of the sentence about the head, and the head's sequence. Set only if the head has failed before, so
+    /// that the last failure's reason must be appended to that sentence.
     tried: Option<(usize, Sequence)>,
-    /// The texts of workers and receivers that the sentences may quote.
+    /// Failure reasons from workers and receivers that the sentences may quote, kept so that they can be redacted.
     quoted: Vec<String>,
 }
 
 impl Reader {
-    /// With `hides_reasons`, the sentences quote no worker and no receiver.
+    /// Explains what the interface `name` is waiting for. If `hides_reasons` is true, failure reasons from workers and
+    /// receivers are redacted.
     pub(crate) async fn explain(
         &self,
         name: &str,
@@ -57,7 +59,7 @@ impl Reader {
                 quoted.push(last.reason.clone());
             }
         }
-        // The longest first, since one may contain another.
+        // Redact the longest reasons first, since one reason may contain another.
         quoted.sort_by_key(|reason| std::cmp::Reverse(reason.len()));
         for reason in quoted
             .iter()
@@ -113,7 +115,7 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
             interface.watermark
         )),
         Some(slot) => {
-            // One that was made from another has the times of that one.
+            // A copy inherits the timestamps of its source message, so only an origin has a meaningful waiting time.
             if slot.origin() == head {
                 response.head_waiting_ms = view.age_ms(slot.last_progress());
             }
@@ -135,7 +137,7 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
         }
     }
     let head = response.head.as_ref();
-    // The head's sentence says it of its own stage, unless a worker has the head.
+    // The sentence about the head already mentions an outage of the head's stage, unless a worker has the head.
     let head_stage = head.filter(|head| head.worker.is_empty());
     let head_stage = head_stage.map_or("", |head| head.stage.as_str());
     for stage in interface.suspended_stages() {
@@ -205,7 +207,7 @@ fn late_rejections(name: &str, destination: &Destination) -> Option<String> {
     })
 }
 
-/// Says why producers are refused, if there is too much in the interface.
+/// Explains that ingest is refused, if the backlog or the window is full.
 fn full(interface: &Interface) -> Option<String> {
     let window = interface.window();
     let backlog = interface.backlog();
@@ -226,7 +228,8 @@ fn full(interface: &Interface) -> Option<String> {
     }
 }
 
-/// Says that an operator has closed the interface, and what is left in it.
+/// Explains that ingest is refused if the interface is switched back, waits for its first sequence, is paused or is
+/// draining. For a draining interface, also says what remains.
 fn closed(interface: &Interface) -> Option<String> {
     if interface.forwarding {
         let text = "the interface is switched back: its new messages belong to another system, and ingest is refused \
@@ -265,7 +268,7 @@ fn closed(interface: &Interface) -> Option<String> {
     })
 }
 
-/// Says that the silence alarm is raised.
+/// Explains that the silence alarm is raised, if so.
 fn silence(interface: &Interface, view: &LeaderView<'_>) -> Option<String> {
     Some(format!(
         "the interface is silent: it has accepted no message for {}, and expects one every {}; check its senders",
@@ -274,7 +277,7 @@ fn silence(interface: &Interface, view: &LeaderView<'_>) -> Option<String> {
     ))
 }
 
-/// Says what is held since a restore.
+/// Explains the restore holds on ingest and delivery, if any.
 fn restore_holds(interface: &Interface) -> impl Iterator<Item = String> {
     let ingest = "ingest is held since a restore: new messages are refused";
     let delivery = "delivery is held since a restore: nothing is assigned or delivered";
@@ -283,7 +286,8 @@ fn restore_holds(interface: &Interface) -> impl Iterator<Item = String> {
     ingest.into_iter().chain(delivery).map(str::to_owned)
 }
 
-/// "1 key is held, since sequence 17 failed 93.0 s ago; 4 messages are parked behind it: decide with `ordo resolve`"
+/// Describes the interface's key holds, if any. Example: "1 key is held until an operator decides with `ordo resolve`,
+/// since sequence 17 failed 93.0 s ago; 4 messages are parked behind it".
 fn held_keys_sentence(interface: &Interface, view: &LeaderView<'_>) -> Option<String> {
     let scope = interface.hold_scopes().next()?;
     let (key, held) = interface.holds(scope).first_key_value()?;
@@ -307,7 +311,8 @@ fn held_keys_sentence(interface: &Interface, view: &LeaderView<'_>) -> Option<St
     ))
 }
 
-/// "2 orders were left open for too long, for an operator to finish or abandon: `ordo order list lab --expired`"
+/// Describes the expired multipart orders, if any. Example: "2 orders were left open for too long, for an operator to
+/// finish or abandon: `ordo order list lab --expired`".
 fn expired_orders(interface: &Interface) -> Option<String> {
     let count = interface.expired_orders as u64;
     let name = &interface.name;
@@ -319,7 +324,8 @@ fn expired_orders(interface: &Interface) -> Option<String> {
     })
 }
 
-/// "head is sequence 17, in stage enrich for 4.2 s: worker lab-2 has it, attempt 2 of 3; 12 behind it, 9 of them done"
+/// Describes the head, with `waits` as the cause of its wait. Example: "head is sequence 17, in stage enrich for 4.2 s:
+/// worker lab-2 has it, attempt 2 of 3; 12 behind it, 9 of them done".
 fn head_sentence(
     message: &v1::Message,
     response: &v1::ExplainInterfaceResponse,
@@ -401,7 +407,7 @@ fn is_worked_on(message: &v1::Message) -> String {
     text
 }
 
-/// Says why no worker has the head.
+/// Explains why the head is not assigned to a worker.
 fn waits_for_worker(
     interface: &Interface,
     slot: &Slot,
@@ -434,7 +440,8 @@ fn waits_for_worker(
     }
 }
 
-/// ", attempt 2 of 3, 1 of 3 losses, deferred 4 times and for 29 d more at most"
+/// Describes a message's attempts, losses and deferrals as the end of a sentence. Example: ", attempt 2 of 3, 1 of 3
+/// losses, deferred 4 times and for 29 d more at most".
 fn tries(interface: &Interface, slot: &Slot, message: &v1::Message) -> String {
     let limits = interface.config.stage(slot.stage);
     let (attempts_max, losses_max) =
@@ -451,9 +458,10 @@ fn tries(interface: &Interface, slot: &Slot, message: &v1::Message) -> String {
     text
 }
 
-/// Says what chained stages mean for the head. Its stage advances only with the report of the whole chain.
+/// Returns a remark on chained stages for the sentence about the head, or an empty string. The head's recorded stage
+/// advances only when the whole chain is reported, so the worker may be further along.
 fn chain_text(interface: &Interface, slot: &Slot, message: &v1::Message) -> &'static str {
-    // A worker names the stage that it runs only when it extends its lease.
+    // A worker reports the current stage of a chain only when extending the lease.
     let stage = interface
         .config
         .stage_number(&message.stage)
@@ -468,7 +476,7 @@ fn chain_text(interface: &Interface, slot: &Slot, message: &v1::Message) -> &'st
     }
 }
 
-/// "it failed 93.0 s ago (no such patient)"
+/// Describes when and why a message failed. Example: "it failed 93.0 s ago (no such patient)".
 fn failed_text(interface: &Interface, message: &v1::Message, view: &LeaderView<'_>) -> String {
     let at = DeadLetterKey::of(Sequence(message.sequence));
     let Some(dead_letter) = view.dead_letter(interface.id, at) else {
@@ -478,7 +486,8 @@ fn failed_text(interface: &Interface, message: &v1::Message, view: &LeaderView<'
     format!("it failed {ago} ago{}", in_brackets(&dead_letter.reason))
 }
 
-/// Says why the time for which failures are held does not end the hold, if that is not plain from the configuration.
+/// Returns a remark on a failure hold that only an operator can end: that too many messages have failed in a row, or
+/// how soon a decision is expected. Empty if the failure policy alone explains the hold.
 fn why_for_good(interface: &Interface) -> String {
     let failures = interface.failures_in_a_row + 1;
     let config = &interface.config;
@@ -493,7 +502,8 @@ fn why_for_good(interface: &Interface) -> String {
     }
 }
 
-/// "has been suspended for 93.0 s (connection refused) and is retried in 12.0 s"
+/// Describes a stage's outage, if it has one. Example: "has been suspended for 93.0 s (connection refused) and is
+/// retried in 12.0 s".
 fn outage_text(
     interface: &Interface,
     stage: StageNumber,
@@ -515,7 +525,8 @@ fn outage_text(
     Some(format!("has been suspended for {since}{reason} and {next}"))
 }
 
-/// "destination lab has been on an operator's hold for 15 min (upgrade), until `ordo delivery resume`; 3 messages wait"
+/// Describes the operator hold or repair hold on a destination, if any. Example: "destination lab has been on an
+/// operator's hold for 15 min (upgrade), until `ordo delivery resume`; 3 messages wait".
 fn operator_hold(
     interface: &Interface,
     number: DestinationNumber,
@@ -660,7 +671,7 @@ fn destination_sentence(
     }
 }
 
-/// Says until when a destination is held, and what its receiver refused.
+/// Describes how long a destination stays held, and which message caused the hold.
 fn held_text(
     interface: &Interface,
     number: DestinationNumber,
@@ -699,13 +710,13 @@ fn in_brackets(reason: &str) -> String {
     }
 }
 
-/// "1 worker is", "2 workers are"
+/// Formats a count with its noun and the matching verb: "1 worker is", "2 workers are".
 fn subject(count: u64, noun: &str, one: &str, many: &str) -> String {
     let verb = if count == 1 { one } else { many };
     format!("{} {verb}", counted(count, noun))
 }
 
-/// A duration for a sentence: "4.2 s", "15 min", "3 h", "29 d"; long ones are rounded down.
+/// Formats a duration, rounded down: "4.2 s", "15 min", "3 h", "29 d".
 fn span(ms: u64) -> String {
     const MINUTE_MS: u64 = 60_000;
     const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -718,7 +729,7 @@ fn span(ms: u64) -> String {
     }
 }
 
-/// Why a relay's delivery takes long, and what it awaits from its receiver.
+/// Explains why a relay's delivery is delayed, and which replies the relay is awaiting from its receiver.
 fn relay_sentences(
     interface: &Interface,
     number: DestinationNumber,

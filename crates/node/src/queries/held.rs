@@ -1,5 +1,5 @@
-//! What waits for an operator: failed messages, destinations whose receivers refused something, orders that were
-//! left open, and keys.
+//! Lists what is waiting for an operator's decision: failed messages, held destinations, expired multipart orders, and
+//! held keys.
 
 mod of_problem;
 mod rejections;
@@ -22,33 +22,37 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// Interfaces that one question to the machine thread looks at. It takes less than a millisecond.
+/// Number of interfaces scanned in one query on the machine thread. Such a batch takes less than a millisecond.
 const LOOKED_AT_ONCE: usize = 1_000;
-/// Holds that it lists: for each it reads a dead letter, perhaps from the disk.
+/// Number of holds listed in one query on the machine thread. It is small because each hold reads a dead letter,
+/// possibly from disk.
 const LISTED_AT_ONCE: usize = 32;
 
-/// Where the list goes on.
+/// The position at which the listing of holds continues.
 #[derive(Default)]
 struct Position {
-    /// The interface, or the first one behind that name.
+    /// The name of the interface to continue with. If there is no such interface, the listing continues with the next
+    /// name.
     interface: Arc<str>,
-    /// Of that interface, only the keys behind this one are left; `None` if nothing of it has been listed.
+    /// The last key listed for `interface`, after which only later key holds remain. `None` if nothing of that
+    /// interface has been listed.
     after_key: Option<Bytes>,
-    /// The destination for which that key is held; empty for a failure in a stage.
+    /// The destination for which `after_key` is held, or empty for a failure in a stage.
     after_destination: String,
-    /// Replaces both where keys are withheld.
+    /// The generation of the last key hold listed. Used instead of `after_key` and `after_destination` where the caller
+    /// may not see keys.
     after_generation: u64,
-    /// The holds that follow that generation, the next one last.
+    /// Prefetched key holds that follow `after_generation`, in reverse order so that the next one can be popped.
     next_holds: Vec<Hold>,
 }
 
-/// The generation of a hold, its destination and its key.
+/// A key hold, as the hold's generation, the destination (`None` for a failure in a stage), and the key.
 type Hold = (u64, Option<DestinationNumber>, MessageKey);
 
-/// What is listed so far.
+/// A page of holds that is being built.
 struct List {
     scope: Scope,
-    /// Where the caller may see keys. Elsewhere not even their order is revealed.
+    /// The interfaces whose keys the caller may see. For all others, even the sort order of the keys is hidden.
     readable: Scope,
     limit: usize,
     response: v1::ListHeldResponse,
@@ -107,7 +111,7 @@ impl Reader {
 }
 
 impl List {
-    /// An empty list, and the position at which it begins.
+    /// Returns an empty page, and the position at which the request starts.
     fn begin(request: v1::ListHeldRequest, scope: Scope, readable: Scope) -> (Self, Position) {
         let goes_on = !request.after.is_empty() && request.after >= request.prefix;
         let interface = if goes_on {
@@ -132,8 +136,9 @@ impl List {
         (list, from)
     }
 
-    /// Looks at some interfaces, from a position on. Returns the next position, if there is anything left to look at.
-    /// Allocates nothing for an interface in which nothing is held.
+    /// Scans a batch of interfaces, starting at `from`, and adds their holds to the page. Returns the position for the
+    /// next batch, or `None` if the page is full or the scan is complete. Allocates nothing for an interface without
+    /// holds.
     fn look_at_some(&mut self, view: &LeaderView<'_>, mut from: Position) -> Option<Position> {
         let scope = self.scope.clone();
         let first = Arc::clone(&from.interface);
@@ -158,7 +163,8 @@ impl List {
                 let whole = held_head(interface, view).into_iter();
                 let parts = held_destinations(interface, view).chain(expired_orders(interface));
                 for held in whole.chain(parts) {
-                    // A caller goes on behind an interface or a key, so these come together.
+                    // A page can resume only after an interface or a key, so an interface's keyless holds must all be
+                    // on one page.
                     let is_first = self.response.held.last();
                     let is_first = is_first.is_none_or(|last| last.interface != held.interface);
                     if is_first && self.is_full() {
@@ -214,8 +220,8 @@ impl List {
         None
     }
 
-    /// Adds the holds of keys that follow a generation. Breaks with the next position once the list has `enough`, and
-    /// without one once it is full.
+    /// Adds the key holds that follow `after_generation`, in order of generation. Breaks with the next position once
+    /// the page has `enough` entries for this batch, or with `None` once the page is full.
     fn add_by_generation(
         &mut self,
         interface: &Interface,
@@ -241,7 +247,7 @@ impl List {
                 return ControlFlow::Continue(());
             };
             after_generation = generation;
-            // It may have been resolved since it was found.
+            // The hold may have been resolved since it was prefetched.
             let held = interface.holds(scope).get(&key);
             if let Some(held) = held.filter(|held| held.generation == generation) {
                 if self.is_full() {
@@ -254,14 +260,16 @@ impl List {
         }
     }
 
-    /// Called where there is one more to be listed.
+    /// Returns true if the page is full. Also sets the response's `more` flag accordingly, so call this only when there
+    /// is another entry to add.
     fn is_full(&mut self) -> bool {
         self.response.more = self.response.held.len() >= self.limit || self.size.is_full();
         self.response.more
     }
 }
 
-/// The first `count` holds after a generation, the first one last. It reads all holds, so `count` is that of a page.
+/// Returns the first `count` key holds after `generation`, in reverse order. This scans all of the interface's holds,
+/// so callers fetch a whole page at once.
 fn holds_after(interface: &Interface, generation: u64, count: usize) -> Vec<Hold> {
     let mut holds = Vec::new();
     for scope in interface.hold_scopes() {
@@ -280,7 +288,7 @@ fn holds_after(interface: &Interface, generation: u64, count: usize) -> Vec<Hold
         .collect()
 }
 
-/// The failed message for which the whole interface waits.
+/// Describes the failed head message that blocks the whole interface, if there is one.
 fn held_head(interface: &Interface, view: &LeaderView<'_>) -> Option<v1::Held> {
     let sequence = interface.watermark.next();
     let slot = interface.slot(sequence)?;
@@ -289,7 +297,8 @@ fn held_head(interface: &Interface, view: &LeaderView<'_>) -> Option<v1::Held> {
     let ends_in_ms = match wait {
         Wait::Operator => 0,
         Wait::Until(until_ms) => until_ms.saturating_sub(time_ms).max(1),
-        // There is no capacity to keep it as a dead letter. A message that is to be parked is listed with its key.
+        // The message failed, and there is no capacity for another dead letter. A ready message that is waiting to be
+        // parked is instead listed with the held key.
         Wait::DeadLetters if slot.status != Status::Ready => 0,
         Wait::Stage | Wait::DeadLetters | Wait::Repair => return None,
     };
@@ -311,7 +320,7 @@ fn held_head(interface: &Interface, view: &LeaderView<'_>) -> Option<v1::Held> {
     })
 }
 
-/// The destinations that send nothing until an operator decides about their heads.
+/// Describes the held destinations, which deliver nothing until an operator decides about their head or position.
 fn held_destinations<'a>(
     interface: &'a Interface,
     view: &'a LeaderView<'_>,
@@ -350,7 +359,8 @@ fn held_destinations<'a>(
     })
 }
 
-/// The orders that were left open for too long, together: they are listed by themselves.
+/// Returns one summary entry for all expired multipart orders of an interface. A separate call lists the orders
+/// individually.
 fn expired_orders(interface: &Interface) -> Option<v1::Held> {
     (interface.expired_orders > 0).then(|| v1::Held {
         interface: interface.name.to_string(),

@@ -9,13 +9,13 @@ use crate::leader::LeaderView;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
-/// Interfaces that one question to the machine thread converts. It takes less than a millisecond.
+/// Number of interfaces converted in one query on the machine thread. Such a batch takes less than a millisecond.
 const LISTED_AT_ONCE: usize = 200;
-/// Most bytes of padding in a response.
+/// Maximum bytes of padding that a response returns. The response has as much padding as the request, up to this limit.
 const PADDING_BYTES_MAX: usize = 16 << 10;
 
 impl Reader {
-    /// An interface in the protocol's form.
+    /// Returns the interface called `name` in its protobuf form.
     pub(crate) async fn get(&self, name: &str, stale_ok: bool) -> Result<v1::Interface, Failure> {
         self.read_interface(name, stale_ok, interface_to_proto)
             .await
@@ -71,7 +71,7 @@ impl Reader {
     }
 }
 
-/// The first `count` interfaces of a scope behind the name `after`.
+/// Returns the first `count` interfaces in `scope` whose names sort after `after`.
 fn page(
     view: &LeaderView<'_>,
     scope: &Scope,

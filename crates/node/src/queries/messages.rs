@@ -26,30 +26,30 @@ use prost::Message as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What messages are described for.
+/// The purpose for which messages are described, which determines how much is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// One message, which has to be kept still.
+    /// A single message. The call fails if the message is no longer kept.
     One,
-    /// The hits of a search.
+    /// The hits of a search. Messages that are no longer kept are skipped.
     Hits,
-    /// The rows of a list, with their kept headers and a short history. No body is read for them.
+    /// The rows of a list, with only the kept headers and a shortened history. No body is read.
     Rows,
 }
 
-/// The state's knowledge of a message; the rest is in the store.
+/// What the in-memory state knows about a message. The rest of the description comes from the store.
 struct Known {
     interface: InterfaceId,
     config: Arc<InterfaceConfig>,
     stage_lists: StageLists,
     stages_known_from: u64,
     last: Sequence,
-    /// What can be said without the store.
+    /// The part of the description that needs no store access.
     message: v1::Message,
-    /// The message's slot, until every destination is done with it.
+    /// The message's in-memory slot, or `None` once every destination is done with the message.
     slot: Option<Slot>,
     dead_letter: Option<DeadLetterKey>,
-    /// The destinations that were there when it was released.
+    /// The destinations that existed when the message was released.
     destinations: DestinationSet,
     recipients: Vec<Recipient>,
     applied_index: u64,
@@ -73,7 +73,7 @@ impl Reader {
         })
     }
 
-    /// The messages of these sequences, without those that are no longer kept.
+    /// Describes the messages with the given sequences as search hits, omitting those that are no longer kept.
     pub(crate) async fn messages(
         &self,
         name: &str,
@@ -89,7 +89,8 @@ impl Reader {
         self.describe_all(known, Purpose::Hits).await
     }
 
-    /// The same as the rows of a list; none if the interface has been deleted.
+    /// Describes the messages with the given sequences as rows of a list, omitting those that are no longer kept.
+    /// Returns an empty list if the interface has been deleted.
     pub(crate) async fn listed_messages(
         &self,
         id: InterfaceId,
@@ -104,7 +105,8 @@ impl Reader {
         self.describe_all(known, Purpose::Rows).await
     }
 
-    /// Completes messages of one interface from the store. One that is no longer kept is skipped, or fails the call.
+    /// Completes the descriptions of messages of one interface from the store. A message that is no longer kept fails
+    /// the call if `purpose` is `One`, and is otherwise skipped.
     async fn describe_all(
         &self,
         known: Vec<Known>,
@@ -133,7 +135,8 @@ impl Reader {
         for message in &mut messages {
             let mut events = std::mem::take(&mut message.events);
             if purpose == Purpose::Rows {
-                // Only the newest of each kind and place, so that one destination's attempts hide no other's answer.
+                // Keep only the newest event of each kind and place, so that one destination's many attempts do not
+                // displace another destination's answer.
                 let mut seen = BTreeSet::new();
                 events.reverse();
                 events.retain(|event| seen.insert((event.kind, event.place.clone())));
@@ -145,7 +148,8 @@ impl Reader {
         Ok(messages)
     }
 
-    /// The sequence of a message that is named by its sequence or by its id.
+    /// Returns the sequence of the message that a request names by sequence or by id. For an id, that is the newest
+    /// version.
     pub(crate) async fn find_message(
         &self,
         name: &str,
@@ -163,6 +167,7 @@ impl Reader {
     }
 }
 
+/// How a request names a message.
 #[derive(Clone, Copy)]
 enum Wanted {
     Sequence(Sequence),
@@ -170,7 +175,7 @@ enum Wanted {
 }
 
 impl Wanted {
-    /// Reads a request, which names one of the two.
+    /// Parses a request's fields, of which exactly one must be set.
     fn of(sequence: u64, message_id: &[u8]) -> Result<Self, Failure> {
         match (sequence, message_id.is_empty()) {
             (0, true) => {
@@ -234,7 +239,7 @@ fn known(interface: &Interface, wanted: Wanted, view: &LeaderView<'_>) -> Option
     let mut dead_letters = interface
         .dead_letters_of(sequence)
         .map(|dead_letter| dead_letter.at());
-    // One that is being redriven in place says nothing of the message as it is now.
+    // Skip a dead letter that is being redriven in place, since it no longer describes the message's current state.
     let dead_letter =
         dead_letters.find(|at| interface.dead_letters.redriven_as(*at) != Some(sequence));
     Some(Known {
@@ -254,14 +259,14 @@ fn known(interface: &Interface, wanted: Wanted, view: &LeaderView<'_>) -> Option
     })
 }
 
-/// What the store has of a message, but for its body.
+/// The stored rows of a message, except for its body.
 struct Stored {
     events: Vec<EventRow>,
-    /// None of one that is not finished, or no longer kept.
+    /// `None` if the message is not finished yet, or its record is no longer kept.
     record: Option<Record>,
     dead_letter: Option<DeadLetter>,
     kept_headers: Vec<Header>,
-    /// One for each recipient.
+    /// The stored reply of each recipient, in the order of `MessageInState::recipients`.
     replies: Vec<Option<ReplyRow>>,
 }
 
@@ -326,8 +331,8 @@ impl Stored {
     }
 }
 
-/// The events of a message. When it was made as a redrive of another one, or to send that once more, the other one's
-/// history says.
+/// Reads a message's events. If the message is a redrive or resend of another, the event that created it is stored in
+/// the source message's history, and is copied to the front of the result.
 pub(super) fn events_of(
     store: &StateStore,
     (interface, sequence): (InterfaceId, Sequence),
@@ -336,7 +341,7 @@ pub(super) fn events_of(
 ) -> Result<Vec<EventRow>, StoreError> {
     let mut events = store.events(interface, sequence)?;
     let redriven = redrive_of.map(|key| key.sequence);
-    // One that is redriven in place names itself.
+    // A message that is redriven in place names itself as the source.
     let redriven = redriven.filter(|redriven| *redriven != sequence);
     if let Some(source) = redriven.or_else(|| details?.resend_of) {
         let named = store.events(interface, source)?.into_iter();
@@ -351,7 +356,7 @@ pub(super) fn events_of(
     Ok(events)
 }
 
-/// Adds what is in the store.
+/// Combines what the state and the store know about a message into its description.
 async fn describe(
     context: &Context,
     known: Known,
@@ -417,7 +422,7 @@ async fn describe(
     Ok(message)
 }
 
-/// `None` if the body is no longer kept.
+/// Reads all headers of a message from its body. Returns `None` if the body is no longer kept.
 async fn headers(
     context: &Context,
     interface: InterfaceId,

@@ -1,4 +1,4 @@
-//! Looks up and lists the orders that come in parts, and their items.
+//! Looks up and lists multipart orders and their items.
 
 use super::Reader;
 use crate::calls::arguments::{limit_of, order_of};
@@ -15,10 +15,11 @@ use ordo_wire::v1;
 use std::ops::Bound::{Excluded, Unbounded};
 use uuid::Uuid;
 
-/// Bytes of payloads in one list of items; a single larger one is listed alone.
+/// Maximum payload bytes in one page of an order's items. A single larger item gets a page of its own.
 const ITEMS_BYTES: usize = 1 << 20;
 
-/// An order as the state has it: its sequence, or its items in order.
+/// The result of looking up a multipart order: the sequence of a finished order, an order that is still open, or
+/// neither.
 pub(crate) enum Found {
     Sequence(u64),
     Open(Order),
@@ -125,7 +126,8 @@ impl Reader {
         order: MessageId,
     ) -> Result<(InterfaceId, Found), Failure> {
         let look = move |interface: &Interface, _: &LeaderView<'_>| {
-            // An order that has a sequence is open again while it is being corrected.
+            // An order that already has a sequence is reopened while it is being corrected, so the open order takes
+            // precedence.
             let found = match (interface.orders.get(&order), interface.newest_of(order)) {
                 (Some(order), _) => Found::Open(order.clone()),
                 (None, Some(sequence)) => Found::Sequence(sequence.0),
@@ -136,7 +138,8 @@ impl Reader {
         self.read_interface(name, false, look).await
     }
 
-    /// The payloads of items; together they are no larger than a message.
+    /// Reads the payloads of the given items of a multipart order. Together they are no larger than one message, so
+    /// they are read at once.
     pub(crate) async fn order_parts(
         &self,
         interface: InterfaceId,
@@ -150,7 +153,7 @@ impl Reader {
             parts.collect::<Result<Option<Vec<Bytes>>, _>>()
         };
         let parts = self.read_store(read).await?;
-        // It may have been finished or abandoned since it was looked up.
+        // The order may have been finished or abandoned since it was looked up.
         parts.ok_or_else(|| Failure::from(&Refusal::UnknownOrder(order)))
     }
 }

@@ -1,6 +1,8 @@
-//! What has become of messages in the end. A redrive, a resend or a correction gets a sequence of its own, so the status
-//! of one sequence does not say whether the order that it carried has arrived. Each message's history names the copies
-//! that were made from it, at every feature level.
+//! Determines the final outcome of messages across their copies.
+//!
+//! A redrive, resend or correction gets its own sequence, so the status of one sequence does not say whether its
+//! contents have reached a destination. The copies are found through each message's history, which names them at every
+//! feature level.
 
 use super::Reader;
 use crate::calls::convert::messages::{status_of, was_delivered_to};
@@ -14,29 +16,31 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, MessageEventKind, MessageStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Histories that are read for one origin, and for all messages of one call on one interface.
+/// Maximum number of message histories that are read to find the copies of one origin.
 const FOLLOWED_PER_ORIGIN: usize = 1_000;
+/// Maximum number of message histories that one call reads on one interface.
 const FOLLOWED_MAX: usize = 20_000;
-/// Sequences that one question to the machine thread looks at.
+/// Number of sequences examined in one query on the machine thread.
 const LOOKED_AT_ONCE: usize = 500;
 
-/// An origin and its copies.
+/// An origin and all copies that were made from it.
 #[derive(Default)]
 struct Family {
-    /// True for a correction and its copies.
+    /// The sequences in the family. The value is true for a correction and for copies of a correction.
     members: BTreeMap<Sequence, bool>,
     is_incomplete: bool,
 }
 
-/// Where one sequence stands.
+/// The status of one sequence at each of its destinations.
 struct Standing {
-    /// False if it did not get through its stages, which may yet choose its destinations.
+    /// True if the message has passed all stages. Until then a stage may still change the destinations.
     is_routed: bool,
-    /// Its status for each destination that it is meant for.
+    /// The message's status at each destination that it is addressed to, by destination name.
     statuses: BTreeMap<String, MessageStatus>,
 }
 
-/// What the state says of a sequence. The standing of a finished one is in its record.
+/// What the in-memory state knows about a sequence: the status of an unfinished message, or the destinations needed to
+/// interpret a finished message's stored record.
 enum Seen {
     Unfinished(Standing),
     Finished(Vec<Place>),
@@ -46,12 +50,13 @@ enum Seen {
 struct Place {
     name: String,
     number_then: DestinationNumber,
-    /// True if the sequence waits for the decision about its key, there or in a stage.
+    /// True if the sequence is parked behind a key hold, either at this destination or in a stage.
     is_parked: bool,
 }
 
 impl Reader {
-    /// Sets the outcomes of messages of one interface, whose histories must be complete.
+    /// Fills in the outcomes of `messages`, which belong to one interface. Their event histories must not have been
+    /// shortened yet.
     pub(super) async fn add_outcomes(
         &self,
         interface: InterfaceId,
@@ -92,7 +97,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The standings of those sequences that are still kept.
+    /// Returns the status of each of `sequences` that is still kept.
     async fn standings(
         &self,
         id: InterfaceId,
@@ -134,7 +139,8 @@ fn may_have_relatives(message: &v1::Message) -> bool {
         || events.any(|event| matches!(event.kind(), Redriven | Resent | Reprocessed | Corrected))
 }
 
-/// Follows the histories from origins, and from the given sequences of each: an origin is forgotten before its copies.
+/// Finds the families of the `related` pairs of origin and sequence by following the copies named in their histories.
+/// The search also starts from each sequence, because an origin's history expires before those of its copies.
 fn families(
     store: &StateStore,
     interface: InterfaceId,
@@ -238,7 +244,9 @@ fn of_record(record: &Record, places: Vec<Place>) -> Standing {
     }
 }
 
-/// The outcomes of a sequence, for the destinations that it is meant for.
+/// Returns the outcome of `sequence` at each destination that it is addressed to. The outcome is that of the newest
+/// version in the family, except that a delivery is final. If `sequence` itself was delivered, that delivery is the one
+/// reported.
 fn outcomes(
     sequence: Sequence,
     family: &Family,
@@ -249,13 +257,14 @@ fn outcomes(
     };
     let mut members = family.members.clone();
     members.entry(sequence).or_insert(false);
-    // The outcome so far, and whether a message was routed to that destination.
+    // By destination name: the outcome so far, and whether a version that passed its stages was addressed there.
     let mut found: BTreeMap<&str, (v1::MessageOutcome, bool)> = BTreeMap::new();
     for (at, corrected) in members {
         let Some(standing) = standings.get(&at) else {
             continue;
         };
-        // A copy that runs through the stages again may be sent to fewer destinations.
+        // Drop the destinations of versions that never passed their stages, since this later copy may be routed to
+        // fewer destinations.
         found.retain(|_, (_, is_routed)| *is_routed);
         for (name, status) in &standing.statuses {
             let is_delivered = |(outcome, _): &(v1::MessageOutcome, bool)| {
@@ -278,7 +287,8 @@ fn outcomes(
     found.into_values().map(|(outcome, _)| outcome).collect()
 }
 
-/// The newest copies after a sequence that its `outcomes` hide, because a delivery is final there.
+/// Returns, for each destination, the newest copy after `sequence` that `outcomes` omits because an earlier delivery is
+/// the final outcome there.
 fn resends(
     sequence: Sequence,
     outcomes: &[v1::MessageOutcome],

@@ -1,4 +1,5 @@
-//! Counts the messages of the same key and of later origins that a message comes behind when it enters again at the tail.
+//! Counts the messages that have overtaken a message that re-enters at the tail: those with the same key and a later
+//! origin that reach one of its destinations first.
 
 use super::Reader;
 use crate::calls::convert::messages::was_delivered_to;
@@ -11,13 +12,15 @@ use ordo_storage::StateStore;
 use ordo_wire::status::Failure;
 use std::collections::BTreeMap;
 
-/// Messages that are looked at for all keys together, and for each key at least.
+/// Maximum number of messages examined for all keys together. Each key gets an equal share, but at least
+/// `EXAMINED_PER_KEY_MIN`.
 const LOOKED_AT: usize = 100_000;
 const LOOKED_AT_EACH: usize = 100;
-/// Unfinished ones that one question to the machine thread looks at. It takes less than a millisecond.
+/// Number of sequences whose slots are examined in one query on the machine thread. Such a batch takes less than a
+/// millisecond.
 const SLOTS_AT_ONCE: usize = 2_000;
 
-/// A message with a key that enters again.
+/// A message with a key that re-enters the interface at the tail, as in a redrive or resend.
 #[derive(Clone, Debug)]
 pub(crate) struct Again {
     pub(crate) key: MessageKey,
@@ -35,18 +38,21 @@ impl Again {
     }
 }
 
-/// The result of a count.
+/// How many messages have overtaken each re-entering message.
 #[derive(Default)]
 pub(crate) struct Overtaken {
-    /// For each message that enters again. Where a key has too many messages to look at, the rest counts as one.
+    /// The count for each re-entering message. If a key has too many messages to examine, all unexamined ones together
+    /// count as one.
     pub(crate) counts: Vec<u64>,
-    /// Messages before this sequence are forgotten, or can't have overtaken anything.
+    /// The first sequence that was considered. Earlier messages have expired, or are too old to have overtaken
+    /// anything.
     pub(crate) counted_from: Sequence,
-    /// For each message, true if later records have expired, so that its count may be too low.
+    /// For each re-entering message, true if the records of some later messages have expired, so that its count may be
+    /// too low.
     pub(crate) unknown: Vec<bool>,
 }
 
-/// A message that some destinations have received, or may receive before the tail.
+/// A message that some destinations have received, or may receive, ahead of a message that re-enters at the tail.
 #[derive(Clone, Debug)]
 struct Before {
     origin: Sequence,
@@ -54,7 +60,7 @@ struct Before {
 }
 
 impl Reader {
-    /// Counts among the sequences before `tail` what has overtaken each of these messages.
+    /// Counts, for each message in `again`, the messages before the sequence `tail` that have overtaken it.
     pub(crate) async fn overtaken(
         &self,
         interface: InterfaceId,
@@ -108,7 +114,8 @@ impl Reader {
         })
     }
 
-    /// The same after they have entered. A failure must not look as if they had not.
+    /// Counts the overtaking messages after those in `again` have re-entered, starting at the sequence `first`. An
+    /// error says that they did re-enter, so that the caller does not mistake it for a failure of the action.
     pub(crate) async fn overtaken_after(
         &self,
         interface: InterfaceId,
@@ -125,7 +132,8 @@ impl Reader {
         })
     }
 
-    /// The messages of these sequences that have a key, from their slots or else from their records.
+    /// Returns the key, origin and destinations of each of `sequences` that has a key, from the message's slot or else
+    /// from its stored record.
     async fn messages_before(
         &self,
         interface: InterfaceId,
@@ -152,7 +160,8 @@ impl Reader {
                 let record = store.record(interface, sequence)?;
                 messages.extend(record.and_then(|record| of_record(sequence, &record)));
             }
-            // Sets name destinations that do not exist, which nobody has refused anything for.
+            // A destination set may include numbers that no destination has. Those never reject anything, so they would
+            // wrongly count as reached.
             for (_, message) in &mut messages {
                 message.destinations = message.destinations.intersection(destinations);
             }
@@ -162,7 +171,8 @@ impl Reader {
     }
 }
 
-/// The earliest origin of each key. What has overtaken it includes what has overtaken the later ones.
+/// Returns the earliest origin for each key. Searching from there also finds everything that has overtaken the key's
+/// later origins.
 pub(crate) fn earliest_origins<'a>(
     messages: impl Iterator<Item = (&'a MessageKey, Sequence)>,
 ) -> BTreeMap<MessageKey, Sequence> {
@@ -181,7 +191,8 @@ fn numbers() -> impl Iterator<Item = DestinationNumber> {
 fn of_slot(slot: &Slot, is_released: bool) -> Option<(MessageKey, Before)> {
     let may_arrive = |number: &DestinationNumber| match slot.status_for(*number) {
         Status::Ready => slot.destinations.contains(*number) && !slot.rejected.contains(*number),
-        // A stage may still name other destinations, also after a retry in place.
+        // An unreleased message may still be routed to any destination by a stage, even after a failure if it is
+        // retried in place.
         Status::Pending | Status::Failed(_) => !is_released,
         Status::Filtered | Status::Cancelled | Status::Parked => false,
     };
@@ -202,7 +213,8 @@ fn of_record(sequence: Sequence, record: &Record) -> Option<(MessageKey, Before)
     Some((record.details.as_deref()?.key.clone()?, before))
 }
 
-/// For each message that enters again, the number of later origins of its key that reach one of its destinations first.
+/// Returns, for each re-entering message, the number of later origins with the same key that reach one of its
+/// destinations first.
 fn count(again: &[Again], before: &BTreeMap<MessageKey, Vec<Before>>) -> Vec<u64> {
     let mut sorted: BTreeMap<(&MessageKey, Vec<DestinationNumber>), Vec<Sequence>> =
         BTreeMap::new();
@@ -227,7 +239,8 @@ fn count(again: &[Again], before: &BTreeMap<MessageKey, Vec<Before>>) -> Vec<u64
     counts.collect()
 }
 
-/// For each message of a block, the number of later origins of its key that stand before it in that block.
+/// Returns, for each message in `block`, the number of messages ahead of it in the block that have the same key and a
+/// later origin.
 pub(crate) fn overtaken_within(block: &[Again]) -> Vec<u64> {
     let mut seen: BTreeMap<&MessageKey, Vec<Sequence>> = BTreeMap::new();
     let counts = block.iter().map(|message| {

@@ -1,4 +1,5 @@
-//! Tells a producer which interfaces belong to Ordo, and which of its messages they have accepted.
+//! Tells a producer which interfaces Ordo currently owns, as opposed to another system during a migration, and which of
+//! the producer's messages they have accepted.
 
 use super::Reader;
 use crate::access::Caller;
@@ -30,7 +31,8 @@ impl Reader {
         let interfaces = context.in_slices(Vec::new(), move |done, view, slice| {
             for query in queries.by_ref() {
                 let ownership = ownership_of(&query, view);
-                // An interface that accepts messages recognizes the repeats when they are sent.
+                // Digests need no lookup while the interface accepts messages, because ingest then recognizes the
+                // duplicates when they are sent.
                 let asks_store =
                     query.any_contents || !ownership.accepting && !query.digests.is_empty();
                 let interface = view.state.interface_named(&query.interface);

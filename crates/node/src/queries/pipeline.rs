@@ -1,4 +1,4 @@
-//! Counts where the messages of one interface are.
+//! Counts the messages of one interface at each stage and destination.
 
 use super::Reader;
 use crate::calls::arguments::{PAGE_DEFAULT, unknown_interface};
@@ -11,16 +11,16 @@ use ordo_core::{Interface, Sequence, Status};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
-/// Unreleased messages that are counted: twice the default window.
+/// Maximum number of unreleased messages that are counted: twice the default window.
 const COUNTED_MAX: u64 = 200_000;
-/// Messages that are counted between two looks at the clock.
+/// Number of messages counted between two checks of whether the time slice is over.
 const COUNTED_AT_ONCE: u64 = 1_024;
 
-/// A count in progress.
+/// A count of an interface's messages that continues over several time slices.
 struct Counting {
     response: v1::GetPipelineResponse,
     row: Row,
-    /// The last sequence that is counted so far, and the last one to count.
+    /// The last sequence counted so far. Counting ends when this reaches `through`.
     after: u64,
     through: u64,
 }
@@ -109,7 +109,7 @@ impl Counting {
         }
     }
 
-    /// Returns true when the count is complete.
+    /// Counts messages until the time slice is over. Returns true if the count is complete.
     fn count_some(&mut self, interface: &Interface, view: &LeaderView<'_>, slice: Slice) -> bool {
         while self.after < self.through {
             self.after += 1;
@@ -124,7 +124,7 @@ impl Counting {
     fn count(&mut self, interface: &Interface, view: &LeaderView<'_>, sequence: Sequence) {
         let response = &mut self.response;
         response.counted += 1;
-        // One without a slot was delivered since the count began.
+        // A message without a slot has been delivered since the count began.
         let slot = interface.slot(sequence);
         let name = slot.map_or("", |slot| interface.stage_name(slot.stage));
         let stage = response.stages.iter_mut().find(|stage| stage.name == name);

@@ -1,4 +1,4 @@
-//! Problems and interfaces, from the shared survey.
+//! Lists problems, and interfaces with their status, from the leader's shared survey of all interfaces.
 
 use super::Reader;
 use crate::calls::arguments::page_of;
@@ -19,7 +19,7 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use std::sync::Arc;
 
-/// A problem, and the dead letter that has its reason.
+/// A problem, and the dead letter from which its reason must still be read, if any.
 type Located = (v1::Problem, Option<(InterfaceId, DeadLetterKey)>);
 
 impl Reader {
@@ -75,7 +75,7 @@ impl Reader {
             Ok((page, listed, rows.len() as u64))
         };
         let (mut page, listed, total) = self.read_store(select).await?;
-        // Every match that has problems has listed one of them.
+        // Each interface with problems contributed exactly one entry to `listed`, so the two lists line up.
         let troubled = page.iter_mut().filter(|(.., status)| status.problems > 0);
         let reasons = self.with_reasons(listed).await?;
         for ((.., status), problem) in troubled.zip(reasons) {
@@ -103,7 +103,8 @@ impl Reader {
         })
     }
 
-    /// Completes problems, reading at most one dead letter for each. One that was resolved meanwhile leaves no reason.
+    /// Fills in the reason of each problem, reading at most one dead letter per problem. The reason stays empty if that
+    /// dead letter has been resolved in the meantime.
     pub(super) async fn with_reasons(
         &self,
         listed: Vec<Listed>,
@@ -133,7 +134,7 @@ impl Reader {
         context.survey().await.ok_or_else(|| not_leader(context))
     }
 
-    /// Converts items on the machine thread.
+    /// Applies `convert` to each item on the machine thread, in time slices.
     async fn map_in_slices<A: Send + 'static, B: Send + 'static>(
         &self,
         items: Vec<A>,
@@ -193,7 +194,8 @@ fn locate(listed: Listed, view: &LeaderView<'_>) -> Located {
     (problem, key.map(|key| (id, key)))
 }
 
-/// True if an earlier stage may have spoiled the problem's messages, and a repair can begin them again.
+/// Returns true if an earlier stage may have corrupted the problem's messages, and a repair can reprocess them from
+/// their originals.
 fn can_restart(problem: &v1::Problem, id: InterfaceId, view: &LeaderView<'_>) -> bool {
     let interface = view.state.interface(id);
     view.state.level() >= FeatureLevel::V7

@@ -1,4 +1,4 @@
-//! `ListRepairs`.
+//! Serves `ListRepairs`, which lists the interfaces whose repair is in progress or still being checked.
 
 mod last;
 
@@ -14,7 +14,7 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, RepairPhase};
 use prost::Message;
 
-/// Interfaces on one page.
+/// Maximum number of interfaces on one page.
 const PAGE_MAX: usize = 250;
 
 impl Reader {
@@ -85,7 +85,7 @@ fn repair_of(interface: &Interface) -> Option<v1::InterfaceRepair> {
             repair.set_phase(RepairPhase::Differs);
             repair.difference_count = check.verdict.counts.values().sum();
             repair.revision = check.revision;
-            // If the list cannot be read, its differences show as counted and not listed.
+            // If the stored list cannot be decoded, the response has only the number of differences.
             if let Ok(listed) = v1::InterfaceRepair::decode(&check.verdict.differences[..]) {
                 repair.differences = listed.differences;
             }

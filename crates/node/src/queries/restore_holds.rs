@@ -1,4 +1,4 @@
-//! Counts the interfaces that are held since a restore, and what a release would do to them.
+//! Counts the interfaces that have a restore hold, and previews the effect of releasing them.
 
 use super::Reader;
 use crate::calls::scope::Scope;
@@ -8,7 +8,7 @@ use ordo_core::{Destination, Interface, ReleaseInterfaces, State};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
-/// The release of some interfaces, and what it does to them.
+/// A command that releases a batch of interfaces from their restore holds, with counts of its effects.
 pub(crate) struct Batch {
     pub(crate) command: ReleaseInterfaces,
     pub(crate) counts: v1::ReleaseInterfacesResponse,
@@ -50,7 +50,7 @@ impl Batch {
         counts.receivers_ahead += ahead.count() as u64;
     }
 
-    /// Adds the next interfaces of a scope, as many as one command may release.
+    /// Adds the interfaces in `scope` whose names sort after `after`, as many as one command may release.
     pub(crate) fn add_after(&mut self, state: &State, scope: &Scope, after: &str) {
         let mut found = scope.interfaces_after(state, after);
         let mut last = "";
@@ -63,7 +63,7 @@ impl Batch {
 }
 
 impl Reader {
-    /// Counts the interfaces of a scope whose ingest, and whose delivery, is held.
+    /// Returns the numbers of interfaces in `scope` with a restore hold on ingest and on delivery, in that order.
     pub(super) async fn count_restore_holds(&self, scope: &Scope) -> Result<(u64, u64), Failure> {
         if self.context.gate.restores.held_interfaces() == 0 {
             return Ok((0, 0));

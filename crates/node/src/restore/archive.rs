@@ -11,9 +11,10 @@ use std::path::Path;
 const FETCH_ARCHIVE: &str = "everything after the backup is lost without it, so look for the directory `log` before you \
                              release the interfaces, and restore again with it";
 
-/// Chooses the backup and the segments.
+/// Chooses the backup to load and the archive segments to replay.
 ///
-/// A time after the end of the archive is refused: entries up to that time may have existed without being archived.
+/// A time after the end of the archive is refused, because entries up to that time may have existed without being
+/// archived.
 pub(super) fn plan(
     inventory: &Inventory,
     backup: Option<&str>,
@@ -21,7 +22,7 @@ pub(super) fn plan(
 ) -> Result<RestorePlan, RestoreError> {
     let plan = inventory.plan(backup, until)?;
     let last = last_index(&plan);
-    // A backup without further entries shows that the cluster was idle until then.
+    // A backup with no entries beyond the archive shows that the cluster was idle until that backup's time.
     let snapshots = inventory
         .backups
         .readable
@@ -46,13 +47,14 @@ pub(super) fn plan(
     }
 }
 
-/// The last index that the plan's backup and segments contain.
+/// Returns the last log index in the plan's backup and segments.
 pub(super) fn last_index(plan: &RestorePlan) -> u64 {
     let last = plan.segments.last();
     last.map_or(plan.manifest.snapshot.index, |segment| segment.last)
 }
 
-/// What the repository shows of entries after the plan's end, if the caller asked for everything.
+/// Returns warnings if the repository shows that entries existed after the plan's end. Returns none unless the caller
+/// asked to restore everything.
 pub(super) fn warnings(inventory: &Inventory, plan: &RestorePlan) -> Vec<String> {
     let last = last_index(plan);
     if plan.until != Until::End {
@@ -86,8 +88,8 @@ pub(super) fn warnings(inventory: &Inventory, plan: &RestorePlan) -> Vec<String>
     newer.into_iter().chain(gap).chain(lost).collect()
 }
 
-/// The warning that a directory has no archive, where that is no damage but the cluster may have had one.
-/// `is_configured` says that the restored node has a `[backup]` section.
+/// Returns a warning if the repository has no log archive although the cluster may have had one, in cases where that
+/// does not prove damage. `is_configured` is true if the restored node has a `[backup]` section.
 pub(super) fn absent(
     inventory: &Inventory,
     plan: &RestorePlan,
@@ -102,7 +104,7 @@ pub(super) fn absent(
     let why = match &plan.manifest.archive {
         Some(archive) => format!("the cluster archived its log in {:?}", archive.location),
         None if is_configured => "the configuration has a [backup] section".to_owned(),
-        // Backups before version 0.3 do not say.
+        // Backups made before version 0.3 do not record whether there was an archive.
         None if plan.manifest.number == 0 => {
             "the cluster had one if it had a [backup] section".to_owned()
         }
@@ -114,19 +116,19 @@ pub(super) fn absent(
     ))
 }
 
-/// Returns true if the archive reached further when the plan's backup was taken.
+/// Returns true if the archive ends earlier now than it did when the plan's backup was taken.
 fn is_archive_lost(inventory: &Inventory, plan: &RestorePlan) -> bool {
     let archive = plan.manifest.archive.as_ref();
     archive_end(inventory) < archive.and_then(|archive| archive.index)
 }
 
-/// The last index in a segment or in a recorded gap.
+/// Returns the last log index covered by a segment or a recorded gap.
 fn archive_end(inventory: &Inventory) -> Option<u64> {
     let gap = inventory.gaps.last().map(|gap| gap.last);
     gap.max(inventory.segments.last().map(|segment| segment.last))
 }
 
-/// Brings an empty replica in `directory` to the plan's end.
+/// Installs the plan's backup into an empty replica in `directory`, and replays the archived log to the plan's end.
 pub(super) async fn load(
     replica: &mut Replica,
     reader: &Reader,

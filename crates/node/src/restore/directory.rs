@@ -1,6 +1,7 @@
-//! The data directory during a restore or a recovery, which changes completely or not at all.
+//! Replaces the contents of the data directory atomically during a restore or a recovery.
 //!
-//! The node's new files are built in a subdirectory, and then moved into place.
+//! The node's new files are built in a subdirectory, and then moved into place. The subdirectory's name tells what a
+//! crash has left behind:
 //!
 //! | Subdirectory | Found after a crash | `ordo serve` | The same command, run again |
 //! | --- | --- | --- | --- |
@@ -19,15 +20,17 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-/// Everything that is built and then moved into the data directory.
+/// The files and directories that a restore or recovery builds and then moves into the data directory.
 const BUILT: [&str; 5] = ["log", "state", "snapshots", REPORT_FILE, IDENTITY];
-/// An empty file system has this directory.
+/// A freshly formatted file system has this directory, so it does not count as content.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// A locked data directory. Dropping it before [`Directory::commit`] removes what was added to it.
+/// A locked data directory. If this is dropped before [`LockedDataDir::commit`], everything that was added to the
+/// directory is removed.
 pub(super) struct Directory {
     path: PathBuf,
-    /// [`RESTORING`] or [`RECOVERING`], while that subdirectory belongs to this run.
+    /// The subdirectory in which this run builds the new files, [`RESTORING`] or [`RECOVERING`]. While set, dropping
+    /// `self` removes that subdirectory.
     building: Option<&'static str>,
     /// The lock file and the directories that this run created, innermost first.
     created: Vec<PathBuf>,
@@ -35,8 +38,8 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// Locks a directory for a restore, and creates it if necessary. It must be empty, except for what an interrupted
-    /// restore has left.
+    /// Locks a data directory for a restore, creating it if necessary. The directory must be empty, except for the
+    /// leftovers of an interrupted restore, which are removed.
     pub(super) fn lock_empty(path: &Path) -> Result<Self, RestoreError> {
         let directory = Self::lock(path, identity::create_private)?;
         let is_interrupted = path.join(RESTORING).exists();
@@ -108,8 +111,9 @@ impl Directory {
         Ok(building)
     }
 
-    /// The user and group that the new files are given to. This is only possible for root, and they are those of the
-    /// data directory, or of the directory in which it was created.
+    /// Returns the user and group ids that the new files should be given, or `None` to leave them as they are. Only
+    /// root can change the owner. The ids are those of the data directory or, if this run created that, of its nearest
+    /// older ancestor.
     fn new_owner(&self) -> Result<Option<(u32, u32)>, IdentityError> {
         let is_old = |path: &&Path| path.exists() && !self.created.iter().any(|new| new == path);
         let old = self.path.ancestors().find(is_old).unwrap_or(Path::new("."));
@@ -131,7 +135,7 @@ impl Directory {
         }))
     }
 
-    /// Replaces the directory's contents by the files that were built.
+    /// Replaces the data directory's contents with the files that were built.
     pub(super) fn commit(mut self) -> Result<(), RestoreError> {
         let mut name = self.building.expect("the new files were built");
         if let Some((user, group)) = self.new_owner()? {
@@ -148,7 +152,7 @@ impl Directory {
         move_into_place(&self.path, name)?;
         self.building = None;
         self.created.clear();
-        // The data directory itself may be new.
+        // Sync the parent too, because the data directory itself may be new.
         let parent = self.path.parent().filter(|parent| parent.is_dir());
         if let Some(Err(error)) = parent.map(identity::sync_directory) {
             tracing::debug!(%error, "the parent of the data directory was not synced");
@@ -172,13 +176,14 @@ impl Drop for Directory {
             tracing::error!(%error, "the unfinished files were not removed; the next run removes them");
         }
         for path in &self.created {
-            // A directory that is not empty stays.
+            // Errors are ignored, so that a directory that is not empty stays.
             let _ = fs::remove_file(path).or_else(|_| fs::remove_dir(path));
         }
     }
 }
 
-/// Removes the subdirectory `name`, and before it whatever a restore has already moved out of it.
+/// Removes the build subdirectory `name`. For a restore, first removes the files that were already moved from there
+/// into `path`.
 fn discard(path: &Path, name: &str) -> Result<(), IdentityError> {
     if name == RESTORING {
         for built in BUILT.iter().rev() {
@@ -189,7 +194,8 @@ fn discard(path: &Path, name: &str) -> Result<(), IdentityError> {
     identity::remove(&path.join(name))
 }
 
-/// Moves the files in the subdirectory `name` up, and removes it. Can be repeated after a crash at any point.
+/// Moves the built files from the subdirectory `name` up into `path`, and removes the subdirectory. Idempotent, so it
+/// can be repeated after a crash at any point.
 fn move_into_place(path: &Path, name: &str) -> Result<(), IdentityError> {
     let from = path.join(name);
     for built in BUILT.iter().filter(|built| from.join(built).exists()) {
@@ -205,7 +211,7 @@ fn rename(from: &Path, to: &Path) -> Result<(), IdentityError> {
     fs::rename(from, to).map_err(IdentityError::io("rename", from))
 }
 
-/// The names in a directory, sorted.
+/// Returns the sorted names of a directory's entries.
 fn names(path: &Path) -> io::Result<Vec<String>> {
     let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
     let names = fs::read_dir(path)?.map(|entry| entry.map(name));
@@ -214,7 +220,8 @@ fn names(path: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Calls `action` for everything in a directory, and then for the directory. Does not follow symbolic links.
+/// Calls `action` recursively for everything in a directory, and then for the directory itself. Does not follow
+/// symbolic links.
 fn visit(path: &Path, action: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<()> {
     if path.symlink_metadata()?.is_dir() {
         for entry in fs::read_dir(path)? {

@@ -10,7 +10,7 @@ pub enum RestoreError {
     /// The node's configuration cannot be used.
     #[error("invalid configuration:\n{0}")]
     Config(ConfigErrors),
-    /// An argument is beyond its limit.
+    /// An argument exceeds its limit.
     #[error("{0}")]
     Invalid(String),
     /// The data directory, or the requested point in time, does not exist.
@@ -28,7 +28,7 @@ pub enum RestoreError {
     /// The log or the state is damaged or cannot be written, or the disk is too small.
     #[error("{0}")]
     Storage(String),
-    /// [`Watch::stop`](super::Watch::stop) was called.
+    /// The operation was canceled with [`RestoreMonitor::stop`](super::RestoreMonitor::stop).
     #[error("interrupted; nothing was changed")]
     Stopped,
 }

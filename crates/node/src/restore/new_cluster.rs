@@ -1,4 +1,4 @@
-//! Turns the old cluster's state into the only node of a new cluster.
+//! Turns the old cluster's state into a new cluster with a single node.
 
 use super::directory::Directory;
 use super::error::RestoreError;
@@ -30,31 +30,33 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-/// Time that the repository has for reading and writing claims.
+/// Timeout for claiming the new incarnation in the repository.
 const CLAIM_WITHIN: Duration = Duration::from_secs(15);
-/// Time that it has to say which of the earlier clusters have forked.
+/// Timeout for asking the repository which of the earlier clusters have forked.
 const FORKS_WITHIN: Duration = Duration::from_secs(15);
-/// Incarnations that are tried while other restores claim the same ones.
+/// Maximum number of incarnations to try, in case concurrent restores claim the same ones.
 const CLAIMS_MAX: usize = 16;
-/// Longest wait for the end of the new incarnation's second, in milliseconds. A longer one means that a clock is wrong.
+/// Maximum wait for the clock to pass the second that the new incarnation's number is derived from, in milliseconds. If
+/// a longer wait were needed, a clock must be wrong.
 const WAIT_MS_MAX: u64 = 5_000;
 
-/// What a restore and a recovery take beside the configuration.
+/// The options of a restore or a recovery, apart from the node's configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Who runs it, for the audit trail.
+    /// Who runs the operation, for the audit trail.
     pub actor: String,
-    /// Why, for the audit trail.
+    /// The operator's reason, for the audit trail.
     pub why: String,
     /// The command that starts the node, for the loss report.
     pub serve_command: String,
-    /// Lets a recovery use a node that has diverged, or whose data a rebuild was about to delete.
+    /// Whether a recovery may use a node that has diverged, or whose data a rebuild was about to delete.
     pub allow_diverged: bool,
-    /// The old cluster's nodes were reverted or cloned, even if the repository does not show it.
+    /// True if the operator says that the old cluster's nodes were reverted or cloned, even if the repository does not
+    /// show it.
     pub forked: bool,
-    /// The rules of apply. Only simulations have others than those of [`Production`].
+    /// The rules that the state machine follows. Always [`Production`], except in simulations.
     pub rules: &'static dyn Rules,
-    /// Progress and cancellation.
+    /// The handle through which the caller observes progress and cancels the operation.
     pub watch: Watch,
 }
 
@@ -72,25 +74,25 @@ impl Default for Options {
     }
 }
 
-/// Where the old cluster's state comes from.
+/// Facts about the old cluster, and about the backup or node that its state comes from.
 pub(super) struct Origin {
     pub(super) cluster_id: Uuid,
-    /// The term of the node's last vote, if that is known.
+    /// The term of the recovered node's last vote, or 0 in a restore.
     pub(super) voted_term: u64,
-    /// The backup, in a restore.
+    /// The id of the restored backup, or `None` in a recovery.
     pub(super) backup: Option<String>,
-    /// The last index known to be committed, in a recovery.
+    /// The last log index known to be committed, or `None` in a restore.
     pub(super) committed_index: Option<u64>,
-    /// Where the state stood at that index, if later entries were applied.
+    /// Each interface's progress at `committed_index`, if the recovery also applied later entries.
     pub(super) shared: Option<SharedHistory>,
     /// True if the repository has several histories of the cluster.
     pub(super) has_forked: bool,
 }
 
-/// The new cluster's state is complete, and in a snapshot.
+/// The result of `NewCluster::branch`: the new cluster's state is complete and saved in a snapshot.
 pub(super) struct Branched {
     report: LossReport,
-    /// The last entry in the snapshot.
+    /// The last log entry in the snapshot, after which the new log begins.
     last: PurgePoint,
     incarnation: Incarnation,
 }
@@ -100,7 +102,8 @@ pub(super) struct NewCluster<'a> {
     pub(super) config: &'a Config,
     pub(super) options: &'a Options,
     pub(super) seams: Seams,
-    /// The latest credible time of what is restored, if that is known. The last entry's own may be from a wrong clock.
+    /// The latest plausible wall time of the restored data, if known. The last entry's own timestamp may come from a
+    /// wrong clock.
     pub(super) reached_ms: Option<u64>,
     cluster_id: Uuid,
     member: Member,
@@ -108,7 +111,7 @@ pub(super) struct NewCluster<'a> {
 }
 
 impl<'a> NewCluster<'a> {
-    /// Draws the new ids, and takes the node's addresses from the configuration.
+    /// Generates the new cluster and storage ids, and takes the node's addresses from the configuration.
     pub(super) fn new(
         config: &'a Config,
         options: &'a Options,
@@ -142,7 +145,8 @@ impl<'a> NewCluster<'a> {
         self.warnings.extend(warnings);
     }
 
-    /// Refuses a disk that cannot take `bytes` of state and a log, and warns if it is too small for ingest then.
+    /// Fails if the disk has no room for `bytes` of state and a log. Adds a warning if the space that would remain is
+    /// too small for ingest.
     pub(super) fn check_capacity(&mut self, bytes: u64) -> Result<(), RestoreError> {
         let path = &self.config.data_dir;
         let free = match (&self.seams.resources, &self.seams.storage) {
@@ -152,7 +156,7 @@ impl<'a> NewCluster<'a> {
         };
         let Some(free) = free else { return Ok(()) };
         let limits = DiskLimits::of(self.config);
-        // The same margin as for a snapshot from a leader.
+        // Use the same margin as when a node receives a snapshot from a leader.
         let needed = bytes.saturating_add(limits.floor / 2);
         if free < needed {
             return Err(RestoreError::Storage(format!(
@@ -170,7 +174,7 @@ impl<'a> NewCluster<'a> {
         Ok(())
     }
 
-    /// Opens the state in `building`, or the simulated one.
+    /// Opens the state in the directory `building`, or the simulated state in a simulation.
     pub(super) fn open_replica(&self, building: &Path) -> Result<Replica, RestoreError> {
         let engine = self
             .seams
@@ -283,8 +287,8 @@ impl<'a> NewCluster<'a> {
         })
     }
 
-    /// The earlier incarnations of which the repository has several histories. The restore that ended one may not have
-    /// known that.
+    /// Returns the earlier incarnations for which the repository has several histories. The restore that ended such an
+    /// incarnation may not have known about the fork.
     async fn forked_ancestors(
         &mut self,
         restores: &[RestorePoint],
@@ -313,7 +317,8 @@ impl<'a> NewCluster<'a> {
         Ok(forked)
     }
 
-    /// The new cluster's first entries, from `index` on: `commands`, and a membership of this node alone.
+    /// Builds the new cluster's first log entries, starting at `index`: one with `commands`, and a membership with only
+    /// this node.
     fn first_entries(&self, term: u64, index: u64, commands: &ordo_core::Entry) -> Vec<Entry> {
         let node_id = self.config.node_id;
         let nodes = BTreeMap::from([(node_id, self.member.clone())]);
@@ -329,8 +334,8 @@ impl<'a> NewCluster<'a> {
         payloads.into_iter().zip(index..).map(entry).collect()
     }
 
-    /// Writes the log, the identity and the loss report next to the closed state in `building`, and moves all of it
-    /// into place.
+    /// Writes the log, the identity and the loss report next to the closed state in `building`, and then moves
+    /// everything into the data directory.
     pub(super) async fn finish(
         mut self,
         directory: Directory,
@@ -364,7 +369,8 @@ impl<'a> NewCluster<'a> {
         Ok(report)
     }
 
-    /// Chooses the new incarnation, and claims it if the repository allows that.
+    /// Chooses the new incarnation and claims it in the repository, if there is one. If the claim fails, adds a warning
+    /// and returns an unclaimed incarnation.
     async fn choose(
         &mut self,
         mut known: Vec<Incarnation>,
@@ -390,7 +396,8 @@ impl<'a> NewCluster<'a> {
         })
     }
 
-    /// Claims an incarnation above the `known` ones, to which it adds those that are claimed already.
+    /// Claims an incarnation above all in `known`, and adds those that turn out to be claimed already to `known`.
+    /// Returns `None` if no free one was found.
     async fn claim(
         &self,
         known: &mut Vec<Incarnation>,
@@ -417,7 +424,8 @@ impl<'a> NewCluster<'a> {
         Ok(None)
     }
 
-    /// Waits until a later restore would choose a higher incarnation even without knowing this one.
+    /// Waits until a later restore would choose a higher incarnation even without knowing about this one. Incarnation
+    /// numbers are derived from the clock, so this normally takes less than a second.
     async fn wait_out(&mut self, incarnation: Incarnation) {
         let ends = incarnation.second_ends();
         match ends.0.saturating_sub(self.now().0) {
@@ -435,7 +443,7 @@ impl<'a> NewCluster<'a> {
     }
 }
 
-/// The warning that the new incarnation could not be claimed.
+/// Returns the warning that the new incarnation could not be claimed in the repository.
 pub(super) fn unclaimed(repository: impl Display, why: impl Display) -> String {
     format!(
         "the new incarnation was not recorded in {repository} ({why}); only the clock keeps it apart from those of other \
@@ -443,7 +451,8 @@ pub(super) fn unclaimed(repository: impl Display, why: impl Display) -> String {
     )
 }
 
-/// The node's peer and public address in the new membership: those in `[[peers]]`, or else those that it listens on.
+/// Returns the node's peer and public addresses for the new membership: those in `[[peers]]`, or else its listen
+/// addresses.
 fn addresses(config: &Config) -> Result<(String, String), ConfigErrors> {
     if let Some(own) = config
         .peers

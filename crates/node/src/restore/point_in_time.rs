@@ -1,18 +1,20 @@
-//! Finds where a restore to a time stops if the times in the log are out of order.
+//! Finds where a point-in-time restore stops if the timestamps in the log are out of order.
 //!
-//! Each entry has the time of its leader's clock. Normally a restore stops before the first entry with a later time. If
-//! a clock was ahead for a while, that entry may be hours before the wanted point, and the restore goes on to the last
-//! entry that is not later. Only segments that a step of the clock has touched are read for this.
+//! Each entry is stamped with its leader's clock. Normally a restore stops before the first entry that is later than
+//! the requested time. If a clock was ahead for a while, that entry may have been written hours before the requested
+//! point, so the restore instead continues to the last entry that is not later. Only the segments affected by a clock
+//! jump are read for this.
 
 use super::error::RestoreError;
 use ordo_backup::{
     CLOCK_SKEW_MS_MAX, Entry, Error, Inventory, Reader, RestorePlan, Segment, Until, time_text,
 };
 
-/// Where to stop, and a warning if a step of a clock has made that uncertain.
+/// Where the restore stops, and a warning if a clock jump has made that point uncertain.
 pub(super) type Point = (Until, Option<String>);
 
-/// Replaces a time by an index where the first later entry is the wrong place to stop.
+/// Returns where the restore stops. That is `until` unchanged, unless a clock jump makes the first entry after the
+/// requested time the wrong place to stop. In that case the time is replaced by a log index.
 pub(super) async fn resolve(
     reader: &Reader,
     inventory: &Inventory,
@@ -28,7 +30,8 @@ pub(super) async fn resolve(
     let resolved = match (inventory.plan(backup, until), last) {
         (Ok(plan), Some(last)) => past_step(reader, inventory, &plan, *last, until_ms).await?,
         (Err(Error::NotFound(_)), last) => {
-            // Once a clock was ahead, every backup has that time as the latest of its entries.
+            // No backup seems early enough. After a clock was ahead, every backup records that future time as the time
+            // of the latest entry, so choose by the time at which each backup was taken.
             let backups = inventory.backups.readable.iter();
             let mut backups = backups.filter(|manifest| backup.is_none_or(|id| id == manifest.id));
             let start = backups.rfind(|manifest| {
@@ -52,7 +55,8 @@ pub(super) async fn resolve(
     Ok(resolved.unwrap_or((until, None)))
 }
 
-/// Looks beyond the entry at which `plan` stops. `last` is the last segment with an entry that is not too late.
+/// Handles a clock jump after the entry at which `plan` stops. `last` is the last segment with an entry at or before
+/// `until_ms`. Returns `None` if the plan needs neither a correction nor a warning.
 async fn past_step(
     reader: &Reader,
     inventory: &Inventory,
@@ -70,7 +74,7 @@ async fn past_step(
     }) {
         return Ok(None);
     }
-    // The restore itself reports a damaged segment, with the point before it.
+    // Ignore a damaged segment here. The restore itself reports the damage, along with the last restorable point.
     let Ok(mut entries) = reader.entries(*first).await else {
         return Ok(None);
     };
@@ -87,7 +91,7 @@ async fn past_step(
     let kept_ms = kept_ms.chain(before.iter().map(|segment| segment.latest_ms));
     let kept_ms = kept_ms.fold(plan.manifest.snapshot.wall_time_ms, u64::max);
     let found = last_entry(reader, Some(last), until_ms).await?;
-    // An entry that is much earlier than what is kept comes from a clock that was behind.
+    // An entry whose time is much earlier than that of the entries already kept comes from a clock that was behind.
     let is_candidate = |entry: &Entry| {
         entry.index > late.index && entry.wall_time_ms.saturating_add(CLOCK_SKEW_MS_MAX) >= kept_ms
     };
@@ -108,7 +112,7 @@ async fn past_step(
     }))
 }
 
-/// The last entry of a segment whose time is not after `until_ms`.
+/// Returns the last entry in `segment` whose time is not after `until_ms`.
 async fn last_entry(
     reader: &Reader,
     segment: Option<Segment>,

@@ -8,8 +8,8 @@ use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Asks every other member who it is. Fails if a quorum of the old cluster responds, and otherwise returns a warning
-/// for each member that does or may.
+/// Asks every other member of the old cluster to identify itself. Fails if a quorum responds. Otherwise returns a
+/// warning for each member that is running or may be.
 pub(super) async fn check(
     dialer: &Arc<PeerDialer>,
     stopped: &Opened,
@@ -19,12 +19,12 @@ pub(super) async fn check(
     let others = membership.nodes().filter(|(id, _)| **id != own.node_id);
     let asked = others.map(|(node_id, member)| async move {
         let found = identify(dialer, *node_id, &member.peer).await.ok()?;
-        // The address may have gone to another member.
+        // Use the id in the response, since the address may now belong to another member.
         (found.cluster_id == Some(own.cluster_id)).then_some((found.name.node_id, &member.peer))
     });
     let running: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
     let mut ids: BTreeSet<u64> = running.iter().map(|(node_id, _)| *node_id).collect();
-    // During a change of voters there are two sets. A majority of either one is reason enough to refuse.
+    // Under joint consensus there are two sets of voters. A majority of either set is reason enough to refuse.
     let is_quorum = |ids: &BTreeSet<u64>| {
         let mut sets = membership.get_joint_config().iter();
         sets.any(|voters| 2 * voters.intersection(ids).count() > voters.len())

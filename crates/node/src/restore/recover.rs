@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Time that the repository has to say how far it reaches.
+/// Timeout for asking the repository how far its backups and archive reach.
 const COMPARE_WITHIN: Duration = Duration::from_secs(10);
 
 /// A recovery that is ready to run. It holds the data directory's lock, and has changed nothing yet.
@@ -32,7 +32,8 @@ pub struct Recovery<'a> {
     repository: Option<Repository>,
     /// True if the repository has several histories of the cluster.
     has_forked: bool,
-    /// Warnings about the node and the repository, which are not checked again.
+    /// Warnings about this node and the repository. Unlike the warnings about other members, `check_quorum` does not
+    /// refresh them.
     own_warnings: Vec<String>,
     warnings: Vec<String>,
     directory: Directory,
@@ -42,24 +43,25 @@ pub struct Recovery<'a> {
 pub enum Prepared<'a> {
     /// The recovery can run once the operator has confirmed it.
     Ready(Box<Recovery<'a>>),
-    /// An earlier recovery was interrupted while it moved its files into place, and is finished now.
+    /// An earlier recovery was interrupted while moving its files into place, and has now been completed.
     Finished(Box<LossReport>),
 }
 
 impl<'a> Recovery<'a> {
-    /// Locks and reads the data directory of `config`, and checks that no quorum of the old cluster responds. Of
-    /// `seams` it uses the dialer and what [`restore`](super::restore) does. Simulated storage is changed in place.
+    /// Locks and reads the data directory of `config`, and checks that no quorum of the old cluster responds. From
+    /// `seams`, the dialer is used in addition to the parts that [`restore`](super::restore) uses. Simulated storage is
+    /// changed in place.
     ///
     /// # Errors
-    /// If the node is running, its directory is damaged or another node's, its state is not trusted, or a quorum
-    /// responds.
+    /// If the node is running, the directory is damaged or belongs to another node, the state cannot be trusted, or a
+    /// quorum responds.
     pub async fn prepare(
         config: &'a Config,
         options: &'a Options,
         seams: Seams,
     ) -> Result<Prepared<'a>, RestoreError> {
         let path = &config.data_dir;
-        // A recovery does not depend on the repository's credentials.
+        // Leave out `[backup]`, so that a recovery works without the repository's credentials.
         let without_backup = Config {
             backup: None,
             ..config.clone()
@@ -82,7 +84,7 @@ impl<'a> Recovery<'a> {
             }));
         }
         let distrust = check_trust(&stopped.node, options)?;
-        // The state is shared with the old directory by hard links.
+        // The state needs no additional space, because it is shared with the old directory through hard links.
         cluster.check_capacity(0)?;
         let mut recovery = Self {
             cluster,
@@ -99,7 +101,7 @@ impl<'a> Recovery<'a> {
         Ok(Prepared::Ready(Box::new(recovery)))
     }
 
-    /// Opens the repository of `[backup]`, if there is one, and warns if it reaches further than the node's log.
+    /// Opens the configured backup repository, if any, and adds a warning if it has entries beyond this node's log.
     async fn compare_with_repository(&mut self) -> Result<(), RestoreError> {
         let cluster = &mut self.cluster;
         let node = self.stopped.node;
@@ -153,7 +155,8 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Asks the old cluster's other members again, as after a wait for confirmation.
+    /// Checks which of the old cluster's other members are running, and refreshes the warnings. Call this again after
+    /// waiting for the operator's confirmation.
     ///
     /// # Errors
     /// If a quorum of them responds.
@@ -168,26 +171,27 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// How far the node is.
+    /// Returns the identity and log position of the node to be recovered.
     #[must_use]
     pub const fn node(&self) -> &StoppedNode {
         &self.stopped.node
     }
 
-    /// The old cluster's other members.
+    /// Returns the ids of the old cluster's other members.
     #[must_use]
     pub fn others(&self) -> Vec<u64> {
         let members = self.stopped.membership.nodes().map(|(node_id, _)| *node_id);
         members.filter(|id| *id != self.node().node_id).collect()
     }
 
-    /// What the operator should know before confirming.
+    /// Returns the warnings that the operator should read before confirming.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// The report of the restore or recovery that created the node's cluster, if the node is still its only voter.
+    /// Returns the report of the restore or recovery that created this node's cluster, if the node is still that
+    /// cluster's only voter.
     #[must_use]
     pub fn earlier(&self) -> Option<LossReport> {
         let node = self.node();
@@ -197,11 +201,12 @@ impl<'a> Recovery<'a> {
         report.filter(|report| is_alone && report.cluster_id == node.cluster_id)
     }
 
-    /// Applies the node's whole log, and makes the node a new cluster. The new incarnation is claimed in the
-    /// repository of `[backup]`, if there is one and it responds in time.
+    /// Applies the node's whole log, and turns the node into a new cluster. The new incarnation is claimed in the
+    /// backup repository, if one is configured and responds in time.
     ///
     /// # Errors
-    /// If a file is damaged, or the disk refuses. The old directory is then unchanged, or a second run finishes.
+    /// If a file is damaged or a disk operation fails. The old directory is then either unchanged, or a second run
+    /// completes the recovery.
     pub async fn run(self) -> Result<LossReport, RestoreError> {
         let Self {
             mut cluster,
@@ -240,7 +245,8 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// Refuses a node whose state may be wrong, or returns a warning if the operator has allowed that.
+/// Fails if the node's state may be wrong because the node has diverged or was being rebuilt. With `allow_diverged`,
+/// returns a warning instead.
 fn check_trust(node: &StoppedNode, options: &Options) -> Result<Option<String>, RestoreError> {
     let Some(why) = node.distrust() else {
         return Ok(None);
@@ -257,7 +263,7 @@ fn check_trust(node: &StoppedNode, options: &Options) -> Result<Option<String>, 
     }
 }
 
-/// The highest index in the archive or in a backup. The archive is listed from `hint` on.
+/// Returns the highest log index in the archive or in a backup. The archive is listed starting at the index `hint`.
 async fn last_index_in(
     directory: &ClusterDirectory,
     hint: u64,
@@ -271,8 +277,8 @@ async fn last_index_in(
     Ok(directory.archive_end(hint).await?.max(backed_up))
 }
 
-/// Brings a copy of the node's state to the end of its log. If that has a tail of entries that are not known to be
-/// committed, returns where the state stood before them.
+/// Applies the rest of the node's log to a copy of its state. If the log has a tail of entries that are not known to be
+/// committed, returns the progress of the affected interfaces before that tail.
 async fn replay(
     replica: &mut Replica,
     storage: StoppedStorage,
@@ -307,7 +313,8 @@ async fn replay(
     differing.await
 }
 
-/// Keeps the positions in an entry of the tail from moving a checkpoint beyond the branch point.
+/// Caps the receiver positions in an entry of the uncommitted tail, so that they cannot move a checkpoint beyond the
+/// branch point.
 fn limit_positions(
     entry: &mut Entry,
     shared: &SharedHistory,

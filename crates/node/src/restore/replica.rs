@@ -1,4 +1,4 @@
-//! The state machine and its store, without consensus or services.
+//! A state machine and its store that run offline, without consensus or services.
 
 use super::error::RestoreError;
 use bytes::Bytes;
@@ -15,18 +15,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-/// A running state machine. It must be [closed](Replica::close) before its files are moved or removed.
+/// A running state machine. Callers must [close](OfflineReplica::close) it before they move or remove the state's
+/// files.
 pub(super) struct Replica {
     machine: Machine<Infallible>,
     store: StateStore,
-    /// `None` where a task drives the machine.
+    /// The machine thread, or `None` in a simulation, where a task drives the machine.
     thread: Option<JoinHandle<()>>,
-    /// The last entry with commands that was applied here.
+    /// The encoded form of the last applied entry that carried commands, kept for its wall time.
     last_commands: Option<Bytes>,
 }
 
 impl Replica {
-    /// Loads the state in `directory`, or creates an empty one. With an `engine`, only the snapshots are there.
+    /// Loads the state in `directory`, or creates an empty state. If a simulated `engine` is given, it holds the state
+    /// and `directory` holds only the snapshots.
     pub(super) fn open(
         directory: &Path,
         engine: Option<Arc<dyn EngineFactory>>,
@@ -56,12 +58,12 @@ impl Replica {
         })
     }
 
-    /// The last entry applied.
+    /// Returns the id of the last applied log entry.
     pub(super) fn applied(&self) -> Option<LogId> {
         self.store.applied().last_log_id
     }
 
-    /// Replaces the state by a snapshot whose files were verified while they were written.
+    /// Replaces the state with the snapshot in `directory`, whose files were already verified while they were written.
     pub(super) async fn install(
         &mut self,
         directory: &Path,
@@ -71,7 +73,7 @@ impl Replica {
         installed.map_err(RestoreError::storage)
     }
 
-    /// Installs the directory's own snapshot if it is ahead of the state, as consensus does when a node starts.
+    /// Installs the directory's own snapshot if it is ahead of the state, as Raft does when a node starts.
     pub(super) async fn catch_up_with_snapshot(&mut self) -> Result<(), RestoreError> {
         let newest = self.machine.get_current_snapshot().await;
         let newest = newest.map_err(RestoreError::storage)?;
@@ -95,8 +97,8 @@ impl Replica {
         applied.map_err(RestoreError::storage)
     }
 
-    /// The wall time of the last entry that has one. The state's own is the latest of all entries, which is too late
-    /// if an earlier leader's clock was ahead.
+    /// Returns the wall time of the last entry that has one. The state's wall time is only the fallback: it is the
+    /// maximum over all entries, which is too late if an earlier leader's clock was ahead.
     pub(super) async fn last_time(&self) -> Result<WallTime, RestoreError> {
         let last = self.last_commands.clone().map(ordo_wire::entry::decode);
         match last.transpose().map_err(RestoreError::storage)? {
@@ -121,7 +123,8 @@ impl Replica {
         built.map(drop).map_err(RestoreError::storage)
     }
 
-    /// Stops the machine and closes the store. Returns the `result` of the work, unless only closing has failed.
+    /// Stops the machine and closes the store. Returns `result`, the outcome of the caller's work, unless that is a
+    /// success and closing fails.
     pub(super) async fn close<T>(self, result: Result<T, RestoreError>) -> Result<T, RestoreError> {
         let stopped = self.machine.handle().stop().await;
         let has_panicked = self.thread.is_some_and(|thread| thread.join().is_err());

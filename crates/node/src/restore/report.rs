@@ -10,12 +10,14 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 use uuid::Uuid;
 
-/// The report's name in the data directory.
+/// The file name of the loss report in the data directory.
 pub const REPORT_FILE: &str = "LOSS-REPORT.json";
-/// Senders resend from this long before the last entry, in milliseconds. Their clocks and the leaders' differ, and a
-/// message may have been sent or retried for some time before it was accepted.
+/// Safety margin for resends, in milliseconds: senders must resend from this long before the last restored entry.
+/// Senders' clocks differ from the leaders', and a message may have been sent or retried for some time before it was
+/// accepted.
 const RESEND_MARGIN_MS: u64 = 60_000;
-/// Records that are read to find an interface's last message, once deduplication has forgotten it.
+/// Maximum number of records that are read to find an interface's last message, if the deduplication index no longer
+/// has it.
 const RECORDS_READ_MAX: usize = 100;
 
 /// The result of a restore or a recovery. The field names are those of its JSON form, which scripts read. Times are in
@@ -24,7 +26,7 @@ const RECORDS_READ_MAX: usize = 100;
 pub struct LossReport {
     /// How the new cluster was created.
     pub kind: Kind,
-    /// Its only node.
+    /// The id of the new cluster's only node.
     pub node_id: u64,
     /// The old cluster's id.
     pub old_cluster_id: Uuid,
@@ -36,26 +38,28 @@ pub struct LossReport {
     pub incarnation: u64,
     /// When the new cluster was created.
     pub created_at_ms: u64,
-    /// The backup that a restore started from.
+    /// The id of the backup that a restore started from, or `None` for a recovery.
     pub backup: Option<String>,
-    /// The last log entry of the old cluster that the new one has.
+    /// The index of the old cluster's last log entry that the new cluster has.
     pub restored_index: u64,
-    /// The wall time of that entry.
+    /// The wall time of the entry at `restored_index`.
     pub restored_time_ms: u64,
     /// Senders must resend what they sent, or saw acknowledged, from this time on.
     pub resend_from_ms: u64,
-    /// In a recovery, the last entry that was known to be committed. Later ones are committed now.
+    /// In a recovery, the index of the last entry that was known to be committed. The recovery has committed all later
+    /// entries too.
     pub committed_index: Option<u64>,
-    /// True if the old cluster's nodes were reverted or cloned, so that none of its positions and cursors counts.
+    /// True if the old cluster's nodes were reverted or cloned, so that none of that cluster's positions and cursors is
+    /// valid.
     #[serde(default)]
     pub forked: bool,
-    /// What follows from the restore, in sentences.
+    /// The consequences of the restore or recovery, as human-readable sentences.
     pub consequences: Vec<String>,
-    /// What went wrong or needs checking, in sentences.
+    /// Human-readable warnings about anything that went wrong or needs checking.
     pub warnings: Vec<String>,
-    /// What to do now, in order.
+    /// The commands that the operator should run next, in order.
     pub next_steps: Vec<NextStep>,
-    /// All interfaces, by name.
+    /// What was kept of each interface, sorted by name.
     pub interfaces: Vec<InterfaceLoss>,
 }
 
@@ -69,40 +73,40 @@ pub enum Kind {
     Recovery,
 }
 
-/// What the new cluster has of an interface.
+/// How much of one interface the new cluster has kept.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InterfaceLoss {
-    /// Its name.
+    /// The interface's name.
     pub name: String,
-    /// Its last sequence.
+    /// The interface's last sequence in the new cluster.
     pub last_sequence: u64,
-    /// The last sequence that certainly stood for the same message in the old cluster. It is below `last_sequence` if a
-    /// recovery has kept messages that were not known to be committed, or if the old cluster has forked.
+    /// The last sequence that certainly identified the same message in the old cluster. This is below `last_sequence`
+    /// if a recovery has kept messages that were not known to be committed, or if the old cluster has forked.
     pub shared_sequence: u64,
-    /// Its release watermark at the last entry known to be committed. Receivers' positions up to it are honored. It
-    /// is 0 if the old cluster has forked.
+    /// The interface's watermark at the last entry known to be committed, or 0 if the old cluster has forked.
+    /// Receivers' positions up to this sequence are honored.
     pub branch_point: u64,
-    /// The id of the last message that a producer sent; `None` if there is none, or if its record has expired.
+    /// The id of the last message that a producer sent. `None` if there is no such message or its record has expired.
     pub last_message_id: Option<Uuid>,
-    /// Its numbered producers.
+    /// The interface's producers that number their messages.
     pub producers: Vec<ProducerLoss>,
-    /// The invariant for which it is quarantined.
+    /// The violated invariant, if the interface is quarantined.
     pub broken_invariant: Option<String>,
 }
 
-/// What the new cluster has of a numbered producer.
+/// How far the new cluster has the messages of a producer that numbers them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerLoss {
-    /// Its name.
+    /// The producer's name.
     pub name: String,
-    /// Its last number. It must resend from the next one.
+    /// The last message number that the new cluster has from this producer, which must resend from the next one.
     pub last_number: u64,
 }
 
-/// A command for the operator.
+/// A command that the operator should run after a restore or a recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextStep {
-    /// What it does, and when to run it.
+    /// What the command does, and when to run it.
     pub purpose: String,
     /// The command line.
     pub command: String,
@@ -125,7 +129,7 @@ impl LossReport {
         Ok(identity::write_file(directory, REPORT_FILE, &json)?)
     }
 
-    /// Adds the consequences and the next steps.
+    /// Returns the report with its consequences and next steps filled in.
     pub(super) fn explained(self, config: &Config, serve_command: &str) -> Self {
         Self {
             consequences: self.consequences(),
@@ -206,7 +210,8 @@ impl LossReport {
     }
 }
 
-/// The time from which senders must resend. An entry's time that is in the future comes from a wrong clock.
+/// Returns the time from which senders must resend. `restored_to` is capped at `now`, since a timestamp in the future
+/// comes from a wrong clock.
 pub(super) fn resend_from_ms(restored_to: WallTime, now: WallTime) -> u64 {
     restored_to.min(now).0.saturating_sub(RESEND_MARGIN_MS)
 }
@@ -273,7 +278,7 @@ fn next_steps(config: &Config, serve_command: &str, report: &LossReport) -> Vec<
     steps
 }
 
-/// What the state has of each interface, by name.
+/// Describes how much of each interface the state has kept, sorted by name.
 pub(super) fn interfaces(view: View<'_>) -> Result<Vec<InterfaceLoss>, StoreError> {
     let describe = |interface: &Interface| {
         let producers = interface.producers.iter();
@@ -304,7 +309,7 @@ fn last_message_id(
     }
     let recorded = interface.forgotten_through.0 + 1..=interface.finished_through().0;
     for sequence in recorded.rev().take(RECORDS_READ_MAX) {
-        // The sender does not know the ids of redrives and corrections.
+        // Skip redrives and corrections, whose ids the sender does not know.
         let record = store.record(interface.id, Sequence(sequence))?;
         if let Some(record) = record.filter(|record| !record.derived && record.corrects.is_none()) {
             return Ok(Some(record.message_id));

@@ -11,11 +11,12 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
-/// What a survey found. The field names are those of its JSON form.
+/// The result of comparing the data directories of stopped nodes. The field names are those of the JSON output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Survey {
-    /// The readable directory whose log ends last, by term and then by index. One that has diverged or was being
-    /// rebuilt comes after all others. `None` if there is none, or if there are two clusters or histories.
+    /// The readable directory with the most recent log, by term and then by index. A node that has diverged or was
+    /// being rebuilt ranks below all others. `None` if no directory is readable, or if the directories belong to
+    /// different clusters or histories.
     pub most_advanced: Option<String>,
     /// The directories, in the order given.
     pub directories: Vec<SurveyedDirectory>,
@@ -23,50 +24,52 @@ pub struct Survey {
     pub problems: Vec<String>,
 }
 
-/// One directory of a survey.
+/// The result for one data directory in a survey.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SurveyedDirectory {
-    /// Its path.
+    /// The directory's path.
     pub directory: String,
-    /// Its contents, if it could be read.
+    /// The node's identity and log position, if the directory could be read.
     #[serde(flatten)]
     pub node: Option<StoppedNode>,
-    /// Otherwise, the reason.
+    /// Why the directory could not be read, if so.
     pub problem: Option<String>,
 }
 
-/// How far a stopped node is.
+/// The identity and log position of a stopped node, as read from its data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct StoppedNode {
-    /// Its number.
+    /// The node's id.
     pub node_id: u64,
-    /// Its cluster.
+    /// The id of the node's cluster.
     pub cluster_id: Uuid,
     /// The cluster's incarnation.
     pub incarnation: u64,
-    /// Its role in the last membership that it has.
+    /// The node's role in the last membership that it has stored.
     pub role: Role,
-    /// The term of its last log entry.
+    /// The term of the node's last log entry.
     pub last_term: u64,
-    /// The index of that entry.
+    /// The index of the node's last log entry.
     pub last_index: u64,
-    /// The last index that it knew to be committed.
+    /// The last log index that the node knew to be committed.
     pub committed_index: u64,
-    /// The last index in its state on the disk.
+    /// The last log index applied to the state on disk.
     pub applied_index: u64,
-    /// The log index at which its state differed from that of a majority, if it has diverged.
+    /// The log index at which the node's state differed from that of a majority, if the node has diverged.
     pub diverged_index: Option<u64>,
-    /// True if a rebuild was about to delete its data.
+    /// True if a rebuild was about to delete the node's data.
     pub rebuilding: bool,
-    /// True if it knew that the members have two histories.
+    /// True if the node knew that the cluster's members have two conflicting histories.
     pub history_conflict: bool,
-    /// Orders logs as an election does: by leader, of which a term may have several, and then by index.
+    /// The id of the last log entry. It orders logs as an election does: first by leader id, since a term may have
+    /// several leaders, and then by index.
     #[serde(skip)]
     last: LogId,
 }
 
 impl StoppedNode {
-    /// Why its state cannot be trusted, as words that follow its name.
+    /// Returns why the node's state cannot be trusted, as a phrase to follow "node 3", or `None` if the state is
+    /// trustworthy.
     #[must_use]
     pub fn distrust(&self) -> Option<String> {
         match self.diverged_index {
@@ -82,15 +85,15 @@ impl StoppedNode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// It votes.
+    /// The node votes.
     Voter,
-    /// It replicates without voting.
+    /// The node replicates the log without voting.
     Learner,
-    /// It was removed, or has not yet received the entry that adds it.
+    /// The node was removed, or has not yet received the entry that adds it.
     None,
 }
 
-/// A stopped node with its open storage.
+/// A stopped node whose storage is open for reading.
 pub(super) struct Opened {
     pub(super) node: StoppedNode,
     pub(super) membership: Membership,
@@ -137,7 +140,7 @@ pub fn survey(directories: &[PathBuf]) -> Survey {
             clusters.into_iter().collect::<Vec<_>>().join(", ")
         ));
     }
-    // Reversed, so that the first of equal ones wins.
+    // Iterate in reverse so that the first directory wins a tie, since `max_by_key` returns the last maximum.
     let best = if is_comparable {
         nodes()
             .rev()
@@ -162,7 +165,7 @@ fn read_locked(path: &Path) -> Result<StoppedNode, RestoreError> {
     open(path, None).map(|opened| opened.node)
 }
 
-/// Opens the directory of a stopped node for reading. The caller holds its lock.
+/// Opens the data directory of a stopped node for reading. The caller must hold the directory's lock.
 pub(super) fn open(
     path: &Path,
     simulated: Option<&SimulatedStorage>,
@@ -194,7 +197,7 @@ pub(super) fn open(
         Some(_) => Role::Learner,
         None => Role::None,
     };
-    // A marker about another storage id is about data that a rebuild or a recovery has replaced.
+    // Ignore markers with another storage id. They refer to data that a rebuild or a recovery has since replaced.
     let ids = (cluster_id, storage_id);
     let diverged =
         Diverged::read(path)?.filter(|marker| (marker.cluster_id, marker.storage_id) == ids);

@@ -11,25 +11,25 @@ use serde::Serialize;
 use std::path::Path;
 use uuid::Uuid;
 
-/// Problems that a verification lists.
+/// Maximum number of problems that a verification lists.
 const PROBLEMS_MAX: usize = 100;
 
-/// What a backup and the archive after it contain. The field names are those of its JSON form.
+/// The result of verifying a backup and the archived log after it. The field names are those of the JSON output.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Verification {
     /// The cluster's id.
     pub cluster_id: Uuid,
     /// The backup's id.
     pub backup: String,
-    /// The last log entry in the backup.
+    /// The index of the last log entry in the backup.
     pub backup_index: u64,
-    /// The last log entry that was replayed after it.
+    /// The index of the last log entry after the archive was replayed.
     pub last_index: u64,
-    /// The wall time of that entry, in milliseconds since 1970.
+    /// The wall time of the entry at `last_index`, in milliseconds since 1970.
     pub last_time_ms: u64,
     /// The cluster's incarnation.
     pub incarnation: u64,
-    /// Its feature level.
+    /// The cluster's feature level.
     pub feature_level: u32,
     /// Number of interfaces.
     pub interfaces: u64,
@@ -45,7 +45,7 @@ pub struct Verification {
 /// bodies of pending messages and dead letters. The caller creates and removes `work_dir`, which must be empty.
 ///
 /// # Errors
-/// If the backup cannot be loaded. Problems of a state that could be loaded are part of the result.
+/// If the backup cannot be loaded. Problems found in a state that could be loaded are reported in the result instead.
 pub async fn verify(
     reader: &Reader,
     backup: Option<&str>,

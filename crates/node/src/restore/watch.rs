@@ -5,50 +5,51 @@ use ordo_backup::Progress;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio_util::sync::CancellationToken;
 
-/// Shows what an operation is doing, and stops it. Clones share their state.
+/// A handle for observing the progress of a restore, recovery or verification, and for canceling it. Clones share their
+/// state.
 #[derive(Clone, Debug, Default)]
 pub struct Watch {
     phase: Arc<Mutex<Phase>>,
     stop: CancellationToken,
 }
 
-/// What an operation is doing.
+/// The current step of a restore, recovery or verification.
 #[derive(Clone, Debug, Default)]
 pub enum Phase {
-    /// It reads the repository's listing, or the data directory.
+    /// Listing the repository, or reading the data directory.
     #[default]
     Preparing,
-    /// It downloads the backup.
+    /// Downloading the backup.
     Downloading(Progress),
-    /// It loads the state into memory.
+    /// Loading the state into memory.
     Loading,
-    /// It applies log entries.
+    /// Applying log entries.
     Replaying {
-        /// The last index applied.
+        /// The last log index applied so far.
         index: u64,
-        /// The index at which it stops at the latest.
+        /// The last available log index. Replay may stop earlier.
         last: u64,
     },
-    /// It checks invariants and reads bodies.
+    /// Checking invariants and reading message bodies.
     Checking,
-    /// It writes the new cluster's files.
+    /// Writing the new cluster's files.
     Writing,
 }
 
 impl Watch {
-    /// What the operation is doing now.
+    /// Returns the operation's current phase.
     #[must_use]
     pub fn phase(&self) -> Phase {
         let phase = self.phase.lock().unwrap_or_else(PoisonError::into_inner);
         phase.clone()
     }
 
-    /// Makes the operation clean up and return [`RestoreError::Stopped`], unless it is about to succeed.
+    /// Cancels the operation, which cleans up and returns [`RestoreError::Stopped`] unless it is already committing.
     pub fn stop(&self) {
         self.stop.cancel();
     }
 
-    /// Fails if the operation has to stop.
+    /// Fails if the operation has been canceled.
     pub(super) fn check(&self) -> Result<(), RestoreError> {
         if self.stop.is_cancelled() {
             Err(RestoreError::Stopped)
@@ -57,16 +58,16 @@ impl Watch {
         }
     }
 
-    /// Goes on with `phase`, unless the operation has to stop.
+    /// Publishes `phase` as the current phase, and fails if the operation has been canceled.
     pub(super) fn enter(&self, phase: Phase) -> Result<(), RestoreError> {
         *self.phase.lock().unwrap_or_else(PoisonError::into_inner) = phase;
         self.check()
     }
 
-    /// Awaits `work`, or drops it if the operation has to stop.
+    /// Awaits `work`, or drops it if the operation is canceled first.
     ///
     /// # Errors
-    /// [`RestoreError::Stopped`] in that case.
+    /// [`RestoreError::Stopped`] if the operation is canceled.
     pub async fn until_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, RestoreError> {
         tokio::select! {
             biased;

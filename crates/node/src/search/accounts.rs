@@ -1,4 +1,4 @@
-//! Accounts for every sequence that is kept, in one interface or in many: what became of it for each destination.
+//! Accounts for every retained sequence of one or many interfaces, by counting the outcomes at each destination.
 
 use super::walk::{Visit, Walk};
 use crate::calls::convert::messages::was_delivered_to;
@@ -13,25 +13,29 @@ use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, DestinationAccount};
 
-/// Sequences that one answer accounts for. The machine thread does nothing else while it looks at unfinished ones.
+/// Maximum number of sequences of one interface that are accounted for at once. The machine thread is blocked while it
+/// examines the unfinished ones.
 const ACCOUNTED_AT_ONCE: u64 = 10_000;
-/// Sequences after which a call across interfaces responds.
+/// A call across interfaces responds once it has accounted for this many sequences.
 const SEQUENCES_PER_CALL: u64 = 50_000;
-/// Work of one destination's account. It also keeps the accounts of a slice under 300 kB.
+/// Cost of one destination's account, in the work units of a `Walk`. This also keeps the accounts of one slice under
+/// 300 kB.
 const DESTINATION_WORK: usize = 64;
-/// Work of one sequence.
+/// Cost of one sequence, in the work units of a `Walk`.
 const SEQUENCE_WORK: usize = 4;
 
-/// What the state says of a part of an interface.
+/// The account of a range of one interface's sequences, as far as the in-memory state can tell. The stored records
+/// complete it.
 struct Part {
     interface: InterfaceId,
-    /// Through this sequence messages are finished, and have records.
+    /// The last finished sequence in the range. Messages up to here must be counted from their stored records.
     finished: Sequence,
-    /// The destinations of the account.
+    /// The numbers of the destinations in `account`, in the same order.
     numbers: DestinationSet,
-    /// The account of those that are not finished.
+    /// The counts so far, which cover only the unfinished messages.
     account: v1::AccountForMessagesResponse,
-    /// Refused messages, each with the index of its destination's account. Only a history says if a refusal was final.
+    /// Messages that a receiver rejected, each with the index of that destination in `account`. Only a message's
+    /// history tells whether the rejection was final.
     refused: Vec<(Sequence, usize)>,
 }
 
@@ -50,7 +54,7 @@ impl Reader {
             }
             let read = move |store: &StateStore| part.with_records(store);
             let account = self.read_store(read).await?;
-            // What was forgotten meanwhile is not missing.
+            // Start over if records in the range expired during the read, so that they are not reported as missing.
             let look = |interface: &Interface, _: &LeaderView<'_>| interface.forgotten_through;
             let forgotten = self.read_interface(&request.interface, true, look).await?;
             if forgotten.0 < account.from_sequence {
@@ -103,7 +107,7 @@ fn visit(
     (through < interface.last_sequence).then_some(through)
 }
 
-/// The first sequence without a record of each part that has one.
+/// For each accounted range in which a record is missing: the interface, and the first sequence without a record.
 type Gaps = Vec<(InterfaceId, Sequence)>;
 
 fn with_records(
@@ -126,7 +130,8 @@ fn with_records(
     Ok((accounts, gaps))
 }
 
-/// A record that was forgotten or deleted since the slice is not missing.
+/// Returns true if any record in `gaps` is absent only because of an expiry or an interface's deletion after the slice
+/// was taken. Such a record must not be reported as missing.
 async fn is_any_forgotten(walk: &Walk, gaps: Gaps) -> Result<bool, Failure> {
     let look = move |view: LeaderView<'_>| {
         gaps.iter().any(|(id, sequence)| {
@@ -175,12 +180,12 @@ impl Part {
         Ok(part)
     }
 
-    /// Number of its sequences.
+    /// Returns the number of sequences in the range.
     const fn length(&self) -> u64 {
         (self.account.through_sequence + 1).saturating_sub(self.account.from_sequence)
     }
 
-    /// Looks at the sequences after `after`, and accounts for those that are not finished.
+    /// Selects the next range of sequences after `after`, and counts its unfinished messages.
     fn of(interface: &Interface, after: Sequence) -> Self {
         let last = interface.last_sequence;
         let from = interface.forgotten_through.max(after).next();
@@ -270,7 +275,7 @@ fn count_record(
 
 fn count(account: &mut DestinationAccount, status: Status) {
     let count = match status {
-        // Nothing that is acknowledged is PENDING.
+        // `Pending` cannot occur, because the destination has already acknowledged the message.
         Status::Ready | Status::Pending => &mut account.delivered,
         Status::Failed(_) => &mut account.failed,
         Status::Filtered => &mut account.filtered,

@@ -1,8 +1,10 @@
-//! Lists the messages of one interface or of many, newest first, a page at a time in either direction.
+//! Lists the messages of one or many interfaces, newest first, with pagination in both directions.
 //!
-//! `source` knows an interface's sequences and their times, `scan` finds those that pass the `criteria` and skips
-//! `blocks` that have none, and `merge` puts the interfaces' matches in the order that `place` defines. This file makes
-//! a response of them.
+//! - `source` maps between an interface's sequences and their times.
+//! - `scan` finds the sequences that pass the filters in `criteria`, and skips the `blocks` without a match.
+//! - `merge` combines the interfaces' matches in the order that `place` defines.
+//!
+//! This file builds the response from the result.
 
 mod blocks;
 mod criteria;
@@ -31,25 +33,28 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Calls that run at once, without and with a scan of payloads. Others wait.
+/// Maximum number of concurrent calls that do not scan payloads. Further calls wait.
 const LISTS_MAX: usize = 8;
+/// Maximum number of concurrent calls that scan payloads. Further calls wait.
 const PAYLOAD_SCANS_MAX: usize = 2;
 const COLUMNS_MAX: usize = 16;
-/// Interfaces whose messages are described at once.
+/// Number of interfaces whose messages are read concurrently for one page.
 const DESCRIBED_AT_ONCE: usize = 8;
 
-/// The bounds of one call. Reading the next record counts as a work of 1.
+/// Limits on the work of one call. One unit of work is the cost of reading one more consecutive record.
 struct Limits {
-    /// Work for a page, without and with a scan of payloads.
+    /// Work budget for finding a page, if payloads are not scanned.
     work: usize,
+    /// Work budget for finding a page, if payloads are scanned.
     payload_work: usize,
-    /// Work for the count.
+    /// Work budget for counting the matches on all pages.
     count_work: usize,
-    /// Most messages that one step examines, and most blocks whose terms it reads.
+    /// Maximum number of messages that one scan step examines, and of blocks whose index terms it reads.
     window: usize,
-    /// Most slots that one question to the machine thread looks at.
+    /// Maximum number of slots that one query on the machine thread examines.
     slots_at_once: u64,
-    /// An interface's slots are looked at without a question if it has no more than these.
+    /// An interface with at most this many slots has them copied when the call starts, which saves a later query on the
+    /// machine thread.
     slots_copied: u64,
 }
 
@@ -63,7 +68,7 @@ const LIMITS: Limits = Limits {
     slots_copied: 16,
 };
 
-/// A few messages reach each of them.
+/// Tiny limits, so that a test reaches each of them with a few messages.
 #[cfg(test)]
 const LIMITS: Limits = Limits {
     work: 12,
@@ -74,7 +79,7 @@ const LIMITS: Limits = Limits {
     slots_copied: 2,
 };
 
-/// Serves the calls of a node.
+/// Serves `BrowseMessages`, and limits how many such calls run concurrently on a node.
 pub(crate) struct Browser {
     lists: Arc<Semaphore>,
     payload_scans: Arc<Semaphore>,
@@ -88,7 +93,8 @@ impl Browser {
         }
     }
 
-    /// Returns a page, with contents only of the interfaces in `shown`. `withhold` removes those of the others.
+    /// Returns one page of messages. Contents are included only for the interfaces in `shown`; `withhold` is called to
+    /// remove them from all other messages.
     pub(crate) async fn browse(
         &self,
         walk: &mut Walk,
@@ -132,7 +138,8 @@ impl Browser {
         let page: Vec<_> = known.take(limit).map(|(rank, at)| (rank, *at)).collect();
         let mut rows = describe(reader, &merge, &page).await?;
         let mut response = v1::BrowseMessagesResponse::default();
-        // Before the size is taken, on which the cursor depends.
+        // Withhold contents before measuring the page. The cursor depends on the page's size, which must not depend on
+        // withheld contents.
         for (.., message) in rows
             .iter_mut()
             .filter(|row| !shown.contains(&row.2.interface))
@@ -200,7 +207,7 @@ impl Browser {
     }
 }
 
-/// Refuses a prefix that no interface has, and a destination that none of them has.
+/// Fails if no interface has the request's prefix, or if none of the selected interfaces has the requested destination.
 async fn check_names(walk: &mut Walk, request: &v1::BrowseMessagesRequest) -> Result<(), Failure> {
     let visit: Visitor<(String, bool, bool)> = |(name, has_interface, has_destination),
                                                 interface,
@@ -230,7 +237,8 @@ async fn check_names(walk: &mut Walk, request: &v1::BrowseMessagesRequest) -> Re
     }
 }
 
-/// Reads the messages of a page, each with its place and its stream. Those that are gone by now are left out.
+/// Reads the messages of a page, and returns each with the list position and the index of the merge input. Messages
+/// that have expired in the meantime are omitted.
 async fn describe(
     reader: &Reader,
     merge: &Merge,
@@ -270,7 +278,7 @@ async fn describe(
     Ok(rows)
 }
 
-/// Says how far the call has come, and what it could not examine.
+/// Adds to `response` how many messages the call has covered, and which messages it could not examine.
 fn add_progress(merge: &Merge, response: &mut v1::BrowseMessagesResponse) {
     for stream in &merge.streams {
         let source = &stream.source;

@@ -1,4 +1,5 @@
-//! Counts messages by period: unfinished ones on the machine thread, and the records of the others from the store.
+//! Counts messages per time period. Unfinished messages are counted on the machine thread, and finished ones from their
+//! stored records.
 
 use super::gaps::latest_ms;
 use super::walk::{Visit, Walk};
@@ -11,20 +12,24 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use std::ops::RangeInclusive;
 
-/// Work of one message. A slice thus has 8,000.
+/// Cost of one message, in the work units of a `Walk`. One slice thus covers 8,000 messages.
 const MESSAGE_WORK: usize = 4;
-/// Records after which a call responds.
+/// A call responds once it has read this many records.
 const READ_PER_CALL: usize = 50_000;
-/// Records from which on the first and the last are read first, to skip a range that is outside all periods.
+/// For a range of at least this many records, the first and last record are read first, so that a range outside all
+/// periods can be skipped.
 const PROBED_MIN: usize = 100;
 
+/// A count of messages per time period that is in progress.
 struct Counting {
     boundaries_ms: Vec<u64>,
     now: WallTime,
     response: v1::CountMessagesResponse,
-    /// Finished sequences, with their interface's [`Interface::time_disorder_ms`].
+    /// Ranges of finished sequences whose records must still be read, each with its interface's id and
+    /// [`Interface::time_disorder_ms`].
     unread: Vec<(InterfaceId, RangeInclusive<u64>, u64)>,
-    /// Failed messages with their periods. Their histories say whether they were finally rejected.
+    /// Failed messages, each with the index of its period. Their histories must still be read to see whether they were
+    /// finally rejected.
     failed: Vec<(InterfaceId, Sequence, usize)>,
     read: usize,
 }
@@ -153,7 +158,8 @@ impl Counting {
         Ok(self)
     }
 
-    /// A copy from below feature level 5 has no time, and is not counted.
+    /// Counts one message in the period that contains `at`. A copy made below feature level 5 has no time, and is not
+    /// counted.
     fn add(
         &mut self,
         (id, sequence): (InterfaceId, Sequence),

@@ -1,4 +1,5 @@
-//! Finds the dead letters that fit a filter: in one interface, for a list or a bulk action, and across interfaces.
+//! Finds the dead letters that match a filter, either in one interface (for a list or a bulk action) or across
+//! interfaces.
 
 use super::filter::Filter;
 use super::scan::{Candidates, ROWS_PER_CALL, Rows, Scan, check};
@@ -13,33 +14,34 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use std::sync::Arc;
 
-/// Dead letters that one question to the machine thread looks at. It takes less than a millisecond.
+/// Number of dead letters examined in one query on the machine thread. Such a batch takes less than a millisecond.
 const LOOKED_AT_ONCE: usize = 2_000;
-/// Rows that are read at once, however few dead letters are asked for.
+/// Minimum number of stored rows read per batch, even if the caller asks for fewer dead letters.
 const READ_AT_LEAST: usize = 100;
 
 /// Converts a dead letter to the form that a caller needs.
 pub(crate) type Convert<T> = fn(&Interface, DeadLetterKey, &DeadLetter) -> T;
 
-/// A search in one interface, and what it has found.
+/// A search for dead letters in one interface, with its results so far.
 pub(crate) struct Selection<T> {
     filter: Filter,
-    /// Most dead letters that are found, but for those of the last one's sequence.
+    /// Maximum number of dead letters to find. May be exceeded to include all dead letters of the last sequence.
     limit: usize,
     convert: Convert<T>,
-    /// Leaves out those that can't be changed now.
+    /// Whether to omit dead letters that cannot be changed now, because they are being redriven or their key is held.
     pub(crate) idle_only: bool,
-    /// Finds exactly the `limit` earliest origins, in that order, rather than the first sequences.
+    /// Whether to find exactly the `limit` dead letters with the earliest origins, in that order, instead of those with
+    /// the first sequences.
     pub(crate) by_origin: bool,
     /// The dead letters found, oldest first.
     pub(crate) found: Vec<T>,
-    /// There are more.
+    /// True if more dead letters match than were returned.
     pub(crate) more: bool,
-    /// Left out because they are being redriven.
+    /// Number of dead letters omitted because they are being redriven.
     pub(crate) being_redriven: u64,
-    /// Left out because they wait for the decision about their key.
+    /// Number of dead letters omitted because their key is held.
     pub(crate) key_held: u64,
-    /// The origin and the key of each one found.
+    /// The origin and the identifying `DeadLetterKey` of each entry in `found`.
     places: Vec<(Sequence, DeadLetterKey)>,
 }
 
@@ -59,11 +61,11 @@ impl<T> Selection<T> {
         }
     }
 
-    /// The dead letters after a sequence whose rows are to be read next.
+    /// Collects the next batch of candidates after the sequence `after`, whose rows must then be read from the store.
     fn candidates(&self, interface: &Interface, after: Sequence) -> Candidates {
         let wanted = self.limit.clamp(READ_AT_LEAST, LOOKED_AT_ONCE);
         let mut filter = self.filter.clone();
-        // Once there are more than enough, only earlier origins can change the result.
+        // Once the limit is exceeded, only earlier origins can change the result.
         let latest = if self.more { self.places.last() } else { None };
         filter.origin_before = latest.map(|(origin, _)| *origin);
         let is_enough = |examined, candidates| examined >= LOOKED_AT_ONCE || candidates >= wanted;
@@ -71,7 +73,7 @@ impl<T> Selection<T> {
         Candidates::collect(interface, position, filter, is_enough)
     }
 
-    /// Adds the rows that fit the filter to those found. Returns false if the search is over.
+    /// Adds the matching dead letters in `rows` to the result. Returns false if the search is complete.
     fn add(&mut self, interface: &Interface, rows: Rows) -> bool {
         for (key, dead_letter) in rows.all.into_iter().flat_map(|rows| rows.found) {
             if self.filter.leaves_out(interface, key, &dead_letter) {
@@ -85,7 +87,7 @@ impl<T> Selection<T> {
                 self.key_held += 1;
                 continue;
             }
-            // A caller continues after a sequence, so all dead letters of one stay together.
+            // The next page resumes after a sequence, so all dead letters of one sequence must be on the same page.
             let last = self.places.last();
             let is_next = last.is_none_or(|(_, last)| last.sequence != key.sequence);
             if !self.by_origin && self.found.len() >= self.limit && is_next {
@@ -102,7 +104,7 @@ impl<T> Selection<T> {
         true
     }
 
-    /// Keeps those with the earliest origins, in that order.
+    /// Sorts the results by origin, and keeps only the first `limit`.
     fn keep_earliest(&mut self) {
         let mut all: Vec<_> = self.places.drain(..).zip(self.found.drain(..)).collect();
         all.sort_by_key(|(place, _)| *place);
@@ -122,7 +124,7 @@ impl Reader {
         let after = Sequence(request.after_sequence);
         let mut page = self.select(name, interface, after, selection).await?;
         let fits = ResponseSize::page().count(&page.found);
-        // Those of one sequence stay together.
+        // Keep all dead letters of one sequence on the same page, even if that exceeds the page's size.
         if let Some(last) = page.found[..fits].last().map(|found| found.sequence) {
             let end = page.found.partition_point(|found| found.sequence <= last);
             page.more |= end < page.found.len();
@@ -135,7 +137,7 @@ impl Reader {
         })
     }
 
-    /// Finds an interface, and checks a filter for it.
+    /// Looks up the interface `name`, and validates `filter` against its configuration.
     pub(crate) async fn dead_letter_filter(
         &self,
         name: &str,
@@ -149,8 +151,8 @@ impl Reader {
         Ok((id, filter))
     }
 
-    /// Looks through an interface's dead letters after a sequence. The state may change meanwhile: each is shown as it
-    /// is when it is looked at.
+    /// Runs `selection` over an interface's dead letters after the sequence `after`. The search is not atomic: each
+    /// dead letter is reported as of the moment when it was examined.
     pub(crate) async fn select<T: Send + 'static>(
         &self,
         name: &str,
@@ -219,7 +221,8 @@ pub(crate) async fn list(
     })
 }
 
-/// Converts the dead letters that were found, each with the position after it. Those that are gone by now are left out.
+/// Converts the dead letters that were found to protobuf, each with the walk position just after it. Dead letters that
+/// have been resolved in the meantime are omitted.
 async fn convert(
     walk: &Walk,
     all: Vec<Candidates>,

@@ -1,4 +1,4 @@
-//! Checks a filter for dead letters, and compares groups, summaries and rows with it.
+//! Validates a dead letter filter, and matches it against groups, in-memory summaries and stored rows.
 
 use crate::calls::convert::dead_letters::cause_of;
 use ordo_core::limits::{DEAD_LETTER_GROUPS_LISTED, REASON_BYTES_MAX};
@@ -12,7 +12,8 @@ use ordo_wire::request::{check_bytes, message_key_of, quoted};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, DeadLetterCause, Reason};
 
-/// A checked filter, in the state's terms: nothing is converted to compare a dead letter with it.
+/// A validated dead letter filter. Names are resolved to the state's numbers up front, so that matching a dead letter
+/// needs no conversion.
 #[derive(Clone, Debug)]
 pub(crate) struct Filter {
     stage: Option<StageNumber>,
@@ -21,25 +22,25 @@ pub(crate) struct Filter {
     failed_from_ms: u64,
     failed_before_ms: Option<u64>,
     key: Option<MessageKey>,
-    /// In lower case; empty for any reason.
+    /// A substring that the reason must contain, in lower case. Empty matches any reason.
     reason: String,
-    /// A group, and the keys that it can have in this interface.
+    /// The id of the wanted group, and the group keys that map to that id in this interface.
     group: Option<(DeadLetterGroupId, Vec<DeadLetterGroupKey>)>,
-    /// The id of one exact reason within the group.
+    /// The id of the one exact failure reason to match within the group, if any.
     reason_id: Option<String>,
-    /// The last sequence to look at.
+    /// The last sequence to examine, or `None` for no limit.
     pub(super) through: Option<Sequence>,
-    /// Leaves out those of this origin and later ones. No request sets it.
+    /// Excludes dead letters with this origin or a later one. Set only internally, never by a request.
     pub(super) origin_before: Option<Sequence>,
-    /// Leaves out those that wait for the decision about their key.
+    /// Whether to match only the dead letters that the group's problem counts, which excludes those whose key is held.
     as_counted: bool,
 }
 
 impl Filter {
-    /// Checks a filter for the interface with this name and configuration.
+    /// Validates `filter` for the interface with this name and configuration.
     ///
     /// # Errors
-    /// If nothing can fit it.
+    /// If the filter is invalid or could never match, as when it names an unknown stage or destination.
     pub(super) fn of(
         name: &str,
         config: &InterfaceConfig,
@@ -99,22 +100,23 @@ impl Filter {
         })
     }
 
-    /// The group that it names.
+    /// Returns the id of the group that the filter names, if any.
     pub(super) fn group(&self) -> Option<DeadLetterGroupId> {
         self.group.as_ref().map(|(id, _)| *id)
     }
 
-    /// True if it names a stage, a destination or a cause.
+    /// Returns true if the filter names a stage, a destination or a cause.
     pub(super) const fn has_place_or_cause(&self) -> bool {
         self.stage.is_some() || self.destination.is_some() || self.cause.is_some()
     }
 
-    /// False if an interface has no dead letter of the group that it names.
+    /// Returns false if the filter names a group of which `interface` has no dead letters.
     pub(super) fn has_group_in(&self, interface: &Interface) -> bool {
         self.group().is_none_or(|id| {
             let groups = interface.dead_letter_groups();
             if self.as_counted && groups.len() > DEAD_LETTER_GROUPS_LISTED {
-                // A survey counts the smaller groups together, in another problem.
+                // The status survey lumps the smaller groups together in a separate problem, so only the largest groups
+                // count here.
                 groups
                     .take(DEAD_LETTER_GROUPS_LISTED)
                     .any(|group| group.id == id)
@@ -124,7 +126,8 @@ impl Filter {
         })
     }
 
-    /// True if either all dead letters of a group in this interface fit it, or none, apart from their times.
+    /// Returns true if, apart from its time range, the filter matches either all or none of the dead letters of each
+    /// group in `interface`.
     pub(super) fn selects_whole_groups(&self, interface: &Interface) -> bool {
         self.key.is_none()
             && self.reason.is_empty()
@@ -133,7 +136,8 @@ impl Filter {
             && !(self.as_counted && interface.hold_scopes().next().is_some())
     }
 
-    /// True if a dead letter that fits otherwise is left out, because it is part of the hold of its key.
+    /// Returns true if a dead letter that otherwise matches is excluded, because `as_counted` is set and the dead
+    /// letter's key is held.
     pub(super) fn leaves_out(
         &self,
         interface: &Interface,
@@ -147,7 +151,8 @@ impl Filter {
         self.failed_from_ms > 0 || self.failed_before_ms.is_some()
     }
 
-    /// True if all dead letters of a group failed within its times, false if none did, and `None` if their rows must tell.
+    /// Returns `Some(true)` if all dead letters of `group` failed within the filter's time range, `Some(false)` if none
+    /// did, and `None` if their rows must be read to tell.
     pub(super) fn spans_group(&self, group: &DeadLetterGroup) -> Option<bool> {
         let times = self.failed_from_ms..self.failed_before_ms.unwrap_or(u64::MAX);
         let first = group.first_failed_at.0;
@@ -158,7 +163,7 @@ impl Filter {
         (last < times.start || first >= times.end).then_some(false)
     }
 
-    /// True if a group has the stage, destination and cause that the filter names.
+    /// Returns true if `group` has the stage, destination and cause that the filter names.
     pub(super) fn fits_group(&self, group: &DeadLetterGroup) -> bool {
         self.stage
             .is_none_or(|stage| group.place == DeadLetterPlace::Stage(stage))
@@ -170,12 +175,12 @@ impl Filter {
                 .is_none_or(|cause| cause == cause_of(group.cause))
     }
 
-    /// False if neither this sequence nor a later one can fit.
+    /// Returns false if neither `sequence` nor any later sequence can match.
     pub(super) fn reaches(&self, sequence: Sequence) -> bool {
         self.through.is_none_or(|through| sequence <= through)
     }
 
-    /// True if a dead letter has what the filter names, as far as its summary says.
+    /// Returns true if a dead letter matches the filter as far as its in-memory summary can tell.
     pub(super) fn may_fit(&self, dead_letter: &DeadLetterSummary) -> bool {
         let destination = dead_letter.at().destination;
         (self.stage.is_none() || destination.is_none())
@@ -194,20 +199,20 @@ impl Filter {
                 .is_none_or(|before| dead_letter.body.origin() < before)
     }
 
-    /// True if it also has the rest.
+    /// Returns true if a dead letter's stored row matches the parts of the filter that `may_fit` could not check.
     pub(super) fn fits(&self, dead_letter: &DeadLetter) -> bool {
         let failed_at_ms = dead_letter.failed_at.0;
         self.stage.is_none_or(|stage| stage == dead_letter.stage)
             && self.failed_from_ms <= failed_at_ms
             && self.failed_before_ms.is_none_or(|before| failed_at_ms < before)
             && (self.key.is_none() || self.key.as_ref() == dead_letter.key())
-            // The parts that are costly come last.
+            // The expensive comparisons come last.
             && self.reason_id.as_ref().is_none_or(|id| *id == reason_id::of(&dead_letter.reason))
             && (self.reason.is_empty() || dead_letter.reason.to_lowercase().contains(&self.reason))
     }
 }
 
-/// Reads `filter.group`: the group, and the id of one of its reasons.
+/// Parses `filter.group` into the id of a group and, optionally, the id of one exact reason in that group.
 fn group_of(text: &str) -> Result<(Option<DeadLetterGroupId>, Option<String>), Failure> {
     if text.is_empty() {
         return Ok((None, None));

@@ -1,5 +1,5 @@
-//! Finds messages in one interface: by what they have, or by when they came. A search by time across interfaces runs
-//! this for each of them.
+//! Finds messages in one interface by id, key, header or origin, or by their time of acceptance. A search by time
+//! across interfaces runs this for each interface.
 
 use super::gaps::Expired;
 use super::query::{Query, accepted_ms};
@@ -18,24 +18,25 @@ use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Messages that have outlived the index, of which one query to the machine names the sequences.
+/// Maximum number of sequences fetched in one query on the machine thread, of messages whose records have outlived the
+/// search index.
 const OUTLIVED_AT_ONCE: usize = 1_000;
 
-/// What the state says of an interface that is searched.
+/// What the in-memory state knows about the interface that is being searched.
 struct Searched {
     id: InterfaceId,
     config: Arc<InterfaceConfig>,
     last: Sequence,
     forgotten: Sequence,
     finished: Sequence,
-    /// See [`Interface::time_disorder_ms`].
+    /// The most by which the interface's message times are out of order. See [`Interface::time_disorder_ms`].
     disorder_ms: u64,
-    /// The first unfinished message of the time asked for.
+    /// The first unfinished message that may be in the requested time range.
     first_unfinished: Sequence,
-    /// What is found without the index: the message that deduplication knows by the id asked for, the origin itself, or
-    /// matches whose records have outlived their terms.
+    /// Matches that are found without the search index: the message that deduplication knows under the requested id,
+    /// the requested origin itself, and messages whose records have outlived their index terms.
     known: Vec<Sequence>,
-    /// Present if records that have outlived their terms may be of the time asked for.
+    /// Set if records that have outlived their index terms may be in the requested time range.
     outlived: Option<Expired>,
 }
 
@@ -75,7 +76,7 @@ impl Reader {
                     .and(Expired::of(interface, from_ms)),
                 known: match id {
                     Some(id) => {
-                        // They differ only if the message was corrected.
+                        // The two sequences differ only if the message was corrected.
                         let both = [interface.sequence_of(id), interface.newest_of(id)];
                         both.into_iter()
                             .flatten()
@@ -112,7 +113,8 @@ impl Reader {
         found.truncate(limit);
         let mut through = found.last().copied().unwrap_or(last);
         let mut messages = self.messages(name, found).await?;
-        // All that came later is of a later time, unless this time is from a clock that was fast.
+        // If the last message found is past the time range, so are all later ones, and the search is complete. A
+        // timestamp in the future proves nothing, since it came from a clock that was ahead.
         let later = accepted.end.saturating_add(disorder_ms)..=self.context.proposer.wall_ms();
         let newest = messages
             .iter()
@@ -133,7 +135,8 @@ impl Reader {
         })
     }
 
-    /// Adds the matches whose records have outlived the index, until there are `limit` of them.
+    /// Adds to `searched.known` up to about `limit` matches among the messages whose records have outlived the search
+    /// index.
     async fn add_outlived(
         &self,
         name: &str,
@@ -181,7 +184,7 @@ impl Reader {
 }
 
 impl Searched {
-    /// The first `limit` sequences after `after` that have what a query names.
+    /// Returns the first `limit` sequences after `after` that match the id, key, header or origin in `query`.
     fn by_term(
         &self,
         store: &StateStore,
@@ -193,7 +196,7 @@ impl Searched {
         let terms = query.terms(&self.config, true, &mut BTreeMap::new());
         let term = terms.first().map(|(term, _)| *term);
         let Some(term) = term.or(query.origin.map(IndexKey::origin)) else {
-            // The interface does not index ids.
+            // The query is by id, and the interface does not index message ids.
             return Ok(known.collect());
         };
         let mut found = store.messages_with(self.id, term, after, limit)?;
@@ -204,7 +207,7 @@ impl Searched {
         Ok(found)
     }
 
-    /// The first `limit` sequences after `after` that may have been accepted at `from_ms` or later.
+    /// Returns the first `limit` sequences after `after` that may have been accepted at `from_ms` or later.
     fn by_time(
         &self,
         store: &StateStore,
@@ -241,7 +244,7 @@ impl Searched {
     }
 }
 
-/// The refusal of a search by a header that an interface does not index.
+/// Returns the error for a search by a header that the interface does not index.
 fn not_indexed(header: &v1::Header, interface: &str, config: &InterfaceConfig) -> Failure {
     let indexed = match &*config.indexed_headers {
         [] => "none".to_owned(),

@@ -1,4 +1,4 @@
-//! Says what a search could not examine.
+//! Reports the gaps in a search: the messages and interfaces that the search could not examine.
 
 use super::walk::{Position, Visitor, Walk};
 use ordo_core::{Interface, InterfaceId, Sequence};
@@ -7,19 +7,20 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, SearchGapKind};
 use std::sync::Arc;
 
-/// Most names of interfaces that a response gives as examples.
+/// Maximum number of interface names that a response gives as examples of a gap.
 pub(super) const EXAMPLES_MAX: usize = 5;
 
-/// An interface whose expired records may have been accepted in a time range.
+/// An interface whose expired records may fall within a search's time range, so that the search may have missed
+/// messages.
 pub(super) struct Expired {
     interface: InterfaceId,
-    /// The first sequence after them.
+    /// The first sequence whose record has not expired.
     first_kept: Sequence,
     from_ms: u64,
 }
 
 impl Expired {
-    /// `None` if the state shows that no record has expired which was accepted at `from_ms` or later.
+    /// Returns `None` if the in-memory state already shows that no expired record was accepted at `from_ms` or later.
     pub(super) fn of(interface: &Interface, from_ms: u64) -> Option<Self> {
         let first_kept = interface.forgotten_through.next();
         if first_kept <= interface.first_sequence || latest_ms(interface) < from_ms {
@@ -37,7 +38,8 @@ impl Expired {
         })
     }
 
-    /// Returns false if the first record that is kept is earlier than the range.
+    /// Returns true if the expired records may reach into the time range. They do not if even the first retained record
+    /// is earlier than the range.
     pub(super) fn reaches_range(&self, store: &StateStore) -> Result<bool, StoreError> {
         if self.from_ms == 0 {
             return Ok(true);
@@ -49,7 +51,8 @@ impl Expired {
     }
 }
 
-/// No message of an interface is later than this; `u64::MAX` if it has not noted that.
+/// Returns an upper bound on the times of the interface's messages, or `u64::MAX` if the interface has not recorded the
+/// time of its last message.
 pub(super) fn latest_ms(interface: &Interface) -> u64 {
     match interface.last_message_at().0 {
         0 => u64::MAX,
@@ -57,7 +60,7 @@ pub(super) fn latest_ms(interface: &Interface) -> u64 {
     }
 }
 
-/// Counts an interface in the gap of a kind.
+/// Adds the interface `name`, with `messages` unexamined messages, to the entry for `kind` in `gaps`.
 pub(super) fn add(gaps: &mut Vec<v1::SearchGap>, kind: SearchGapKind, name: &str, messages: u64) {
     let at = gaps.partition_point(|gap| gap.kind() < kind);
     if gaps.get(at).is_none_or(|gap| gap.kind() != kind) {
@@ -75,7 +78,8 @@ pub(super) fn add(gaps: &mut Vec<v1::SearchGap>, kind: SearchGapKind, name: &str
     }
 }
 
-/// The interfaces with expired records that a walk has entered in its first pass, between `from` and where it is now.
+/// Returns a gap for the interfaces whose expired records may have been accepted at `from_ms` or later. Considers only
+/// the interfaces that the walk's first pass has entered between `from` and the current position.
 pub(super) async fn expired_since(
     walk: &mut Walk,
     from: Option<Position>,

@@ -1,5 +1,5 @@
-//! Finds messages across interfaces. The machine thread says what memory knows and which parts of the index have rows;
-//! another thread reads those with one cursor.
+//! Finds messages across interfaces. The machine thread collects the matches that are known in memory, and the
+//! partitions of the search index that have rows. Another thread then reads those partitions with a single cursor.
 
 use super::gaps::{EXAMPLES_MAX, expired_since};
 use super::query::{Match, Query, accepted_ms};
@@ -15,14 +15,14 @@ use ordo_wire::v1::{self, MatchedBy, Reason};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Lookups in the index after which a call responds. Each takes a few microseconds.
+/// A call responds once it has made this many index lookups. Each takes a few microseconds.
 const LOOKUPS_PER_CALL: usize = 60_000;
-/// Interfaces that one call searches by time, which takes a binary search of the records in each.
+/// Approximate limit on the interfaces that one call searches by time. Each needs a binary search of its records.
 const BY_TIME_PER_CALL: usize = 500;
-/// Work of looking into one interface.
+/// Cost of preparing the search of one interface, in the work units of a `Walk`.
 const PROBE_WORK: usize = 24;
 
-/// What a slice collects.
+/// The inputs and results of one slice of a message search on the machine thread.
 struct Slice {
     query: Arc<Query>,
     readable: Scope,
@@ -30,21 +30,21 @@ struct Slice {
     probes: Vec<Probe>,
 }
 
-/// An interface that has messages, as far as a slice has examined it.
+/// The search of one interface within a slice: what must be read from the store, and the matches so far.
 struct Probe {
     interface: InterfaceId,
     config: Arc<InterfaceConfig>,
     position: Position,
-    /// The last sequence of this slice, if the interface continues in the next.
+    /// The last sequence that this slice covers, if the interface continues in the next slice.
     through: Option<Sequence>,
     is_readable: bool,
     hours: Vec<u32>,
-    /// Messages whose records have outlived the index.
+    /// Sequences whose records have outlived the search index, and so must be read directly.
     outlived: Vec<Sequence>,
     found: BTreeMap<Sequence, Match>,
 }
 
-/// A hit, with the position after it.
+/// A search hit, with the walk position just after it.
 type Hit = (Position, v1::MessageHit);
 
 pub(crate) async fn search(
@@ -93,7 +93,8 @@ pub(crate) async fn search(
     })
 }
 
-/// Moves the walk back to the last match of a response, which may be of the first pass.
+/// Rewinds the walk to just after `last`, the last match in the response. That match may belong to the first pass even
+/// if the walk has begun the second.
 fn continue_after(walk: &mut Walk, last: Option<(&Position, MatchedBy)>) {
     if let Some((position, by)) = last {
         walk.next = Some(position.clone());
@@ -101,8 +102,8 @@ fn continue_after(walk: &mut Walk, last: Option<(&Position, MatchedBy)>) {
     }
 }
 
-/// Finds at most `limit` sequences. Nearly every interface has a low sequence, so those matches come in a second pass, where
-/// they cannot crowd out the others.
+/// Finds at most `limit` matches through the search index. A search text that is a small number matches a sequence on
+/// nearly every interface, so matches by sequence come in a second pass, where they cannot crowd out the others.
 async fn by_terms(
     walk: &mut Walk,
     query: &Arc<Query>,
@@ -126,7 +127,7 @@ async fn by_terms(
             .iter()
             .map(|probe| probe.outlived.len())
             .sum::<usize>();
-        // One more than is wanted shows whether the search has to go on.
+        // Ask for one extra match, which shows whether there is a next page.
         let wanted = limit - found.len() + 1;
         let read = move |store: &StateStore| slice.read(store, wanted).map(|count| (slice, count));
         let (slice, count) = walk.reader.read_store(read).await?;
@@ -202,8 +203,8 @@ impl Slice {
         through
     }
 
-    /// Adds what the store has, and returns the number of lookups. Each interface gets its first `wanted` matches, until
-    /// that many are found in all.
+    /// Adds the matches from the store, and returns the number of index lookups. Each interface gets its first `wanted`
+    /// matches, until that many have been found in total.
     fn read(&mut self, store: &StateStore, wanted: usize) -> Result<usize, StoreError> {
         let mut lookups = Vec::new();
         let mut matches = Vec::new();
@@ -260,7 +261,8 @@ impl Probe {
         }
     }
 
-    /// Says in the response what could not be searched here.
+    /// Counts in `response` an interface that could not be fully searched, because the caller may not read contents
+    /// there or the header is not indexed.
     fn count(&self, query: &Query, response: &mut v1::SearchMessagesResponse) {
         if !self.is_readable && query.is_text() {
             response.interfaces_ids_only += 1;
@@ -279,7 +281,7 @@ fn has_record(interface: &Interface, sequence: Sequence) -> bool {
     sequence <= interface.last_sequence && interface.has_history(sequence)
 }
 
-/// Reads the messages, and leaves out those that are no longer kept or are of another time.
+/// Reads the messages that were found, omitting those that are no longer kept or are outside the requested time range.
 async fn describe(
     walk: &Walk,
     found: Vec<(Position, Match)>,
@@ -347,7 +349,7 @@ async fn by_time(
                 stale_ok: true,
                 ..Default::default()
             };
-            // Most interfaces have nothing in a window of the past, and their first later message shows that.
+            // Most interfaces have no message in a past time range. Reading a single message shows that cheaply.
             if request.accepted_before_ms != 0 {
                 let first = v1::FindMessagesRequest {
                     limit: 1,
@@ -377,7 +379,7 @@ async fn by_time(
     Ok(hits)
 }
 
-/// An interface that was deleted during the search has no messages.
+/// Turns the error for an interface that was deleted during the search into an empty result.
 fn unless_deleted<T: Default>(result: Result<T, Failure>) -> Result<T, Failure> {
     match result {
         Err(failure) if failure.reason == Reason::UnknownInterface => Ok(T::default()),

@@ -1,4 +1,4 @@
-//! What a search for messages looks for. Errors never repeat it: it may identify a patient.
+//! The criteria of a message search. Error messages never echo the search terms, which may identify a patient.
 
 use ordo_core::limits::{HEADER_BYTES_MAX, NAME_BYTES_MAX};
 use ordo_core::{IndexKey, InterfaceConfig, InterfaceId, MessageId, MessageKey, Sequence};
@@ -10,28 +10,29 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use uuid::Uuid;
 
-/// The header in which a gateway stores the control id.
+/// The header in which a gateway stores the HL7 message control id.
 const CONTROL_ID: &str = "MSH-10";
 const TEXT_BYTES_MAX: usize = 1_024;
 
-/// A checked request. A text sets every field that it can stand for.
+/// A validated message search. A free-text search sets every field that the text could be: id, key, header value and
+/// sequence.
 pub(super) struct Query {
     pub(super) id: Option<MessageId>,
     pub(super) key: Option<MessageKey>,
     pub(super) sequence: Option<Sequence>,
     pub(super) origin: Option<Sequence>,
     pub(super) accepted: Range<u64>,
-    /// A header's value, and its name; without a name, any header's.
+    /// The name and value of the wanted header. Without a name, the value may be in any indexed header.
     header: Option<(Option<String>, String)>,
     id_term: Option<IndexKey>,
     key_term: Option<IndexKey>,
 }
 
-/// How a message matches.
+/// The field by which a message matches a search.
 #[derive(Clone)]
 pub(super) struct Match {
     pub(super) by: MatchedBy,
-    /// The header's name, or empty.
+    /// The name of the matching header if `by` is `Header`, and otherwise empty.
     pub(super) header: String,
 }
 
@@ -45,7 +46,7 @@ impl Match {
 }
 
 impl Query {
-    /// Reads a search across interfaces.
+    /// Validates a request for a search across interfaces.
     pub(super) fn of_search(request: &v1::SearchMessagesRequest) -> Result<Self, Failure> {
         check(request)?;
         let accepted = range_of(request.accepted_from_ms, request.accepted_before_ms);
@@ -68,7 +69,7 @@ impl Query {
         })
     }
 
-    /// Reads a search in one interface.
+    /// Validates a request for a search in one interface.
     pub(super) fn of_find(request: &v1::FindMessagesRequest) -> Result<Self, Failure> {
         let id = id_of(&request.message_id)?;
         let key = message_key_of(&request.key)?;
@@ -116,7 +117,7 @@ impl Query {
         matches!(self.header, Some((None, _)))
     }
 
-    /// Returns true if an interface does not index the header, or, for a text, the control id.
+    /// Returns true if the interface does not index the wanted header or, for a free-text search, the control id.
     pub(super) fn lacks_index(&self, config: &InterfaceConfig) -> bool {
         self.header.as_ref().is_some_and(|(name, _)| {
             let name = name.as_deref().unwrap_or(CONTROL_ID);
@@ -124,7 +125,8 @@ impl Query {
         })
     }
 
-    /// The matches among messages whose records have outlived the index.
+    /// Returns the matches among `sequences`, whose records have outlived the search index and so are compared
+    /// directly.
     pub(super) fn among_outlived(
         &self,
         store: &StateStore,
@@ -170,7 +172,8 @@ impl Query {
         Ok(found)
     }
 
-    /// What to look up in an interface's index, the best match first. `hashed` keeps the terms of headers by name.
+    /// Returns the terms to look up in an interface's search index, best match first. Unless `is_readable` is true,
+    /// only the message id is searched. `hashed` caches the header terms by header name.
     pub(super) fn terms(
         &self,
         config: &InterfaceConfig,
@@ -247,7 +250,7 @@ pub(super) fn check_period(from_ms: u64, before_ms: u64) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Refuses a request that gives more than one of these fields.
+/// Fails if more than one of `fields` is set. Each entry is a field's name and whether the request sets it.
 fn check_one_of(fields: [(&str, bool); 4]) -> Result<(), Failure> {
     let mut given = fields.iter().filter(|(_, is_given)| *is_given);
     if let (Some((first, _)), Some((second, _))) = (given.next(), given.next()) {
@@ -262,12 +265,13 @@ fn id_of(given: &[u8]) -> Result<Option<MessageId>, Failure> {
     Ok(id.transpose()?.map(MessageId))
 }
 
-/// A period, which has no end if `before_ms` is 0.
+/// Returns the time range from `from_ms` to `before_ms`, which is open-ended if `before_ms` is 0.
 pub(super) const fn range_of(from_ms: u64, before_ms: u64) -> Range<u64> {
     from_ms..if before_ms == 0 { u64::MAX } else { before_ms }
 }
 
-/// When a message was accepted, in milliseconds since 1970: the first event of its history.
+/// Returns when a message was accepted, in milliseconds since 1970: the creation time of a copy, or else the time of
+/// the first event in its history.
 pub(super) fn accepted_ms(message: &v1::Message) -> u64 {
     match message.made_at_ms {
         0 => message.events.first().map_or(0, |event| event.at_ms),

@@ -1,5 +1,6 @@
-//! The scan behind every search for dead letters. Their summaries are in memory, and are compared with the filter on the
-//! machine thread, some at a time. Only the rows of the candidates that remain are read, on another thread.
+//! The scan behind every search for dead letters. Summaries of the dead letters are in memory, and are matched against
+//! the filter in batches on the machine thread. Only the stored rows of the remaining candidates are read, on another
+//! thread.
 
 use super::filter::Filter;
 use super::walk::{Position, Visit, Walk};
@@ -13,31 +14,33 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use std::sync::Arc;
 
-/// Rows after which a call responds.
+/// A call responds once it has read this many rows.
 pub(super) const ROWS_PER_CALL: usize = 20_000;
-/// Work that a row counts as, so that those of one slice can be converted in another.
+/// Cost of one row to be read, in the work units of a `Walk`. It is high enough that all rows found in one slice can be
+/// converted in one further slice.
 pub(super) const ROW_WORK: usize = 32;
-/// Work of resolving a filter's names for an interface.
+/// Cost of resolving a filter's names for one interface, in the work units of a `Walk`.
 const FILTER_WORK: usize = 24;
 
-/// Dead letters of one interface whose summaries fit the filter.
+/// The dead letters of one interface whose in-memory summaries match the filter.
 pub(super) struct Candidates {
     pub(super) interface: InterfaceId,
     pub(super) incarnation: Incarnation,
     pub(super) config: Arc<InterfaceConfig>,
     pub(super) position: Position,
-    /// The last sequence that was examined, if later ones are left.
+    /// The last sequence that was examined, or `None` if no later dead letters remain.
     pub(super) through: Option<Sequence>,
     filter: Filter,
-    /// Number of summaries that were examined.
+    /// Number of dead letter summaries that were examined.
     examined: usize,
     pub(super) keys: Vec<DeadLetterKey>,
-    /// Those whose rows fit, too.
+    /// The candidates whose stored rows also match the filter.
     pub(super) found: Vec<(DeadLetterKey, DeadLetter)>,
 }
 
 impl Candidates {
-    /// Examines the summaries after a position, until `is_enough` says so of the numbers of summaries and of candidates.
+    /// Examines the dead letter summaries after `position`. Stops once `is_enough` returns true for the number of
+    /// summaries examined and the number of candidates found.
     pub(super) fn collect(
         interface: &Interface,
         position: Position,
@@ -52,7 +55,7 @@ impl Candidates {
             .dead_letters
             .iter_from(Sequence(last.0.saturating_add(1)));
         for summary in summaries.take_while(|summary| filter.reaches(summary.sequence)) {
-            // A caller continues after a sequence, so all dead letters of one stay together.
+            // The scan resumes after a sequence, so all dead letters of one sequence must be in the same batch.
             if examined > 0 && summary.sequence != last && is_enough(examined, keys.len()) {
                 through = Some(last);
                 break;
@@ -77,17 +80,17 @@ impl Candidates {
     }
 }
 
-/// Candidates whose rows have been read.
+/// Dead letter candidates whose stored rows have been read.
 pub(super) struct Rows {
     pub(super) all: Vec<Candidates>,
-    /// Number of rows that were read.
+    /// Number of stored dead letter rows that were read.
     count: usize,
-    /// The position before the first row that was not read.
+    /// The walk position just before the first unread row, or `None` if all rows were read.
     rest: Option<Position>,
 }
 
 impl Rows {
-    /// Reads the candidates' rows with `row`, until more than `wanted` fit.
+    /// Reads the candidates' rows with the function `row`, until more than `wanted` match the filter.
     pub(super) fn read(
         mut all: Vec<Candidates>,
         wanted: usize,
@@ -120,7 +123,7 @@ impl Rows {
 }
 
 impl Reader {
-    /// Runs [`Rows::read`] on the store.
+    /// Runs [`CandidateRows::read`] on a thread that reads the store.
     pub(super) async fn read_rows(
         &self,
         all: Vec<Candidates>,
@@ -133,7 +136,7 @@ impl Reader {
     }
 }
 
-/// What one slice of a walk collects.
+/// The dead letter candidates that one slice of a walk collects.
 pub(super) struct Scan {
     filter: v1::DeadLetterFilter,
     candidates: Vec<Candidates>,
@@ -147,18 +150,19 @@ impl Scan {
         }
     }
 
-    /// The filter for an interface; `None` if none of its dead letters can fit.
+    /// Resolves the filter for `interface`. Returns `None` if none of the interface's dead letters can match.
     pub(super) fn filter_for(&self, interface: &Interface, visit: &mut Visit) -> Option<Filter> {
         if interface.dead_letters.is_empty() {
             return None;
         }
         visit.spend(FILTER_WORK);
-        // What is wrong with a checked filter is a stage or destination that this interface does not have.
+        // The filter was validated earlier, so an error only means that this interface lacks the stage or destination.
         let filter = Filter::of(&interface.name, &interface.config, &self.filter).ok()?;
         filter.has_group_in(interface).then_some(filter)
     }
 
-    /// Collects an interface's candidates. Returns the last sequence that is done, if the slice ends within it.
+    /// Collects an interface's candidates. Returns the last completed sequence if the slice's budget runs out within
+    /// the interface.
     pub(super) fn add(
         &mut self,
         interface: &Interface,
@@ -178,8 +182,8 @@ impl Scan {
         through
     }
 
-    /// Reads the candidates' rows, and adds their number to `rows`. Once more than `wanted` fit it stops, and moves the
-    /// walk back to the first row that it has not read.
+    /// Reads the candidates' rows, and adds the number read to `rows`. Stops once more than `wanted` match, and then
+    /// rewinds the walk to the first unread row.
     pub(super) async fn read(
         self,
         walk: &mut Walk,
@@ -201,7 +205,8 @@ impl Scan {
     }
 }
 
-/// Removes the dead letters that a filter leaves out because their key is held, which their rows do not say.
+/// Removes the dead letters that the filter excludes because their key is held. This needs the state, since the stored
+/// rows do not show key holds.
 fn without_held(mut all: Vec<Candidates>, view: &LeaderView<'_>) -> Vec<Candidates> {
     for candidates in &mut all {
         if let Some(interface) = view.state.interface(candidates.interface) {
@@ -212,7 +217,7 @@ fn without_held(mut all: Vec<Candidates>, view: &LeaderView<'_>) -> Vec<Candidat
     all
 }
 
-/// Refuses a filter that nothing can fit. Only a single interface has to have its stage and destination.
+/// Fails if `filter` is invalid. Its stage and destination must exist only if the walk is over a single interface.
 pub(super) async fn check(walk: &Walk, filter: &v1::DeadLetterFilter) -> Result<(), Failure> {
     let Some(name) = &walk.only else {
         let anywhere = v1::DeadLetterFilter {

@@ -1,4 +1,5 @@
-//! Counts dead letters by group and by interface: from the groups in memory where the filter allows, else from the rows.
+//! Counts dead letters by group and by interface. Uses the in-memory group counts where the filter allows, and
+//! otherwise reads the stored rows.
 
 use super::filter::Filter;
 use super::scan::{Candidates, ROW_WORK, ROWS_PER_CALL, Scan, check};
@@ -20,21 +21,22 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Most groups in a response.
+/// Maximum number of groups in a response.
 const GROUPS_MAX: usize = 100;
-/// Groups that a call tracks. With more, it keeps only the largest tenth.
+/// Maximum number of groups that a call tracks. When there are more, only the largest tenth of this number is kept.
 const GROUPS_TRACKED: usize = 20_000;
-/// Examples that one question to the machine thread finds.
+/// Number of groups for which one query on the machine thread finds an example dead letter.
 const EXAMPLES_AT_ONCE: usize = 2;
 
-/// What a slice collects.
+/// The results of one slice of a dead letter summary: interfaces counted from memory, and candidates whose rows must be
+/// read.
 struct Slice {
     scan: Scan,
     by_reason: bool,
     counted: Vec<Counted>,
 }
 
-/// An interface whose dead letters were counted from its groups.
+/// An interface whose dead letters were counted from its in-memory groups, without reading rows.
 struct Counted {
     interface: InterfaceId,
     config: Arc<InterfaceConfig>,
@@ -43,14 +45,15 @@ struct Counted {
     groups: Vec<DeadLetterGroup>,
 }
 
-/// A group across interfaces.
+/// The totals of one dead letter group across interfaces.
 struct Sum {
     group: v1::DeadLetterGroup,
-    /// The first and the last interface that have some of it.
+    /// The first and the last interface seen that have dead letters in this group.
     interfaces: (InterfaceId, InterfaceId),
 }
 
-/// A group, and the id of one exact reason in it, which is empty unless reasons are counted apart.
+/// The key of a total: the group's id, and the id of one exact reason in the group. The latter is empty unless reasons
+/// are counted separately.
 type SumId = (DeadLetterGroupId, String);
 
 #[derive(Default)]
@@ -58,7 +61,7 @@ struct Sums {
     by_reason: bool,
     groups: BTreeMap<SumId, Sum>,
     interfaces: BTreeMap<Arc<str>, v1::InterfaceDeadLetters>,
-    /// The interface that the previous page has begun.
+    /// The interface in which the previous page ended. It is not counted again among a group's interfaces.
     continued: Option<Arc<str>>,
 }
 
@@ -68,7 +71,8 @@ pub(crate) async fn summarize(
     by_reason: bool,
 ) -> Result<v1::SummarizeDeadLettersResponse, Failure> {
     check(walk, filter).await?;
-    // The id of the whole group would select more than was counted.
+    // If the filter names one exact reason, report by reason too. The id of the whole group would select more dead
+    // letters than were counted.
     let by_reason = by_reason || filter.group.contains(reason_id::SEPARATOR);
     let begun = walk
         .next
@@ -147,7 +151,8 @@ impl Slice {
     }
 }
 
-/// Counts an interface's matching dead letters from its largest groups; `None` if these do not tell.
+/// Counts an interface's matching dead letters from its largest in-memory groups. Returns `None` if the groups are not
+/// enough, so that rows must be read.
 fn from_groups(
     interface: &Interface,
     filter: &Filter,
@@ -283,7 +288,7 @@ fn largest(groups: BTreeMap<SumId, Sum>, count: usize) -> Vec<(SumId, Sum)> {
     groups
 }
 
-/// Reads one row for each group that has no reason yet.
+/// Gives each group that has no example yet the reason and sequence of one of its dead letters.
 async fn with_examples(
     walk: &Walk,
     sums: Vec<(SumId, Sum)>,

@@ -1,29 +1,33 @@
 //! Translates between times and the sequences of one interface, by bisection.
 //!
-//! A clock that was set back leaves times out of order, and a copy from below feature level 5 has no time of its own. So
-//! each time that the bisection meets counts as no earlier and no later than those that led to it, and such a copy has
-//! the time of the message before it; all other messages are called originals here. The sequences that it looks at do
-//! not depend on what is searched, and hardly on the ends of the range. All questions about an interface therefore agree
-//! on one order in which times never fall.
+//! Two things complicate this: a clock that was set back leaves times out of order, and a copy made below feature level
+//! 5 has no timestamp. The bisection therefore clamps each time that it reads between the times that led to it, and
+//! gives such a copy the time of the preceding message. In this module, an *original* is any message that has its own
+//! timestamp.
 //!
-//! A filter by time is exact all the same: it widens its range by [`Interface::time_disorder_ms`], and checks the time of
-//! each message in there.
+//! The sequences that the bisection probes do not depend on the value searched for, and hardly on the ends of the
+//! range. All queries on an interface therefore agree on one order in which times never decrease.
+//!
+//! A filter by time is still exact: it widens its range by [`Interface::time_disorder_ms`], and checks the actual time
+//! of each message in the wider range.
 
 use ordo_core::{Interface, Sequence};
 use std::ops::Range;
 
-/// The place at which a bisection has ended.
+/// The result of a bisection: a point between two consecutive messages that have their own timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Border {
-    /// The time of the last original before it; 0 if there is none.
+    /// The time of the last timestamped message before the border, or 0 if there is none.
     pub(super) time_before_ms: u64,
-    /// The sequences between that original and the next one, or the ends of the range. Only copies have them.
+    /// `copies_from..copies_end` are the sequences between the timestamped messages on either side of the border, or
+    /// the ends of the searched range. All of them are copies without a timestamp.
     pub(super) copies_from: u64,
     pub(super) copies_end: u64,
 }
 
-/// Finds the border before the first original for whose sequence and time `is_later` holds. No time counts as later
-/// than `latest_ms`. `first_original` returns the first original of a range, with its time of acceptance.
+/// Finds the border before the first timestamped message in `sequences` for whose sequence and time `is_later` returns
+/// true. Times are capped at `latest_ms`. `first_original` returns the first timestamped message in a range, as its
+/// sequence and time.
 pub(super) fn bisect<E>(
     sequences: Range<u64>,
     mut latest_ms: u64,
@@ -35,7 +39,8 @@ pub(super) fn bisect<E>(
     let mut earliest_ms = 0;
     let mut copies_end = high.max(low);
     while low < high {
-        // The number with the most trailing zeros.
+        // Probe the sequence in `low..high` with the most trailing zeros, so that the probes hardly depend on the ends
+        // of the range.
         let zeros = ((low - 1) ^ (high - 1)).ilog2();
         let middle = (high - 1) >> zeros << zeros;
         let Some((at, time_ms)) = first_original(middle..high)? else {
@@ -56,7 +61,7 @@ pub(super) fn bisect<E>(
     })
 }
 
-/// The time of an unfinished message, if it has one of its own.
+/// Returns the timestamp of an unfinished message, or `None` for a copy that has none or a sequence without a slot.
 pub(super) fn time_of_slot(interface: &Interface, sequence: u64) -> Option<u64> {
     let slot = interface.slot(Sequence(sequence))?;
     slot.listed_at(Sequence(sequence)).map(|at| at.0)

@@ -1,4 +1,4 @@
-//! Visits many interfaces on the machine thread, a slice of about a millisecond at a time, and continues from a cursor.
+//! Iterates over many interfaces on the machine thread in slices of about a millisecond, and can resume from a cursor.
 
 use crate::access::Caller;
 use crate::calls::scope::Scope;
@@ -10,45 +10,46 @@ use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
 use std::sync::Arc;
 
-/// Work of one slice. Comparing a dead letter's summary with a filter counts as 1.
+/// Work budget of one slice. One unit is the cost of matching a dead letter's summary against a filter.
 pub(super) const SLICE_WORK: usize = 32_000;
-/// Work of reaching an interface, which is in no processor's cache.
+/// Base cost of visiting an interface, in work units. It accounts for the CPU cache misses.
 const INTERFACE_WORK: usize = 8;
-/// Slices after which a call responds.
+/// A call responds with a cursor once it has taken this many slices.
 const SLICES_PER_CALL: usize = 200;
 
-/// Where a walk continues: at the first interface that has this name or a later one.
+/// The position at which a walk resumes: the first interface whose name is `name` or sorts after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Position {
     pub(super) name: Arc<str>,
-    /// In the interface of that very name, the sequences through this one are done.
+    /// The last completed sequence of the interface called exactly `name`.
     pub(super) after: Sequence,
-    /// Number of interfaces before it.
+    /// Number of interfaces that the walk has passed before this position.
     pub(super) passed: u64,
 }
 
-/// What a visitor is given for an interface.
+/// The position and work budget that a visitor gets along with an interface.
 pub(super) struct Visit {
-    /// The interface, and the last sequence that is done.
+    /// The interface's name, and the last sequence that earlier slices have completed.
     pub(super) position: Position,
-    /// Work that is left in this slice.
+    /// The remaining work budget of this slice.
     pub(super) work: usize,
 }
 
-/// Visits an interface. Returns the last sequence that is done, if some are left for another slice.
+/// A function that visits one interface and updates the state `S`. Returns the last completed sequence if the interface
+/// must continue in another slice, and otherwise `None`.
 pub(super) type Visitor<S> = fn(&mut S, &Interface, &mut Visit) -> Option<Sequence>;
 
-/// The interfaces of one call, and its place among them.
+/// An iteration over the interfaces that one call selects, with the current position.
 pub(crate) struct Walk {
     pub(super) reader: Reader,
     scope: Scope,
-    /// The only interface, if the request names one.
+    /// The name of the single interface to visit, if the request names one.
     pub(super) only: Option<Arc<str>>,
-    /// `None` at the end.
+    /// The position at which the next slice starts, or `None` once all interfaces have been visited.
     pub(super) next: Option<Position>,
-    /// True while the interfaces are visited a second time.
+    /// True during the second pass over the interfaces, in which a message search finds matches by sequence.
     pub(super) is_second_pass: bool,
-    /// Number of interfaces, once [`Walk::count`] has run in this call or an earlier one.
+    /// Total number of interfaces, set by [`Walk::count`] in this call or carried in the cursor from an earlier one.
     pub(super) total: u64,
     slices: usize,
 }
@@ -60,7 +61,7 @@ impl Visit {
 }
 
 impl Position {
-    /// The same interface, after another sequence.
+    /// Returns the position in the same interface just after the sequence `after`.
     pub(super) fn after(&self, after: Sequence) -> Self {
         Self {
             after,
@@ -70,7 +71,8 @@ impl Position {
 }
 
 impl Walk {
-    /// Checks a request's selection and cursor, and confirms that this node leads.
+    /// Starts a walk: validates the request's selection of interfaces and its cursor, and confirms that this node is
+    /// the leader.
     pub(crate) async fn begin(
         reader: &Reader,
         caller: &Caller,
@@ -112,12 +114,13 @@ impl Walk {
         &self.scope
     }
 
-    /// Returns true if this call may take another slice.
+    /// Returns true if interfaces remain and this call may take another slice.
     pub(super) const fn goes_on(&self) -> bool {
         self.next.is_some() && self.slices < SLICES_PER_CALL
     }
 
-    /// Visits the next interfaces until the slice's work is spent. The state may change between slices.
+    /// Calls `visitor` for the next interfaces until the slice's work budget is spent. The replicated state may change
+    /// between slices.
     pub(super) async fn slice<S: Send + 'static>(
         &mut self,
         mut state: S,
@@ -154,14 +157,14 @@ impl Walk {
             }
             (state, None)
         };
-        // `begin` has made sure that this node leads.
+        // `begin` has already confirmed leadership, so a read without confirmation is enough.
         let (state, next) = self.reader.read(true, look).await?;
         self.next = next;
         self.slices += 1;
         Ok(state)
     }
 
-    /// Counts the interfaces from the position on, which stays where it is.
+    /// Sets `total` to the number of interfaces from the current position on, without moving the position.
     pub(super) async fn count(&mut self) -> Result<(), Failure> {
         let next = self.next.clone();
         let slices = self.slices;
@@ -177,7 +180,7 @@ impl Walk {
         Ok(())
     }
 
-    /// The response's `next_cursor`.
+    /// Encodes the walk's position as the response's `next_cursor`, which is empty at the end.
     pub(super) fn cursor(&self) -> String {
         let Some(Position {
             name,
@@ -193,13 +196,13 @@ impl Walk {
     }
 }
 
-/// Reads the pass, the number of interfaces and the position.
+/// Parses a cursor into whether the walk is in its second pass, the total number of interfaces, and the position.
 fn read_cursor(cursor: &str) -> Option<(bool, u64, Position)> {
     if cursor.is_empty() {
         return Some((false, 0, Position::default()));
     }
     let mut parts = cursor.splitn(5, '.');
-    // No count or sequence is that high, and so none can overflow.
+    // Reject values that no real count or sequence reaches, so that later arithmetic cannot overflow.
     let mut number = || {
         parts
             .next()?

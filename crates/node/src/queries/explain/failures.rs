@@ -1,5 +1,5 @@
-//! Sentences about failures that are not what they seem: excused by a circuit breaker, reported as an outage, or
-//! unable to hold a key.
+//! Explains failures that do not have their usual effect: those that a circuit breaker excuses, those that are reported
+//! as an outage although other messages pass, and those that cannot hold a key because the message has none.
 
 use super::{in_brackets, span};
 use crate::leader::LeaderView;
@@ -8,11 +8,13 @@ use ordo_core::{
 };
 use std::collections::BTreeSet;
 
-/// Dead letters and key holds that are examined for a failure without a key, and how many are read from the store.
+/// Maximum number of dead letters, and of key holds, that are examined to find a failed message without a key.
 const EXAMINED_MAX: usize = 10_000;
+/// Maximum number of candidate dead letters that are read from the store to see whether they have a key.
 const READ_MAX: usize = 16;
 
-/// "waits for the circuit breaker, which has excused failures here for 93.0 s (KeyError) because …"
+/// Describes a message whose failures the circuit breaker excuses. Example: "waits for the circuit breaker, which has
+/// excused failures here for 93.0 s (KeyError) because …".
 pub(super) fn excused(trouble: &Trouble, dependency: &str, view: &LeaderView<'_>) -> String {
     format!(
         "waits for the circuit breaker, which has excused failures here for {}{} because the {dependency} fails other \
@@ -22,7 +24,7 @@ pub(super) fn excused(trouble: &Trouble, dependency: &str, view: &LeaderView<'_>
     )
 }
 
-/// The reasons that [`excused`] may quote.
+/// Returns the failure reasons that [`excused`] may quote, so that they can be redacted.
 pub(super) fn quoted(interface: &Interface) -> impl Iterator<Item = String> {
     let in_stages = interface
         .stages
@@ -34,7 +36,8 @@ pub(super) fn quoted(interface: &Interface) -> impl Iterator<Item = String> {
         .map(|(_, trouble)| trouble.reason.clone())
 }
 
-/// Names the messages that keep being reported unavailable while others pass.
+/// Returns a sentence for each message for which a stage or receiver keeps being reported unavailable while other
+/// messages pass.
 pub(super) fn suspects(interface: &Interface) -> impl Iterator<Item = String> {
     let in_stages = interface.stages.keys().filter_map(|stage| {
         Some((
@@ -55,7 +58,8 @@ pub(super) fn suspects(interface: &Interface) -> impl Iterator<Item = String> {
     })
 }
 
-/// Names a message that has failed where keys are held, but had none.
+/// Returns a warning if a message without a key has failed under a policy that holds keys, so that related messages are
+/// not held back.
 pub(super) fn without_key(interface: &Interface, view: &LeaderView<'_>) -> Option<String> {
     let config = &interface.config;
     let holds_keys = |at: &DeadLetterKey| match at.destination {

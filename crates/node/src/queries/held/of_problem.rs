@@ -1,4 +1,5 @@
-//! The messages that one problem counts. The survey says which they are, and the state what has become of them since.
+//! Lists the messages that belong to one problem. The survey of all interfaces says which messages those are, and the
+//! current state says what has happened to them since.
 
 use super::rejections::{self, Candidates};
 use super::{LISTED_AT_ONCE, Reader, held_destinations, held_head, held_key};
@@ -40,7 +41,8 @@ impl Reader {
                     .members(id)
                     .iter()
                     .filter(|member| after.is_none_or(|after| follows(**member, after)));
-                // Final rejections have no generation, so they come before all holds of keys.
+                // Final rejections have generation 0 and sort before all key holds, so none remain once the cursor is
+                // at a key hold.
                 let rejected_by = if after.is_none_or(|after| after.generation == 0) {
                     row.rejecting_dependency(id)
                 } else {
@@ -87,7 +89,8 @@ impl Reader {
     }
 }
 
-/// A generation alone identifies the hold of a key.
+/// Returns true if `member` comes after the cursor `after`. If the cursor is at a key hold, only the generations are
+/// compared, since a generation identifies the hold.
 fn follows(member: Member, after: Member) -> bool {
     match after.generation {
         0 => member > after,
@@ -95,7 +98,8 @@ fn follows(member: Member, after: Member) -> bool {
     }
 }
 
-/// `None` if the message has been resolved since the survey.
+/// Describes the current state of one message of a problem. Returns `None` if the message has been resolved since the
+/// survey.
 fn describe(interface: &Interface, view: &LeaderView<'_>, member: Member) -> Option<v1::Held> {
     let Member { generation, at } = member;
     let dead_letter = view.dead_letter(interface.id, at);
@@ -146,7 +150,8 @@ fn describe(interface: &Interface, view: &LeaderView<'_>, member: Member) -> Opt
     })
 }
 
-/// It has no turn, because each probe raises that.
+/// Describes a message whose failures the circuit breaker excuses. The entry carries no turn, because each probe raises
+/// the turn.
 fn excused(interface: &Interface, at: DeadLetterKey, message: v1::Held) -> Option<v1::Held> {
     let (trouble, last) = match at.destination {
         Some(number) => {

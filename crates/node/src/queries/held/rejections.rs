@@ -1,4 +1,5 @@
-//! The listed final rejections of a problem. The survey only counts them, so each page reads its own from the state.
+//! Adds a problem's final rejections to the list of its messages. The survey only counts the rejections that are listed
+//! for an operator, so each page reads them from the state.
 
 use super::Reader;
 use crate::calls::leadership::stopped;
@@ -9,19 +10,19 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// What one interface may add to a page.
+/// The messages of one interface that may go on a page.
 pub(super) struct Candidates {
     pub(super) interface: InterfaceId,
     pub(super) members: Vec<Member>,
-    /// The dependency whose listed rejections are still to be added to the members.
+    /// The stage or receiver whose listed final rejections must still be added to `members`.
     pub(super) rejected_by: Option<DependencyId>,
-    /// The listed rejections through this one have been read.
+    /// The last listed final rejection that has been read. Reading continues after it.
     pub(super) after: Option<DeadLetterKey>,
 }
 
 impl Reader {
-    /// Returns the members in order, with the listed rejections among them. If those are more than `limit`, the list ends
-    /// with the first one too many, and true comes with it.
+    /// Merges the listed final rejections into the candidates' members, and returns all members in order. If there are
+    /// more than `limit` rejections, the list ends with the first excess one, and the returned flag is true.
     pub(super) async fn with_rejections(
         &self,
         candidates: Vec<Candidates>,
@@ -72,7 +73,8 @@ impl Reader {
         Ok((members, last.is_some()))
     }
 
-    /// Gives each final rejection the reason and the time from its message's history.
+    /// Replaces the reason and time of each final rejection, which come from a shared alarm, with those in the
+    /// message's own history.
     pub(super) async fn with_own_reasons(
         &self,
         described: Vec<(InterfaceId, v1::Held)>,
@@ -100,7 +102,7 @@ impl Reader {
     }
 }
 
-/// Describes a listed rejection by its alarm.
+/// Describes a listed final rejection, using the time and reason of the alarm for its stage or receiver.
 pub(super) fn describe(
     interface: &Interface,
     at: DeadLetterKey,

@@ -1,6 +1,7 @@
-//! Describes the last repair that has ended, and finds out whether its stages have changed anything.
+//! Describes the most recently finished repair, and finds out whether reprocessing changed any of its messages.
 //!
-//! That takes all its interfaces: on most quiet ones, even a right worker changes no message.
+//! The comparison covers all interfaces of the repair, because on a low-traffic interface even a correct worker often
+//! changes no message.
 
 use crate::calls::leadership::stopped;
 use crate::calls::scope::Scope;
@@ -13,13 +14,14 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use std::sync::Arc;
 
-/// Time for which a repair is shown.
+/// How long a finished repair is shown.
 const SHOWN_FOR_MS: u64 = 24 * 3_600_000;
-/// Copies that are compared, and sequences that are looked at for them.
+/// Maximum number of reprocessed copies that are compared with their sources.
 const COMPARED_MAX: u64 = 2_000;
+/// Maximum number of sequences that are examined to find the reprocessed copies.
 const EXAMINED_MAX: u64 = 10_000;
 
-/// The last repair of one interface.
+/// One interface's share of a finished repair, which may span many interfaces.
 struct Part {
     name: Arc<str>,
     interface: InterfaceId,
@@ -30,7 +32,7 @@ struct Part {
     made_at: Option<WallTime>,
 }
 
-/// What the stages have made of a message.
+/// The result of the stages for one version of a message.
 struct Version {
     status: Status,
     destinations: DestinationSet,
@@ -112,7 +114,8 @@ impl Reader {
         }))
     }
 
-    /// The number of reprocessed copies that were compared, or `None` at the first that has changed or is no such copy.
+    /// Returns the number of reprocessed copies that were compared with their sources, all unchanged. Returns `None` as
+    /// soon as a copy has changed, or a part does not begin with a reprocessed copy.
     async fn count_unchanged(&self, parts: &[Part]) -> Result<Option<u64>, Failure> {
         let mut compared = 0;
         let mut examined = 0;
@@ -147,7 +150,8 @@ impl Reader {
         Ok(Some(compared))
     }
 
-    /// `None` if the copy or the version that it replaces has no result to compare.
+    /// Returns whether `copy` has the same result as the version that it replaces, or `None` if either has no result to
+    /// compare.
     async fn is_unchanged(&self, part: &Part, copy: Version) -> Result<Option<bool>, Failure> {
         let Some(source) = self
             .version(part, copy.details.resend_of.unwrap_or_default())

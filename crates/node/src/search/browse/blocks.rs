@@ -1,7 +1,8 @@
-//! Finds the blocks of finished messages that cannot match a destination or the outcome `delivered`.
+//! Skips blocks of finished messages that cannot match a filter on a destination or on the outcome `delivered`.
 //!
-//! A block has [`INDEX_BLOCK`] sequences, and its last one has a term for each destination that none of them was meant
-//! for or delivered to. A block without such a term may have matches.
+//! A block is [`INDEX_BLOCK`] consecutive sequences. If no message in a block was addressed to a destination, or none
+//! was delivered to it, the search index has a term that says so, stored under the block's last sequence. A block
+//! without such a term may have matches.
 
 use super::LIMITS;
 use super::criteria::Outcome;
@@ -12,24 +13,26 @@ use ordo_core::{INDEX_BLOCK, IndexKey, Sequence};
 use ordo_storage::StoreError;
 use std::ops::Range;
 
-/// The sequences with which a range begins.
+/// The leading sequences of a range, in scan order, that can all be skipped or must all be examined.
 pub(super) enum Run {
-    /// None of them matches.
+    /// No sequence in this run matches.
     Skipped(Range<u64>),
+    /// Sequences in this run may match.
     Possible(Range<u64>),
 }
 
-/// The terms that a scan has read last.
+/// A cache of the block terms that a scan has most recently read from the index.
 #[derive(Default)]
 pub(super) struct Blocks {
     term: Option<IndexKey>,
-    /// The numbers of the blocks, and for each whether it has the term.
+    /// The numbers of the cached blocks. `has_term` says for each of them whether it has `term`.
     read: Range<u64>,
     has_term: Vec<bool>,
 }
 
 impl Blocks {
-    /// The first run of a range of finished messages.
+    /// Returns the first run of `part`, a range of finished messages, in the order of `direction`. Adds the cost of
+    /// index lookups to `work`.
     pub(super) fn first_run(
         &mut self,
         source: &Source,
@@ -45,7 +48,8 @@ impl Blocks {
         let wants_delivered = criteria.outcome == Some(Outcome::Delivered);
         let term = match criteria.destination_in(&source.config, &source.destinations) {
             Some((number, destination)) => {
-                // Terms have the numbers of their time, as records do.
+                // Index terms, like records, use the number that the destination had at the time, so end the run where
+                // that number changes.
                 let earlier = destination.extension.earlier_numbers.iter();
                 let changes = earlier.flat_map(|earlier| [earlier.after, earlier.through]);
                 let borders = changes
@@ -96,12 +100,12 @@ impl Blocks {
     }
 }
 
-/// The number of a sequence's block, from 1.
+/// Returns the number of the block that contains `sequence`. Blocks are numbered from 1.
 const fn block_of(sequence: u64) -> u64 {
     sequence.div_ceil(INDEX_BLOCK)
 }
 
-/// The first sequence of a block.
+/// Returns the first sequence of a block.
 const fn start_of(block: u64) -> u64 {
     (block - 1) * INDEX_BLOCK + 1
 }

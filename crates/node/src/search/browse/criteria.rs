@@ -1,4 +1,4 @@
-//! The filters of a list, and whether a slot or a record passes them.
+//! The filters of a message list, and the checks of whether a slot or a stored record passes them.
 
 use super::super::query::{check_header, check_period, range_of};
 use super::payload::Pattern;
@@ -23,7 +23,7 @@ pub(super) enum Outcome {
     Rejected,
 }
 
-/// A checked request.
+/// The validated filters of a `BrowseMessages` request.
 pub(super) struct Criteria {
     pub(super) accepted: Range<u64>,
     processed_from_ms: u64,
@@ -33,7 +33,8 @@ pub(super) struct Criteria {
     key: Option<MessageKey>,
     pub(super) header: Option<Header>,
     pub(super) payload: Option<Pattern>,
-    /// The term of the header, or else of the key. A message has it from when it got that value.
+    /// The index term for the header filter, or else for the key filter. A message is indexed under the term from the
+    /// moment that it gets that value.
     pub(super) contents_term: Option<IndexKey>,
 }
 
@@ -82,12 +83,13 @@ impl Criteria {
         })
     }
 
-    /// No message matches that was finished before this time.
+    /// Returns the time at which a matching message must still have been unfinished. Messages that finished earlier
+    /// cannot match.
     pub(super) fn unfinished_at_ms(&self) -> u64 {
         self.processed_from_ms.max(self.delivered_from_ms)
     }
 
-    /// The number of filters besides the range of acceptance.
+    /// Returns the number of filters that are set, not counting the range of acceptance times.
     pub(super) fn count(&self) -> usize {
         let given = [
             self.unfinished_at_ms() > 0,
@@ -100,7 +102,7 @@ impl Criteria {
         given.into_iter().map(usize::from).sum()
     }
 
-    /// A term that every finished match has in the index.
+    /// Returns an index term that every finished match has, if the filters imply one.
     pub(super) fn term(&self) -> Option<IndexKey> {
         self.contents_term.or(match self.outcome {
             Some(Outcome::Undelivered(why)) => Some(IndexKey::outcome(why)),
@@ -110,7 +112,7 @@ impl Criteria {
         })
     }
 
-    /// Returns true if it selects by the receivers' replies, which [`Self::admits_replies`] checks.
+    /// Returns true if the outcome filter depends on the receivers' replies, which [`Self::admits_replies`] checks.
     pub(super) const fn is_by_reply(&self) -> bool {
         matches!(
             self.outcome,
@@ -118,7 +120,8 @@ impl Criteria {
         )
     }
 
-    /// Checks the replies to a finished message. Those that came after its delivery are in its `events`.
+    /// Returns true if the replies to a finished message match the outcome filter. Replies that arrived after the
+    /// delivery are in `events`, not in the record.
     pub(super) fn admits_replies(
         &self,
         (config, destinations): (&InterfaceConfig, &[Destination]),
@@ -144,7 +147,7 @@ impl Criteria {
             })
     }
 
-    /// Returns true if a record does not say what one of the receivers in question replied.
+    /// Returns true if `record` does not have the reply of some destination that the filters select.
     pub(super) fn lacks_replies(
         &self,
         (config, destinations): (&InterfaceConfig, &[Destination]),
@@ -155,7 +158,8 @@ impl Criteria {
         all.any(|(number, ..)| record.lacks_settlement(number))
     }
 
-    /// A stage's final rejection counts for each destination that the message was still meant for.
+    /// Returns true if a stage's final rejection matches the filter for the destination `number`. Such a rejection
+    /// counts for every destination in `meant`, to which the message was still addressed.
     fn admits_rejection_in_stage(&self, meant: DestinationSet, number: DestinationNumber) -> bool {
         self.outcome == Some(Outcome::Rejected) && meant.contains(number)
     }
@@ -167,7 +171,7 @@ impl Criteria {
         }
     }
 
-    /// Returns true if [`Self::admits_record`] needs an interface's destinations.
+    /// Returns true if [`Self::admits_record`] needs the state of an interface's destinations.
     pub(super) fn needs_destinations(&self) -> bool {
         self.destination.is_some() || self.outcome == Some(Outcome::Delivered) || self.is_by_reply()
     }
@@ -182,7 +186,7 @@ impl Criteria {
         name.is_some_and(|name| config.destination_number(name).is_none())
     }
 
-    /// The destination that is asked for, with its present number.
+    /// Returns the destination that the filter names, with its current number.
     pub(super) fn destination_in<'a>(
         &self,
         config: &InterfaceConfig,
@@ -192,7 +196,8 @@ impl Criteria {
         Some((number, destinations.get(usize::from(number.0))?))
     }
 
-    /// Checks all but the header, the payload, and a key whose term has led to the message.
+    /// Returns true if an unfinished message passes the filters. Does not check the header or the payload, nor the key
+    /// if the index lookup was by key.
     pub(super) fn admits_slot(
         &self,
         (config, destinations): (&InterfaceConfig, &[Destination]),
@@ -204,7 +209,7 @@ impl Criteria {
                 if slot.given_up() == Some(GivenUp::Rejected) {
                     return self.admits_rejection_in_stage(slot.destinations, number);
                 }
-                // An error that is followed by another attempt is no rejection yet.
+                // An error reply that will be followed by another attempt does not count as a rejection yet.
                 let is_repeated = sequence > destination.checkpoint && !destination.is_held();
                 let attempts = slot.attempts_at(sequence, number, destination);
                 return attempts.is_some_and(|attempts| self.admits_attempts(attempts))
@@ -215,7 +220,7 @@ impl Criteria {
                 None if sequence <= destination.checkpoint => Outcome::Delivered,
                 None => Outcome::Waiting,
             };
-            // A refusal that holds its destination has failed, and waits.
+            // A rejected message that holds its destination counts as both failed and waiting.
             let is_refused =
                 destination.refused.is_some() && sequence == destination.checkpoint.next();
             let is_wanted = |wanted| {
@@ -237,7 +242,8 @@ impl Criteria {
                 || self.destinations(config, destinations, sequence).any(fits))
     }
 
-    /// Checks all but the header, the payload and the replies. `has_term` says that the index has led to the message.
+    /// Returns true if a finished message passes the filters, apart from those on the header, the payload and the
+    /// replies. `has_term` is true if the message was found through the index.
     pub(super) fn admits_record(
         &self,
         (config, destinations): (&InterfaceConfig, &[Destination]),
@@ -256,7 +262,7 @@ impl Criteria {
                 let own = own.map_or(Outcome::Delivered, Outcome::Undelivered);
                 record.destinations.contains(number) && outcome.is_none_or(|wanted| wanted == own)
             }),
-            // These include what destinations did that have been removed since.
+            // Without a destination filter, outcomes at destinations that have since been removed count too.
             Some(Outcome::Delivered) => was_delivered(record, numbers.collect()),
             Some(Outcome::Undelivered(why)) => {
                 record.undelivered_anywhere().any(|cause| cause == why)
@@ -279,8 +285,9 @@ impl Criteria {
             && self.admits_times(record.status, progress, settled_at)
     }
 
-    /// Checks a message that was not finished before [`Self::unfinished_at_ms`]. `progress` is when it was made or last
-    /// completed a stage. When a stage failed or filtered it is not kept, so that counts as late enough.
+    /// Checks the filters on processing and delivery time, for a message that had not finished before
+    /// [`Self::unfinished_at_ms`]. `progress` is when the message was created or last completed a stage. The time at
+    /// which a stage failed or filtered a message is not stored, so such a message always counts as late enough.
     fn admits_times(
         &self,
         status: Status,
@@ -301,7 +308,8 @@ impl Criteria {
         self.key.is_none() || has_term && self.header.is_none() || self.key.as_ref() == key
     }
 
-    /// The destinations in question that existed for a sequence, with the numbers that they had then, and their names.
+    /// Returns the destinations that the filter selects and that existed for `sequence`, each as (number at that time,
+    /// state, name).
     fn destinations<'a>(
         &'a self,
         config: &'a InterfaceConfig,

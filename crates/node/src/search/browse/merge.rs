@@ -1,8 +1,9 @@
-//! Merges the matches of many interfaces into one page, and counts them.
+//! Merges the matches of many interfaces into one page, and counts the matches.
 //!
-//! Each interface has a head: the place of its next sequence that is not examined. The one whose head comes first takes
-//! the next step, so all matches before that head are known. Until an interface is opened, its head is a bound that the
-//! state gives, and most interfaces of a large prefix are never opened.
+//! This is a k-way merge. Each interface has a *head*: the list position of its next unexamined sequence. The interface
+//! whose head comes first takes the next step, so all matches before that head are known. Until an interface is opened
+//! for scanning, its head is only a bound derived from the in-memory state. Most interfaces of a large prefix are never
+//! opened.
 
 use super::super::walk::{Visit, Walk};
 use super::LIMITS;
@@ -22,74 +23,80 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Steps after which the thread that reads the store is given back, so that a call whose caller has left ends.
+/// Number of merge steps after which the thread that reads the store is released, so that a call stops if its caller
+/// has disconnected.
 const STEPS_AT_ONCE: usize = 256;
-/// The first window of an interface among others.
+/// Initial scan window, in messages, of each interface when several are merged.
 const FIRST_WINDOW: usize = 4;
-/// Steps that an interface takes when it is opened, if they mostly show that it has no match: for its slots, its records
-/// and its dead letters.
+/// Maximum number of scan steps that an interface takes right when it is opened, if the filters select rare messages.
+/// One step each for the slots, the records and the dead letters usually shows that there is no match.
 const OPENING_STEPS: usize = 3;
 
-/// What a call asks for.
+/// The parameters of one `BrowseMessages` call.
 pub(super) struct BrowseQuery {
     pub(super) criteria: Criteria,
     pub(super) direction: Direction,
-    /// The border at which it begins.
+    /// The list position from the request's cursor, at which the page begins. `None` for the newest messages.
     pub(super) from: Option<Place>,
     pub(super) limit: usize,
-    /// The request names one interface, so the order needs no times.
+    /// True if the request names a single interface, so that sequences determine the order and no times are needed.
     pub(super) is_single: bool,
-    /// It is given back when the last thread is done with this call.
+    /// The call's concurrency permit, released when the last thread is done with the call.
     pub(super) _permit: OwnedSemaphorePermit,
 }
 
-/// One interface of a call.
+/// One interface's input to the merge, with the progress of its scan.
 pub(super) struct Stream {
     pub(super) source: Source,
-    /// The sequences of the time range.
+    /// The interface's sequences that fall within the requested time range.
     pub(super) range: Range<u64>,
-    /// Those of them that this call has passed.
+    /// The part of `range` that this call's page has covered.
     pub(super) passed: Range<u64>,
-    /// `None` until it is opened.
+    /// The scan for matches, or `None` until the interface is opened.
     pub(super) scan: Option<Scan>,
     opening_steps: usize,
-    /// Matches whose places are not known yet.
+    /// Sequences of matches whose list positions are not known yet.
     unplaced: Vec<u64>,
-    /// True if its place in the queue is that of its next sequence, rather than a bound.
+    /// True if the interface's key in the merge queue is the actual position of its next sequence, rather than a bound.
     is_placed: bool,
     counting: Option<Scan>,
 }
 
+/// The state of one call's merge. It moves between the thread that reads the store and the machine thread.
 pub(super) struct Merge {
     pub(super) query: Arc<BrowseQuery>,
-    /// In order of their names.
+    /// One input per interface, sorted by name.
     pub(super) streams: Vec<Stream>,
     outcomes_indexed_after: Option<ClusterTime>,
-    /// The streams that have sequences left, by their heads.
+    /// Indexes of the streams that have unexamined sequences, keyed by the position of the next such sequence.
     queue: BTreeMap<Rank, usize>,
-    /// The first matches so far with their streams: at most one more than a page.
+    /// The first matches found so far, each with the index of its stream. At most one more than fits on a page.
     pub(super) found: BTreeMap<Rank, usize>,
-    /// The streams that the present pass over all of them has left, the next one last.
+    /// Indexes of the streams that the current pass has yet to visit, in reverse order so that the next one can be
+    /// popped.
     left: Vec<usize>,
-    /// Streams that wait for the machine thread. Those from the queue have their heads with them.
+    /// Streams that are waiting for data from the machine thread, as (stream index, request, former key in `queue`).
+    /// The key is `None` for a stream taken from `left`.
     waiting: Vec<(usize, Need, Option<Rank>)>,
-    /// Work that is left.
+    /// The remaining work budget.
     work: usize,
-    /// The border at which the page ends; `None` at the end of the list.
+    /// The list position at which the page ends, or `None` if the page reaches the end of the list.
     until: Option<Place>,
     pub(super) matches: u64,
 }
 
-/// Works on the store's thread for a while. Returns true if nothing is left to do.
+/// A function that does a bounded amount of work on the thread that reads the store. Returns true if nothing is left to
+/// do.
 type Steps = fn(&mut Merge, &StateStore) -> Result<bool, StoreError>;
 
 impl Merge {
-    /// Takes what the state says of the interfaces, and finds the time range in each.
+    /// Copies what the in-memory state knows about the walk's interfaces, and finds the sequences of the requested time
+    /// range in each.
     pub(super) async fn begin(walk: &mut Walk, query: BrowseQuery) -> Result<Self, Failure> {
         let query = Arc::new(query);
         let mut sources = Vec::new();
         while walk.next.is_some() {
-            // The last one may continue in this slice.
+            // Pass in the last source again, since its interface may continue in this slice.
             let slice = (
                 Arc::clone(&query),
                 sources.pop().into_iter().collect::<Vec<_>>(),
@@ -122,17 +129,17 @@ impl Merge {
             .await
     }
 
-    /// Examines messages until the first matches are known, or the work is spent.
+    /// Examines messages until a page of matches is known, or the work budget is spent.
     pub(super) async fn search(self, reader: &Reader) -> Result<Self, Failure> {
         self.run(reader, Self::merge).await
     }
 
-    /// The first place that is not examined.
+    /// Returns the first list position that has not been examined, or `None` if all have.
     pub(super) fn head(&self) -> Option<&Rank> {
         self.queue.keys().next()
     }
 
-    /// Finds the sequences that each interface has between the two borders of the page.
+    /// Ends the page at `until`, and finds for each interface the sequences that lie between the page's start and end.
     pub(super) async fn end_at(
         mut self,
         reader: &Reader,
@@ -143,7 +150,8 @@ impl Merge {
             .await
     }
 
-    /// Counts the matches of all pages. Returns false with it if the work was spent before all were counted.
+    /// Counts the matches on all pages. The returned flag is true if the count is exact, and false if the work budget
+    /// ran out first.
     pub(super) async fn count(mut self, reader: &Reader) -> Result<(Self, bool), Failure> {
         (self.work, self.left) = (LIMITS.count_work, (0..self.streams.len()).rev().collect());
         let merge = self
@@ -159,7 +167,8 @@ impl Merge {
         Ok((merge, is_exact))
     }
 
-    /// Takes steps on the store's thread, and has the machine thread answer their questions in between.
+    /// Runs `steps` on the thread that reads the store until it is done. In between, the machine thread supplies the
+    /// data that the steps have requested.
     async fn run(mut self, reader: &Reader, steps: Steps) -> Result<Self, Failure> {
         loop {
             let read = move |store: &StateStore| steps(&mut self, store).map(|done| (self, done));
@@ -192,7 +201,7 @@ impl Merge {
         self.waiting.is_empty()
     }
 
-    /// Takes a step for each stream that is left.
+    /// Runs `step` for a batch of the streams in `left`. Returns true if none remain.
     fn pass(
         &mut self,
         store: &StateStore,
@@ -264,7 +273,7 @@ impl Merge {
     fn merge(&mut self, store: &StateStore) -> Result<bool, StoreError> {
         let query = &*self.query;
         let reading = query.reading(store, self.outcomes_indexed_after);
-        // One more match shows that the list goes on, but is not worth a scan of payloads.
+        // One extra match shows that there is a next page, but is not worth a scan of payloads.
         let wanted = query.limit + usize::from(query.criteria.payload.is_none());
         for _ in 0..STEPS_AT_ONCE {
             let Some(next) = self.queue.first_entry() else {
@@ -273,8 +282,9 @@ impl Merge {
             let stream = &mut self.streams[*next.get()];
             let surplus = self.found.len().checked_sub(wanted);
             let last = surplus.and_then(|surplus| self.found.keys().nth_back(surplus));
-            // A page can end only at the place of a message. While a stream with an earlier head waits, others are
-            // only opened, so that the work is spent where it brings the call forward.
+            // A page can end only at the position of an actual message, so a stream whose head is just a bound is
+            // always opened. An open stream pauses while one with an earlier head waits for the machine thread, so that
+            // the budget is spent where it extends the page.
             let pauses = stream.is_placed && (self.work == 0 || !self.waiting.is_empty());
             if pauses || last.is_some_and(|last| last < next.key()) {
                 return Ok(true);
@@ -324,12 +334,14 @@ impl BrowseQuery {
         }
     }
 
-    /// Returns true if no message of an interface can be found.
+    /// Returns true if no message of the interface can match, because the interface lacks the requested header index or
+    /// destination.
     fn excludes(&self, source: &Source) -> bool {
         self.criteria.lacks_index(&source.config) || self.criteria.lacks_destination(&source.config)
     }
 
-    /// A time before the cursor's counts as that, so that no call leads back, whatever has changed since the last one.
+    /// Returns the sort key of a message. A time that lies before the cursor in the call's direction is clamped to the
+    /// cursor's time, so that paging never goes backward, whatever has changed since the last call.
     fn rank(&self, source: &Source, time_ms: u64, sequence: u64) -> Rank {
         let time_ms = match (&self.from, self.direction) {
             (Some(from), Direction::Older) => time_ms.min(from.time_ms),
@@ -359,7 +371,8 @@ impl Stream {
         }
     }
 
-    /// The part of the time range that is beyond a border; all of it without one.
+    /// Returns the part of `self.range` that lies beyond `border` in `direction`, or the whole range if there is no
+    /// border.
     fn beyond(
         &mut self,
         store: &StateStore,
@@ -380,9 +393,11 @@ impl Stream {
         Ok(overlap(&self.range, &side))
     }
 
-    /// Opens it, or examines its next window. Returns the matches and the new head. It can be repeated after a [`Need`].
+    /// Opens the stream, or examines its next window. Returns the matches and the position of the next unexamined
+    /// sequence. Safe to repeat after a [`MachineRequest`] has been answered.
     ///
-    /// Opening takes none of the call's work: every call has to do that anew, and must get further than the last one.
+    /// Opening is not charged to the call's work budget, because every call has to open the streams again and must
+    /// still get further than the previous call.
     fn advance(
         &mut self,
         query: &BrowseQuery,

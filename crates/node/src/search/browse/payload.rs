@@ -1,4 +1,4 @@
-//! Decides whether a payload has a text, anywhere or in an HL7 field. Errors repeat neither the text nor the field.
+//! Searches a payload for a text, either anywhere or in one HL7 field. Error messages never echo the text or the field.
 
 use memchr::memmem::Finder;
 use ordo_hl7::charset::Charset;
@@ -9,22 +9,23 @@ use ordo_wire::v1::{self, SearchGapKind};
 
 const VALUE_BYTES_MAX: usize = 1_024;
 
-/// A checked [`v1::PayloadFilter`].
+/// A validated [`v1::PayloadFilter`].
 pub(super) struct Pattern {
     field: Option<FieldPath>,
-    /// In lower case, unless it has to be equal.
+    /// The text to search for, in lower case unless `is_exact` is set.
     value: String,
     is_exact: bool,
-    /// True if it is about the payloads as they were ingested.
+    /// True to search the payloads as they were ingested, instead of the current ones.
     pub(super) in_original: bool,
-    /// Finds the value in a payload whose ASCII letters are in lower case. `None` if it may be written otherwise there.
+    /// A fast byte search for `value` in a payload whose ASCII letters have been lowercased. `None` if the payload may
+    /// encode the value differently, through its character set or an escape sequence.
     ascii: Option<Finder<'static>>,
 }
 
-/// A field such as `PID-3`, or a part of it such as `PID-3.4.1`.
+/// An HL7 field such as `PID-3`, or a part of a field such as `PID-3.4.1`.
 struct FieldPath {
     segment: String,
-    /// The numbers of the field, its component and its subcomponent, from 1.
+    /// The 1-based numbers of the field and, if given, the component and the subcomponent.
     numbers: Vec<usize>,
 }
 
@@ -46,7 +47,7 @@ impl Pattern {
                 Failure::field("payload.field", text)
             })?),
         };
-        // In a field, a punctuation mark may be a delimiter, and so be written as an escape sequence.
+        // In an HL7 field, a punctuation mark may be a delimiter, and would then appear as an escape sequence.
         let is_literal =
             |byte: u8| byte.is_ascii() && (field.is_none() || !byte.is_ascii_punctuation());
         let lower = folded(&filter.value);
@@ -63,7 +64,7 @@ impl Pattern {
         })
     }
 
-    /// An error says why the payload could not be examined.
+    /// Returns whether `payload` matches, or the reason why it could not be examined.
     pub(super) fn matches(&self, payload: &[u8]) -> Result<bool, SearchGapKind> {
         let message = || Message::read(payload).map_err(|_| SearchGapKind::NotHl7);
         let finder = self.ascii.as_ref();
@@ -74,7 +75,7 @@ impl Pattern {
             (None, Some(has_ascii)) => Ok(has_ascii),
             (None, None) => {
                 let charset = message().map_or(Charset::ASCII, |message| message.msh().charset());
-                // A few bytes that are not UTF-8 must not hide a text that is.
+                // Also try lossy UTF-8, so that a few invalid bytes do not hide a match in otherwise valid text.
                 let found = self.examine(payload, charset, |text| self.fits(text));
                 if found != Ok(true) && self.fits(&String::from_utf8_lossy(payload)) {
                     Ok(true)
@@ -85,7 +86,8 @@ impl Pattern {
         }
     }
 
-    /// Tries `fits` on the text of these bytes.
+    /// Decodes `bytes` in `charset` and applies `fits` to the text. Fails if an unknown character set leaves the result
+    /// uncertain.
     fn examine(
         &self,
         bytes: &[u8],
@@ -93,7 +95,8 @@ impl Pattern {
         fits: impl Fn(&str) -> bool,
     ) -> Result<bool, SearchGapKind> {
         let text = charset.read(bytes).ok_or(SearchGapKind::UnknownCharset)?;
-        // The Latin sets agree on most letters of Latin-1, and on no others.
+        // If the character set had to be guessed, a mismatch proves nothing for a value with characters beyond Latin-1.
+        // The Latin character sets agree on most Latin-1 letters, but on no others.
         let is_guess = || {
             str::from_utf8(bytes).is_err()
                 && charset.decode(bytes).is_none()
@@ -117,7 +120,7 @@ impl Pattern {
             ('T', encoding.subcomponent),
             ('E', encoding.escape),
         ];
-        // MSH-1 is the separator itself.
+        // MSH-1 is the field separator itself, so the field numbers of MSH are offset by one.
         let number = path.numbers[0] - usize::from(path.segment == "MSH");
         let segments = message.segments();
         let named = segments.filter(|segment| segment.name() == path.segment.as_bytes());
@@ -132,7 +135,8 @@ impl Pattern {
         };
         let mut result = Ok(false);
         for repetition in named.flat_map(|segment| segment.field(number).repetitions()) {
-            // In HL7 a value stands for the first part of a field that has several.
+            // By HL7 convention, a reference to a field with several components also means the first component, so try
+            // both.
             let whole = path.numbers.get(1).is_none().then(|| repetition.raw());
             let component = repetition.component(path.numbers.get(1).copied().unwrap_or(1));
             for bytes in whole.into_iter().chain([component]) {
@@ -172,15 +176,16 @@ impl FieldPath {
     }
 }
 
-/// A text in lower case, whatever follows it: a sigma has another form at the end of a word.
+/// Folds `text` to lower case for comparison. The Greek final sigma is normalized too, so that a letter's form does not
+/// depend on what follows it.
 fn folded(text: &str) -> String {
     text.to_lowercase().replace('ς', "σ")
 }
 
-/// Replaces the escape sequences that stand for delimiters, and leaves all others.
+/// Replaces the HL7 escape sequences that stand for delimiters, and leaves all other escape sequences unchanged.
 fn unescaped(text: &str, escape: char, delimiters: [(char, u8); 5]) -> String {
     let mut plain = String::with_capacity(text.len());
-    // Every second piece is between two escape characters.
+    // The pieces at odd indexes lie between two escape characters.
     for (at, piece) in text.split(escape).enumerate() {
         let delimiter = delimiters
             .iter()

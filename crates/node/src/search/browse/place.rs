@@ -1,4 +1,4 @@
-//! The order of the list, and the cursors into it. A cursor has no contents.
+//! The sort order of the message list, and cursors into the list. A cursor holds no message contents.
 
 use ordo_core::limits::INTERFACE_NAME_BYTES_MAX;
 use ordo_wire::status::Failure;
@@ -6,10 +6,12 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// A message's place in the list, oldest first. As a border, it is just before that message.
+/// A message's position in the list, ordered by time, interface name and sequence, oldest first. When used as a border
+/// between pages, it means the point just before that message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
-    /// 0 in the list of a single interface, which its sequences put in order.
+    /// The time under which the message is listed. Always 0 in the list of a single interface, which is ordered by
+    /// sequence alone.
     pub(super) time_ms: u64,
     pub(super) name: Arc<str>,
     pub(super) sequence: u64,
@@ -22,7 +24,7 @@ pub(super) enum Direction {
     Newer,
 }
 
-/// Sorts places in the order in which a call reaches them.
+/// A list position with a direction, which sorts in the order in which a call in that direction reaches the positions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rank(pub(super) Direction, pub(super) Place);
 
@@ -42,7 +44,8 @@ impl PartialOrd for Rank {
 }
 
 impl Rank {
-    /// The border at which a call has just passed this message, or has just not.
+    /// Returns the page border just past this message in the call's direction if `is_passed` is true, and otherwise the
+    /// border just short of it.
     pub(super) fn border(&self, is_passed: bool) -> Place {
         let is_above = is_passed == (self.0 == Direction::Newer);
         Place {
@@ -60,12 +63,12 @@ impl Direction {
         }
     }
 
-    /// The sequence of a range that comes first.
+    /// Returns the sequence of `range` that comes first in this direction.
     pub(super) fn first(self, range: &Range<u64>) -> Option<u64> {
         self.ordered(range.clone()).next()
     }
 
-    /// Ascending items in the order of this direction.
+    /// Iterates over `ascending` in this direction, that is, in reverse for `Older`.
     pub(super) fn ordered<T>(
         self,
         mut ascending: impl DoubleEndedIterator<Item = T>,
@@ -76,7 +79,7 @@ impl Direction {
         })
     }
 
-    /// The part of a range that comes no later than one of its sequences.
+    /// Returns the part of `range` from its beginning in this direction up to and including `last`.
     pub(super) const fn through(self, range: &Range<u64>, last: u64) -> Range<u64> {
         match self {
             Self::Older => last..range.end,
@@ -84,7 +87,7 @@ impl Direction {
         }
     }
 
-    /// The part of a range that comes after `first`, with which it begins.
+    /// Returns the rest of `range` after `first`, which must be the leading part of `range` in this direction.
     pub(super) const fn after(self, range: &Range<u64>, first: &Range<u64>) -> Range<u64> {
         match self {
             Self::Older => range.start..first.start,
@@ -92,7 +95,7 @@ impl Direction {
         }
     }
 
-    /// The cursor that leads from a border in this direction; empty for none.
+    /// Encodes a cursor that continues from `border` in this direction. Returns an empty string if there is no border.
     pub(super) fn cursor(self, border: Option<&Place>) -> String {
         let mark = match self {
             Self::Older => 'o',
@@ -104,7 +107,8 @@ impl Direction {
     }
 }
 
-/// Reads a request's cursor. `only` is the interface that the request names.
+/// Parses a request's cursor into a direction and a starting position. `only` is the single interface that the request
+/// names, if any.
 pub(super) fn read_cursor(
     cursor: &str,
     only: Option<&str>,
@@ -116,7 +120,7 @@ pub(super) fn read_cursor(
             "n" => Direction::Newer,
             _ => return None,
         };
-        // No time or sequence is that high, and so none can overflow.
+        // Reject values that no real time or sequence reaches, so that later arithmetic cannot overflow.
         let mut number = || {
             parts
                 .next()?
@@ -144,13 +148,14 @@ pub(super) fn read_cursor(
     })
 }
 
-/// The sequences that two ranges have in common.
+/// Returns the intersection of two ranges.
 pub(super) fn overlap(a: &Range<u64>, b: &Range<u64>) -> Range<u64> {
     let start = a.start.max(b.start);
     start..a.end.min(b.end).max(start)
 }
 
-/// The part of a range that no border separates from one of its sequences. A border is just before its sequence.
+/// Splits `range` just before each of `borders`, and returns the piece that contains `sequence`. For example, `1..10`
+/// with the borders 3 and 8 gives `3..8` for sequence 5.
 pub(super) fn around(
     mut range: Range<u64>,
     sequence: u64,

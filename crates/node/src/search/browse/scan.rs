@@ -1,8 +1,11 @@
-//! Finds the matches in a range of one interface's sequences, a window at a time.
+//! Finds the matches in a range of one interface's sequences, one window at a time.
 //!
-//! The oldest sequences are kept only for dead letters and open late rejections.
-//! Then come those with records, of which the index names
-//! the candidates if the filters have a term, and the blocks that have no match. Then come those with slots.
+//! An interface's sequences fall into three regions, from oldest to newest:
+//!
+//! - Expired messages, of which only dead letters and open late rejections are kept.
+//! - Finished messages, which have stored records. The search index names the candidates if the filters have a term,
+//!   and the blocks that cannot match.
+//! - Unfinished messages, which have slots in memory.
 
 use super::LIMITS;
 use super::blocks::{Blocks, Run};
@@ -15,47 +18,53 @@ use ordo_storage::{StateStore, StoreError};
 use ordo_wire::v1::SearchGapKind;
 use std::ops::Range;
 
-/// Work of a lookup in the index, and of a record that is far from the others. The next row of a cursor counts as 1.
+/// Cost of one index lookup, or of reading an isolated record, in work units. Reading the next consecutive row costs 1.
 pub(super) const LOOKUP_WORK: usize = 16;
-/// Sequences for each record from which on they count as far from each other.
+/// If a window has more than this many sequences per record to read, each record is charged as a separate lookup.
 const FAR_APART: u64 = 64;
-/// Work of a question to the machine thread, and the slots and bytes of payloads that count as 1.
+/// Cost of one query on the machine thread, in work units.
 const QUESTION_WORK: usize = 64;
+/// Number of examined slots that cost one work unit.
 const SLOTS_PER_WORK: u64 = 16;
+/// Number of scanned payload bytes that cost one work unit.
 const BYTES_PER_WORK: usize = 1 << 10;
-/// Bytes of payloads at which a window ends.
+/// A scan window ends once its payloads reach this many bytes.
 const WINDOW_BYTES: usize = 8 << 20;
 
-/// What the steps of one call share.
+/// The read-only inputs that all scan steps of one call share.
 #[derive(Clone, Copy)]
 pub(super) struct Reading<'a> {
     pub(super) store: &'a StateStore,
     pub(super) criteria: &'a Criteria,
-    /// See [`StateStore::outcomes_indexed_after`].
+    /// The time after which the outcomes of all finished messages are indexed. See
+    /// [`StateStore::outcomes_indexed_after`].
     pub(super) outcomes_indexed_after: Option<ClusterTime>,
 }
 
+/// The progress of a scan for matches through one interface's sequences.
 pub(super) struct Scan {
     direction: Direction,
-    /// The sequences that are not examined yet.
+    /// The sequences that have not been examined yet.
     pub(super) rest: Range<u64>,
-    /// Most candidates of the next window. It doubles, so that little is read in vain where matches are common.
+    /// Maximum number of candidates in the next window. Starts small and doubles with each step, so that few records
+    /// are read needlessly where matches are common.
     window: usize,
-    /// Sequences in which the index is expected to have about that many.
+    /// Estimated number of sequences over which the index has about `window` candidates. Used when scanning backward.
     span: u64,
-    /// The term has needed more than one window. Until then, reading the terms of blocks would cost more than it saves.
+    /// True once the index term has filled more than one window. Until then, reading the block terms would cost more
+    /// than it saves.
     is_term_common: bool,
     blocks: Blocks,
-    /// Messages that could not be examined.
+    /// Ranges of messages that could not be examined, each with the reason.
     pub(super) gaps: Vec<(SearchGapKind, Range<u64>)>,
-    /// Work since its owner has last taken it.
+    /// Work units spent since the merge last collected them.
     pub(super) work: usize,
 }
 
-/// Some sequences of a range, in the order of the scan. No other sequence of that range can match.
+/// A range of sequences, and its candidates in scan order. No other sequence in the range can match.
 type Window<T> = (Range<u64>, Vec<T>);
 
-/// True if a record says what the receivers replied.
+/// Returns true if `record` has the receivers' replies recorded.
 fn has_replies(record: &Record) -> bool {
     record.unlisted != Unlisted::NotRecorded
 }
@@ -74,7 +83,8 @@ impl Scan {
         }
     }
 
-    /// Examines the next window, and returns at most `wanted` matches. It can be repeated after a [`Need`].
+    /// Examines the next window, and returns the sequences of at most `wanted` matches. Safe to repeat after a
+    /// [`MachineRequest`] has been answered.
     pub(super) fn step(
         &mut self,
         source: &mut Source,
@@ -140,7 +150,7 @@ impl Scan {
             }
         }
         self.truncate(&mut covered, &mut candidates, wanted);
-        // What is beyond the window now will be examined again.
+        // Clip the new gaps to the truncated window, since the sequences beyond it will be examined again.
         for (_, range) in &mut self.gaps[gaps_before..] {
             *range = overlap(range, &covered);
         }
@@ -153,7 +163,8 @@ impl Scan {
             .collect())
     }
 
-    /// The first window of messages that all have records. `term` is one that each match among them has.
+    /// Examines the first window of `part`, in which all messages have records. `term`, if given, is an index term that
+    /// every match there has.
     fn recorded(
         &mut self,
         source: &Source,
@@ -174,7 +185,7 @@ impl Scan {
                 let window = self.first_of(&run, run.clone());
                 self.finished(source, reading, window, false)
             }
-            // A lookup reads a whole window, however short the run is.
+            // Look up the term over all of `part`, since a lookup reads a whole window however short the run is.
             (Run::Possible(_), Some(term)) => {
                 let window = self.with_term(source, reading.store, term, &part)?;
                 self.is_term_common |= window.0 != part;
@@ -183,7 +194,7 @@ impl Scan {
         }
     }
 
-    /// Ends a window with its first `count` candidates, which must be at least one if it has any.
+    /// Cuts a window down to its first `count` candidates. `count` must be at least 1 if the window has any.
     fn truncate(&self, covered: &mut Range<u64>, candidates: &mut Vec<Candidate>, count: usize) {
         if count < candidates.len() {
             candidates.truncate(count);
@@ -193,7 +204,7 @@ impl Scan {
         }
     }
 
-    /// The first window of a range whose only candidates are these.
+    /// Returns the first window of `part` in scan order, given all its candidates in `ascending`.
     fn first_of(
         &self,
         part: &Range<u64>,
@@ -213,8 +224,10 @@ impl Scan {
         }
     }
 
-    /// The first window of the messages with a term. The index can only be read forward, so on the way back the span
-    /// of sequences shrinks until it has no more than a window's worth, and grows where it has few.
+    /// Returns the first window of messages in `part` that have the index term `term`.
+    ///
+    /// The index can only be read forward. A backward scan therefore reads the last `span` sequences of `part`, shrinks
+    /// the span until it has at most a window's worth of hits, and grows the span where hits are sparse.
     fn with_term(
         &mut self,
         source: &Source,
@@ -292,7 +305,8 @@ impl Scan {
         Ok((direction.through(&part, last), candidates))
     }
 
-    /// Reads the records of a window, unless they cannot change the result. `has_term` says that it is from the index.
+    /// Filters a window of finished messages by their records. The records are not read if they cannot change the
+    /// result. `has_term` is true if the window came from an index lookup.
     fn finished(
         &mut self,
         source: &Source,
@@ -357,7 +371,7 @@ impl Scan {
                     continue;
                 }
             };
-            // This record has outlived its terms.
+            // The record has outlived the search index, so compare the stored headers instead.
             let headers = store.stored_headers(source.id, sequence, &record)?;
             if headers.contains(header) {
                 candidates.push(candidate);
@@ -412,7 +426,8 @@ impl Scan {
         Ok(matches)
     }
 
-    /// Notes the messages of a range before `examined_from` that have records, but whose payloads nothing keeps.
+    /// Records a gap for the messages in `covered`, a range before `examined_from`, that still have records but whose
+    /// payloads have expired.
     fn note_expired_payloads(&mut self, source: &Source, covered: &Range<u64>) {
         let recorded = overlap(covered, &(source.recorded_from..u64::MAX));
         let mut from = recorded.start;

@@ -1,7 +1,7 @@
-//! What one call knows of an interface: which sequences it has, and when they were accepted.
+//! One call's view of an interface: which sequences the interface has, and when they were accepted.
 //!
-//! A call works on a thread that reads the store. What it lacks of the unfinished messages it names as a [`Need`], and it
-//! repeats the step once the machine thread has supplied that.
+//! A call runs on a thread that reads the store, and cannot see the unfinished messages in memory. When a step needs
+//! them, it returns a [`MachineRequest`], and is repeated once the machine thread has supplied the data.
 
 use super::super::gaps::{Expired, latest_ms};
 use super::super::times::{Border, bisect, time_of_slot};
@@ -17,21 +17,23 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Work of a slice for an interface with messages, and for each slot or destination that is copied with it.
+/// Cost of an interface that has messages, in the work units of a `Walk`.
 const INTERFACE_WORK: usize = 48;
+/// Cost of each slot or destination that is copied from an interface, in the work units of a `Walk`.
 const COPY_WORK: usize = 16;
-/// Sequences on each side of a slot whose times come with its own: the next four steps of a bisection.
+/// When a slot's time is requested, the times of this many sequences on each side are prefetched too. That covers the
+/// next four steps of a bisection.
 const TIMES_AHEAD: u64 = 15;
 
-/// A question to the machine thread.
+/// A request for data about unfinished messages, which only the machine thread can read.
 pub(super) enum Need {
-    /// The first original from a sequence on.
+    /// The first message at or after this sequence that has its own timestamp.
     Original(u64),
-    /// The first so many slots of a range that pass the filters.
+    /// The first slots of the range that pass the filters, in the given direction and up to the given number.
     Slots(Range<u64>, Direction, usize),
 }
 
-/// Why a step has not ended.
+/// Why a step did not complete: it needs data from the machine thread, or the store failed.
 pub(super) enum Stop {
     Need(Need),
     Store(StoreError),
@@ -43,7 +45,7 @@ impl From<StoreError> for Stop {
     }
 }
 
-/// A message that passes all filters, except perhaps that of the payload.
+/// A message that passes all filters, except possibly the payload filter.
 #[derive(Clone, Copy)]
 pub(super) struct Candidate {
     pub(super) sequence: u64,
@@ -51,38 +53,43 @@ pub(super) struct Candidate {
     pub(super) payload_bytes: u32,
 }
 
+/// One call's copy of an interface's state, with cached slots and message times.
 pub(super) struct Source {
     pub(super) id: InterfaceId,
     pub(super) name: Arc<str>,
     pub(super) config: Arc<InterfaceConfig>,
-    /// Empty unless the filters need them.
+    /// A copy of the interface's destinations. Empty unless the filters need them.
     pub(super) destinations: Vec<Destination>,
     pub(super) latest_ms: u64,
-    /// By so much its times are out of order; 0 unless the filters have a time range.
+    /// The most by which the interface's message times are out of order. Set to 0 unless the filters have a time range.
     pub(super) disorder_ms: u64,
-    /// Earlier sequences have records only if they are in `outlived`.
+    /// The first sequence whose record has not expired. Earlier sequences have records only if they are in `outlived`.
     pub(super) recorded_from: u64,
-    /// Earlier sequences can match only if they are in `outlived`: the others' records or payloads are gone.
+    /// The first sequence that is scanned normally. Earlier sequences can match only if they are in `outlived`, because
+    /// the records or payloads of the others have expired.
     pub(super) examined_from: u64,
-    /// Advances when the machine thread is asked again.
+    /// The first unfinished sequence. Refreshed whenever the machine thread is queried.
     pub(super) unfinished_from: u64,
-    /// Follows the last sequence that there was when the call began.
+    /// One past the interface's last sequence at the time when the call began.
     end: u64,
-    /// Sequences of the dead letters and open late rejections before `examined_from`, ascending.
+    /// Sequences of the dead letters and open late rejections before `examined_from`, in ascending order. These are
+    /// kept beyond the retention period.
     outlived: Vec<u64>,
-    /// Bodies that an operator has put in the place of those that slots and records name.
+    /// Bodies that an operator has edited, by sequence. They override the bodies that slots and records name.
     pub(super) edited: BTreeMap<u64, BodyId>,
-    /// The slots that were last looked at, and the candidates among them by sequence.
+    /// The range of slots that the machine thread examined last, and the candidates in that range by sequence.
     pub(super) slots: (Range<u64>, BTreeMap<u64, Candidate>),
-    /// From each key on there is no original before the first number. With a time, that sequence is one.
+    /// A cache for finding the next message that has its own timestamp. An entry `from => (next, time)` says that no
+    /// sequence in `from..next` has one. If `time` is set, it is the timestamp of `next`.
     originals: BTreeMap<u64, (u64, Option<u64>)>,
-    /// See [`Self::outcomes_indexed_from`].
+    /// The cached result of [`Self::outcomes_indexed_from`].
     outcomes_from: Option<u64>,
     pub(super) expired: Option<Expired>,
 }
 
 impl Source {
-    /// `None` if the state shows that the interface never had a message in the time range.
+    /// Copies what a call needs from `interface`. Returns `None` if the state shows that the interface never had a
+    /// message in the time range.
     pub(super) fn of(
         interface: &Interface,
         criteria: &Criteria,
@@ -151,8 +158,9 @@ impl Source {
         Some(source)
     }
 
-    /// Notes dead letters until the slice's work is spent, and after the last one the open late rejections.
-    /// Returns the last sequence that is done, if some are left.
+    /// Collects the dead letters that have outlived the retention period or were edited, until the slice's budget is
+    /// spent. After the last dead letter, adds the open late rejections. Returns the last completed sequence if the
+    /// interface must continue in another slice.
     pub(super) fn add_outlived(
         &mut self,
         interface: &Interface,
@@ -175,7 +183,8 @@ impl Source {
                 self.outlived
                     .extend(Some(sequence.0).filter(|sequence| *sequence < self.examined_from));
             }
-            // One that is being redriven in place says nothing of the message as it is now.
+            // Skip a dead letter that is being redriven in place, since it no longer describes the message's current
+            // state.
             if dead_letter.body.edits() > 0
                 && interface.dead_letters.redriven_as(dead_letter.at()) != Some(sequence)
             {
@@ -193,14 +202,15 @@ impl Source {
             .extend(rejected.take_while(|sequence| *sequence < self.examined_from));
         if self.outlived.len() > dead_letters {
             visit.spend(self.outlived.len() - dead_letters);
-            // A stable sort merges the two runs in one pass.
+            // Both parts are already sorted, and a stable sort merges two runs in one pass.
             self.outlived.sort();
             self.outlived.dedup();
         }
         None
     }
 
-    /// Answers a question, on the machine thread. Messages that have finished meanwhile are read from their records.
+    /// Supplies the data that `need` requests. Runs on the machine thread. Messages that have finished in the meantime
+    /// are left to be read from their records.
     pub(super) fn supply(&mut self, interface: &Interface, criteria: &Criteria, need: Need) {
         self.unfinished_from = interface.finished_through().0 + 1;
         let unfinished = self.unfinished_from..self.end;
@@ -248,12 +258,13 @@ impl Source {
         }
     }
 
-    /// Checks the time of a message whose sequence is in the range that the bisection has found.
+    /// Returns true if the message time `at` is in the requested range. The bisection has already selected the
+    /// message's sequence, so the time needs checking only if the interface's times are out of order.
     pub(super) fn is_in_time(&self, criteria: &Criteria, at: Option<WallTime>) -> bool {
         self.disorder_ms == 0 || at.is_none_or(|at| criteria.accepted.contains(&at.0))
     }
 
-    /// Notes that the interface has been deleted. It has no slots and no records any more.
+    /// Records that the interface has been deleted, so that no more slots are requested. Its records are gone too.
     pub(super) const fn set_deleted(&mut self) {
         self.unfinished_from = u64::MAX;
     }
@@ -264,7 +275,7 @@ impl Source {
         }
     }
 
-    /// From the first sequence that is kept to the last one.
+    /// Returns the range from the first retained sequence through the last one.
     fn sequences(&self) -> Range<u64> {
         let first = self.outlived.first();
         first.map_or(self.recorded_from, |sequence| {
@@ -272,7 +283,8 @@ impl Source {
         })..self.end
     }
 
-    /// The messages that are kept of a range that is before `examined_from`.
+    /// Returns the sequences in `range` that are before `examined_from` but still kept, as dead letters or open late
+    /// rejections.
     pub(super) fn outlived_in(&self, range: &Range<u64>) -> &[u64] {
         let from = self
             .outlived
@@ -281,13 +293,13 @@ impl Source {
         &later[..later.partition_point(|sequence| *sequence < range.end)]
     }
 
-    /// The number of messages that are kept of a range.
+    /// Returns the number of retained messages in `range`.
     pub(super) fn count(&self, range: &Range<u64>) -> u64 {
         let old = self.outlived_in(&overlap(range, &(0..self.recorded_from)));
         old.len() as u64 + length(&overlap(range, &(self.recorded_from..self.end)))
     }
 
-    /// The first sequence that is listed with this time or a later one.
+    /// Returns the first sequence that is listed at `from_ms` or later.
     pub(super) fn first_at(&mut self, store: &StateStore, from_ms: u64) -> Result<u64, Stop> {
         if from_ms == 0 {
             return Ok(self.sequences().start);
@@ -300,7 +312,8 @@ impl Source {
             .copies_end)
     }
 
-    /// The first sequence that was not finished before a time. Messages finish in the order of their sequences.
+    /// Returns the first sequence that had not finished before `at_ms`. A binary search works because messages finish
+    /// in sequence order.
     pub(super) fn first_unfinished_at(
         &self,
         store: &StateStore,
@@ -311,7 +324,7 @@ impl Source {
         }
         let mut low = self.recorded_from;
         let mut high = self.unfinished_from.min(self.end);
-        // On a quiet interface, even the last one is earlier.
+        // Probe the last record first, since on an idle interface even that one finished earlier.
         let mut at = high.saturating_sub(1);
         while low < high {
             match store.record(self.id, Sequence(at))? {
@@ -323,7 +336,7 @@ impl Source {
         Ok(low)
     }
 
-    /// The first sequence that is not before a border.
+    /// Returns this interface's first sequence that is not before the list position `border`.
     pub(super) fn first_from(&mut self, store: &StateStore, border: &Place) -> Result<u64, Stop> {
         if self.name == border.name {
             Ok(border.sequence)
@@ -332,7 +345,7 @@ impl Source {
         }
     }
 
-    /// The time with which a sequence is listed.
+    /// Returns the time under which `sequence` is listed.
     pub(super) fn time_of(&mut self, store: &StateStore, sequence: u64) -> Result<u64, Stop> {
         Ok(self.border(store, |at, _| at > sequence)?.time_before_ms)
     }
@@ -381,7 +394,8 @@ impl Source {
         Ok(None)
     }
 
-    /// Reads the next `count` records, for an entry of `originals`.
+    /// Reads up to `count` records starting at `from`, to find the first with its own timestamp. Returns that sequence
+    /// and time, or else the next unread sequence and `None`.
     fn read_originals(
         &self,
         store: &StateStore,
@@ -402,7 +416,7 @@ impl Source {
                         return Ok((sequence.0, Some(at.0)));
                     }
                 }
-                // It has expired during this call, and so is older than those that are kept.
+                // The record has expired during this call, so it is older than all that are kept.
                 None => return Ok((sequence.0, Some(0))),
             }
         }
@@ -414,7 +428,8 @@ impl Source {
         ))
     }
 
-    /// The first sequence from which on the outcome that the filters ask for is in the index.
+    /// Returns the first sequence from which the outcome that the filters ask for is indexed. The result comes from a
+    /// binary search with `is_indexed`, and is cached.
     pub(super) fn outcomes_indexed_from(
         &mut self,
         store: &StateStore,
@@ -425,7 +440,7 @@ impl Source {
         }
         let mut low = self.recorded_from;
         let mut high = self.unfinished_from.min(self.end);
-        // Mostly the first one is.
+        // Probe the first record first, since usually all records are indexed.
         let mut at = low;
         while low < high {
             match store.record(self.id, Sequence(at))? {
